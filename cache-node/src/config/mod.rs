@@ -259,6 +259,13 @@ pub enum ConfigError {
     },
 }
 
+fn unsupported(flag: &str, instead: &'static str) -> ConfigError {
+    ConfigError::Unsupported {
+        flag: flag.to_owned(),
+        instead,
+    }
+}
+
 fn bad(what: &str, why: impl Into<String>) -> ConfigError {
     ConfigError::Value {
         what: what.to_owned(),

@@ -1,8 +1,7 @@
 //! memcached's `-o name,name=value,…`.
 
-use super::super::ConfigError;
 use super::super::settings::Settings;
-use super::foreign::unsupported;
+use super::super::{ConfigError, unsupported};
 
 /// Whether an option of memcached's changes anything here.
 #[derive(Clone, Copy, PartialEq, Eq)]

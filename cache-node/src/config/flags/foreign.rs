@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::super::ConfigError;
 use super::super::settings::heading;
+use super::super::{ConfigError, unsupported};
 use super::extended;
 
 /// Under memcached's names.
@@ -95,11 +95,4 @@ pub(super) fn beside_memory_file(file: PathBuf, ignored: &mut Vec<String>) -> Pa
         folder.display()
     ));
     folder
-}
-
-pub(super) fn unsupported(flag: &str, instead: &'static str) -> ConfigError {
-    ConfigError::Unsupported {
-        flag: flag.to_owned(),
-        instead,
-    }
 }
