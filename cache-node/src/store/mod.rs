@@ -7,7 +7,6 @@ mod geometry;
 mod image;
 mod shard;
 mod staging;
-mod value;
 
 #[cfg(test)]
 mod tests;
@@ -20,18 +19,17 @@ use protocol::UnixSeconds;
 
 use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::sync::{Mutex, MutexGuard};
-use api::Source;
 pub use api::{
-    CasPatch, Change, End, EvictionListener, Item, Lookup, NewItem, NewValue, Patch, Read, Seconds,
-    StoreConfig, StoreCounters, StoreError, Updated, Value, Visit,
+    CasPatch, Change, End, Lookup, NewItem, NewValue, Patch, Read, Seconds, StoreConfig, StoreCounters,
+    StoreError, Updated,
 };
 use geometry::Geometry;
 pub use image::Malformed;
 pub(crate) use image::{Head, ImageError, Reader, Writer, in_parallel};
-use shard::{CELL_BYTES_MAX, FoundItem, Handle, IndexHit, LookupOutcome, Shard, Tier};
+use shard::{CELL_BYTES_MAX, FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
+pub use shard::{EvictionListener, Item, Value, Visit};
 pub(crate) use shard::{RestoredShard, ShardReader, was_read};
 use staging::{Concatenation, Pin, Staging};
-use value::ItemValue;
 
 /// Keys read together under the locks of their shards: enough for cache misses to overlap, few enough that nobody
 /// waits long for the locks.

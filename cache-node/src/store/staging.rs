@@ -1,8 +1,8 @@
 //! Long values are copied in and out a piece at a time, the lock free in between: a pin keeps the pieces of one being
 //! read, a staging holds those of one that no item has yet.
 
-use super::api::{Change, End, Item, Lookup, Read, Seconds, StoreError, Updated};
-use super::shard::{CELL_BYTES_MAX, LOCKED_COPY_BYTES_MAX, Shard, Staged};
+use super::api::{Change, End, Lookup, Read, Seconds, StoreError, Updated};
+use super::shard::{CELL_BYTES_MAX, Item, LOCKED_COPY_BYTES_MAX, Shard, Staged};
 use crate::sync::{Mutex, MutexGuard};
 
 /// A long value that stays while it is read, a piece at a time.

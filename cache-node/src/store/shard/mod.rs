@@ -14,6 +14,7 @@ mod queue;
 mod segment;
 mod tier;
 mod ttl_class;
+mod view;
 
 use std::sync::Arc;
 
@@ -27,12 +28,8 @@ use self::index::{Index, Slot};
 use self::item::Header;
 use self::large::LargeTable;
 use self::segment::Log;
-use super::api::{
-    Change, EvictionListener, Item, Lookup, Read, Seconds, Source, StoreConfig, StoreCounters, StoreError,
-    Updated, Value,
-};
+use super::api::{Change, Lookup, Read, Seconds, StoreConfig, StoreCounters, StoreError, Updated};
 use super::geometry::Geometry;
-use super::value::ItemValue;
 
 pub(crate) use self::image::{RestoredShard, ShardImage, ShardReader};
 pub(super) use self::index::IndexHit;
@@ -41,6 +38,8 @@ pub(super) use self::large::CELL_BYTES_MAX;
 pub(super) use self::put::Staged;
 pub(super) use self::tier::Tier;
 pub(crate) use self::tier::was_read;
+pub use self::view::{EvictionListener, Item, Value, Visit};
+pub(super) use self::view::{ItemValue, Source};
 
 /// Longer values are not copied out in one go under the lock.
 pub(super) const LOCKED_COPY_BYTES_MAX: usize = 128 << 10;

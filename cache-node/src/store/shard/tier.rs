@@ -6,8 +6,8 @@ use std::sync::Arc;
 use flash::{Attributes, Flash, Place, Record};
 use protocol::UnixSeconds;
 
-use super::{FoundItem, Shard, Staged, key_of};
-use crate::store::api::{Item, Lookup, NewItem, Seconds, StoreError};
+use super::{FoundItem, Item, Shard, Staged, key_of};
+use crate::store::api::{Lookup, NewItem, Seconds, StoreError};
 
 /// Marks of an item, as the flash tier keeps them.
 const FETCHED: u8 = 1;
