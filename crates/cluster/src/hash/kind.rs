@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::clients::Client;
+use super::ketama::{KETAMA_POINTS, PointName, Points};
 use super::key_hash::KeyHash;
 
 /// A name that is none of our hashes.
@@ -92,8 +93,6 @@ const ALSO: &[(&str, &str)] = &[
     ("xmemcached", "spymemcached"),
 ];
 
-/// libmemcached's and twemproxy's points for a server of average weight.
-pub(crate) const KETAMA_POINTS: u32 = 160;
 /// Points of a server of weight 1 on our own ring: shares within about 8 % of even (see `predict::ring_share_cv`).
 pub(crate) const RING_POINTS: u32 = 160;
 /// More points than this make a ring slower, not more even.
@@ -168,6 +167,23 @@ impl HashKind {
             self,
             Self::Ch3 | Self::WeightedCh3 | Self::ConstShard | Self::Crc32
         )
+    }
+
+    /// How the scheme makes points, if it is of the ketama family.
+    pub(super) fn ketama_points(self) -> Option<Points> {
+        match self {
+            Self::Ketama { points } => Some(Points::Weighted { average: points }),
+            Self::KetamaLibmemcached(hash) => Some(Points::PerServer {
+                hash,
+                name: PointName::Libmemcached,
+            }),
+            Self::KetamaSpy(hash) => Some(Points::PerServer {
+                hash,
+                name: PointName::Spymemcached,
+            }),
+            Self::KetamaTwemproxy(_) => Some(Points::Twemproxy),
+            _ => None,
+        }
     }
 
     /// Whether server weights have any effect. Where they have none they are ignored, as the originals do; a config

@@ -49,7 +49,7 @@ pub(crate) fn point_counts(topology: &Topology) -> Vec<f64> {
             points if points.is_empty() => vec![1.0; servers.len()],
             points => counted(points),
         },
-        _ => match ketama::Points::of(topology.hash) {
+        _ => match topology.hash.ketama_points() {
             Some(flavour) => counted(ketama::points(servers, flavour)),
             None => vec![1.0; servers.len()],
         },

@@ -8,9 +8,9 @@ use super::ch3::{self, WeightedCh3};
 use super::clients::{Client, ClientPlacement};
 use super::error::PlacementError;
 use super::hash_stop::hashed_part;
-use super::ketama::{self, Points};
+use super::ketama::{self, KETAMA_POINTS};
 use super::key_hash::KeyHash;
-use super::kind::{HashKind, KETAMA_POINTS};
+use super::kind::HashKind;
 use super::mcrouter_rendezvous::McrouterRendezvous;
 use super::modulo::{self, Modulo};
 use super::rendezvous::Rendezvous;
@@ -52,7 +52,10 @@ impl Placement {
         check_weights(topology)?;
         let count = check_size(topology)?;
         let ring = || {
-            let flavour = Points::of(topology.hash).expect("a scheme of the ketama family");
+            let flavour = topology
+                .hash
+                .ketama_points()
+                .expect("a scheme of the ketama family");
             Ring::new(ketama::points(servers, flavour))
         };
         let scheme = match topology.hash {
