@@ -8,6 +8,7 @@
 //! holds the two equal.
 
 use super::meta::Options;
+use super::usual::{Read, number, word};
 use crate::exptime::Exptime;
 use crate::key::Key;
 use crate::meta;
@@ -28,11 +29,6 @@ pub(crate) enum Verb<'a> {
     MetaNoop,
     /// Not one of these.
     Seldom,
-}
-
-/// The first four bytes of a line as one number, to tell lines apart in few comparisons.
-pub(super) const fn word(bytes: [u8; 4]) -> u32 {
-    u32::from_le_bytes(bytes)
 }
 
 const GET: u32 = word(*b"get ");
@@ -71,9 +67,6 @@ pub(crate) fn verb(input: &[u8]) -> Verb<'_> {
         _ => Verb::Seldom,
     }
 }
-
-/// Something read, and the bytes behind it.
-pub(super) type Read<'a, T> = Option<(T, &'a [u8])>;
 
 /// `k*` of get and gets, and the line's end.
 #[inline]
@@ -164,32 +157,6 @@ pub(crate) fn meta_delete(args: &[u8]) -> Read<'_, meta::Delete<'_>> {
 fn key(input: &[u8]) -> Read<'_, Key<'_>> {
     let (key, rest) = input.split_at_checked(scan::text_len(input))?;
     Some((Key::new(key).ok()?, rest))
-}
-
-/// A blank and a number of 1 to 10 digits.
-#[inline]
-pub(super) fn number(input: &[u8]) -> Read<'_, u64> {
-    match input {
-        [b' ', digits @ ..] => plain_number::<10>(digits),
-        _ => None,
-    }
-}
-
-/// A number of at least one digit and no more than `MAX`, which is at most 19: so many cannot overflow. A blank or
-/// the line's end has to follow.
-#[inline(always)]
-pub(super) fn plain_number<const MAX: usize>(digits: &[u8]) -> Read<'_, u64> {
-    let mut rest = digits;
-    let mut number: u64 = 0;
-    while let [byte @ b'0'..=b'9', after @ ..] = rest {
-        number = number.wrapping_mul(10).wrapping_add(u64::from(byte - b'0'));
-        rest = after;
-    }
-    let count = digits.len() - rest.len();
-    if count == 0 || count > MAX || !matches!(rest, [b' ' | b'\r', ..]) {
-        return None;
-    }
-    Some((number, rest))
 }
 
 /// The line's end, perhaps after `noreply`.

@@ -1,8 +1,8 @@
 //! The most frequent replies, read by hand in one pass, as `hot.rs` does for requests and with the same limits: what is
 //! unusual is left to `reply.rs`. `testing::check_replies` holds the two equal.
 
-use super::hot::{Read, number, plain_number, word};
 use super::token::trim;
+use super::usual::{Read, number, plain_number, word};
 use crate::meta::{Code, Response as Meta};
 use crate::response::Response;
 use crate::scan;

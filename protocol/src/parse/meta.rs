@@ -5,10 +5,11 @@ use nom::Parser;
 use nom::combinator::rest;
 use nom::sequence::pair;
 
+use super::Command;
 use super::number::{strict_i32, strict_u32, strict_u64};
 use super::storage::block_len;
 use super::token::{error_of, token, tokens, trim};
-use super::{Command, hot};
+use super::usual::plain_number;
 use crate::error::ProtocolError;
 use crate::exptime::Exptime;
 use crate::key::Key;
@@ -212,7 +213,7 @@ impl<'a> Options<'a> {
                 (opaque.len() < OPAQUE_TOKEN_MAX).then_some(rest)
             }
             b'T' | b'N' | b'R' | b'F' => {
-                let (number, rest) = hot::plain_number::<10>(after)?;
+                let (number, rest) = plain_number::<10>(after)?;
                 if letter == b'F' {
                     self.client_flags = Some(u32::try_from(number).ok()?);
                     return Some(rest);
@@ -226,7 +227,7 @@ impl<'a> Options<'a> {
                 Some(rest)
             }
             b'C' | b'E' => {
-                let (number, rest) = hot::plain_number::<19>(after)?;
+                let (number, rest) = plain_number::<19>(after)?;
                 *(if letter == b'C' {
                     &mut self.cas_compare
                 } else {

@@ -13,6 +13,7 @@ pub(crate) mod reply;
 mod retrieval;
 mod storage;
 mod token;
+mod usual;
 
 use crate::error::ProtocolError;
 use crate::meta::MetaKey;

@@ -1,0 +1,36 @@
+//! The pieces that the hand-written readers of requests, meta flags and replies share. They read only the usual
+//! spelling, and return `None` for everything else.
+
+/// Something read, and the bytes behind it.
+pub(super) type Read<'a, T> = Option<(T, &'a [u8])>;
+
+/// The first four bytes of a line as one number, to tell lines apart in few comparisons.
+pub(super) const fn word(bytes: [u8; 4]) -> u32 {
+    u32::from_le_bytes(bytes)
+}
+
+/// A blank and a number of 1 to 10 digits.
+#[inline]
+pub(super) fn number(input: &[u8]) -> Read<'_, u64> {
+    match input {
+        [b' ', digits @ ..] => plain_number::<10>(digits),
+        _ => None,
+    }
+}
+
+/// A number of at least one digit and no more than `MAX`, which is at most 19: so many cannot overflow. A blank or
+/// the line's end has to follow.
+#[inline(always)]
+pub(super) fn plain_number<const MAX: usize>(digits: &[u8]) -> Read<'_, u64> {
+    let mut rest = digits;
+    let mut number: u64 = 0;
+    while let [byte @ b'0'..=b'9', after @ ..] = rest {
+        number = number.wrapping_mul(10).wrapping_add(u64::from(byte - b'0'));
+        rest = after;
+    }
+    let count = digits.len() - rest.len();
+    if count == 0 || count > MAX || !matches!(rest, [b' ' | b'\r', ..]) {
+        return None;
+    }
+    Some((number, rest))
+}
