@@ -291,17 +291,42 @@ fn whole_number(text: &str) -> Result<i64, String> {
 
 impl Settings {
     /// Checks every setting, or returns an error that names the first invalid one.
-    pub(super) fn check(self) -> Result<Config, ConfigError> {
-        let tls = self.tls.check()?;
+    pub(super) fn check(mut self) -> Result<Config, ConfigError> {
+        let tls = std::mem::take(&mut self.tls).check()?;
         let has_unix = self.unix_socket.is_some();
         let listen = listen_addresses(self.listen.as_deref(), self.port, has_unix, tls.as_ref())?;
         let mut config = Config {
             listen,
             tls,
-            auth_file: self.auth_file,
+            auth_file: self.auth_file.clone(),
             accept_any_login: self.accept_any_login.unwrap_or(false),
+            persist: self.persist.clone(),
+            evict: self.evict.unwrap_or(true),
+            user: self.user.clone(),
+            pid_file: self.pidfile.clone(),
+            crawler_enabled: self.crawler.unwrap_or(true),
+            lock_memory: self.lock_memory.unwrap_or(false),
+            core_dumps: self.core_dumps.unwrap_or(false),
             ..Config::default()
         };
+        self.check_protocol(&mut config)?;
+        self.check_sockets(&mut config)?;
+        self.check_memory(&mut config)?;
+        config.gossip = self.check_gossip(&config)?;
+        config.flash = match (&self.flash, &self.ext_path) {
+            (Some(text), _) => Some(FlashFile::in_folder(text)?),
+            (None, Some(text)) => Some(FlashFile::of_memcached(text)?),
+            (None, None) => None,
+        };
+        self.check_connections(&mut config)?;
+        self.check_ttl_jitter(&mut config)?;
+        self.check_commands(&mut config)?;
+        self.check_log(&mut config)?;
+        Ok(config)
+    }
+
+    /// `-B` and `-S`. It needs the settings of logins in `config`.
+    fn check_protocol(&self, config: &mut Config) -> Result<(), ConfigError> {
         config.protocol = match self.protocol.as_deref() {
             None | Some("auto") => Protocol::Auto,
             Some("ascii") => Protocol::Ascii,
@@ -317,13 +342,18 @@ impl Settings {
                 return Err(bad("protocol (-B)", why));
             }
             config.protocol = Protocol::Binary;
-            config.auth_file = config.auth_file.or_else(Users::memcacheds_file);
+            config.auth_file = config.auth_file.take().or_else(Users::memcacheds_file);
             if config.auth_file.is_none() && !config.accept_any_login {
                 let why = "no users are configured; add -Y FILE with lines of user:password";
                 return Err(bad("enable-sasl (-S)", why));
             }
         }
-        if let Some(path) = self.unix_socket {
+        Ok(())
+    }
+
+    /// The Unix socket and the admin port.
+    fn check_sockets(&self, config: &mut Config) -> Result<(), ConfigError> {
+        if let Some(path) = &self.unix_socket {
             let mode = self.unix_mode.as_deref().unwrap_or("0700");
             let mode = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o777);
             let mode = mode.ok_or_else(|| {
@@ -332,26 +362,34 @@ impl Settings {
                     "expected octal permissions up to 0777, such as 0700",
                 )
             })?;
-            config.unix = Some(UnixSocket { path, mode });
+            config.unix = Some(UnixSocket {
+                path: path.clone(),
+                mode,
+            });
         }
-        if let Some(admin) = self.admin {
+        if let Some(admin) = &self.admin {
             let port = admin.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
             let why = || bad("admin", "expected HOST:PORT, for example 127.0.0.1:9101");
             let port: u16 = port.ok_or_else(why)?;
             let host = admin.rsplit_once(':').map_or("", |(host, _)| host);
             config.admin = resolve("admin", host, port)?.first().copied();
         }
-        if let Some(text) = self.memory_limit {
+        Ok(())
+    }
+
+    /// The memory limit, and the two limits that depend on it.
+    fn check_memory(&self, config: &mut Config) -> Result<(), ConfigError> {
+        if let Some(text) = &self.memory_limit {
             // memcached's -m counts mebibytes when it has no unit.
             let mebibytes = text.parse::<u64>().map(|mebibytes| format!("{mebibytes}MiB"));
-            let text = mebibytes.unwrap_or(text);
-            let bytes = amount::bytes(&text).map_err(|why| bad("memory-limit (-m)", why))?;
+            let text = mebibytes.as_ref().unwrap_or(text);
+            let bytes = amount::bytes(text).map_err(|why| bad("memory-limit (-m)", why))?;
             config.memory_limit_bytes = within("memory-limit (-m)", bytes, MEMORY_MIN..=MEMORY_MAX)?;
         }
         let asked_item_size = self.max_item_size.is_some();
-        if let Some(text) = self.max_item_size {
+        if let Some(text) = &self.max_item_size {
             // memcached's -I counts bytes when it has no unit.
-            let bytes = text.parse().or_else(|_has_a_unit| amount::bytes(&text));
+            let bytes = text.parse().or_else(|_has_a_unit| amount::bytes(text));
             let bytes = bytes.map_err(|why| bad("max-item-size (-I)", why))?;
             config.item_size_max_bytes = within("max-item-size (-I)", bytes, ITEM_MIN..=ITEM_MAX)?;
         }
@@ -369,61 +407,59 @@ impl Settings {
         }
         // Two of the largest items: one that comes and one that goes.
         let least = 2 * config.item_size_max_bytes;
-        config.connection_memory_bytes = match self.connection_memory {
+        config.connection_memory_bytes = match &self.connection_memory {
             Some(text) => {
-                let bytes = amount::bytes(&text).map_err(|why| bad("connection-memory", why))?;
+                let bytes = amount::bytes(text).map_err(|why| bad("connection-memory", why))?;
                 within("connection-memory", bytes, least..=MEMORY_MAX)?
             }
             None => connection_memory(config.memory_limit_bytes)
                 .max(config.connection_memory_bytes)
                 .max(least),
         };
+        Ok(())
+    }
+
+    /// Membership in a cluster. It needs the listen addresses in `config`.
+    fn check_gossip(&self, config: &Config) -> Result<Option<Gossip>, ConfigError> {
         let leave_timeout = match &self.leave_timeout {
             Some(text) => amount::time(text).map_err(|why| bad("leave-timeout", why))?,
             // No items are lost: the node loads them at the next start, or the announced server keeps running.
             None if self.persist.is_some() || self.announce.is_some() => Duration::ZERO,
             None => LEAVE_TIMEOUT,
         };
-        config.gossip = match self.join {
-            Some(_) if config.listen.is_empty() && self.announce.is_none() => {
-                return Err(bad(
-                    "join",
-                    "other members cannot reach a Unix socket; add -l ADDRESS",
-                ));
-            }
-            Some(seeds) => Some(Gossip {
-                seeds,
-                cluster: gossip::cluster_name(self.cluster.as_deref().unwrap_or("default"))
-                    .map_err(|why| bad("cluster", why))?,
-                key_file: self.cluster_key,
-                announce: self.announce.as_deref().map(announced).transpose()?,
-                leave_timeout,
-            }),
-            None => {
-                let needs_it = [
-                    ("cluster", self.cluster.is_some()),
-                    ("cluster-key", self.cluster_key.is_some()),
-                    ("announce", self.announce.is_some()),
-                    ("leave-timeout", self.leave_timeout.is_some()),
-                ];
-                match needs_it.into_iter().find(|(_, is_said)| *is_said) {
-                    Some((what, _)) => {
-                        return Err(bad(
-                            what,
-                            "needs --join; add --join HOST with another member of the cluster",
-                        ));
-                    }
-                    None => None,
-                }
-            }
+        let Some(seeds) = &self.join else {
+            let needs_it = [
+                ("cluster", self.cluster.is_some()),
+                ("cluster-key", self.cluster_key.is_some()),
+                ("announce", self.announce.is_some()),
+                ("leave-timeout", self.leave_timeout.is_some()),
+            ];
+            return match needs_it.into_iter().find(|(_, is_said)| *is_said) {
+                Some((what, _)) => Err(bad(
+                    what,
+                    "needs --join; add --join HOST with another member of the cluster",
+                )),
+                None => Ok(None),
+            };
         };
-        config.persist = self.persist;
-        config.flash = match (&self.flash, &self.ext_path) {
-            (Some(text), _) => Some(FlashFile::in_folder(text)?),
-            (None, Some(text)) => Some(FlashFile::of_memcached(text)?),
-            (None, None) => None,
-        };
-        config.evict = self.evict.unwrap_or(true);
+        if config.listen.is_empty() && self.announce.is_none() {
+            return Err(bad(
+                "join",
+                "other members cannot reach a Unix socket; add -l ADDRESS",
+            ));
+        }
+        Ok(Some(Gossip {
+            seeds: seeds.clone(),
+            cluster: gossip::cluster_name(self.cluster.as_deref().unwrap_or("default"))
+                .map_err(|why| bad("cluster", why))?,
+            key_file: self.cluster_key.clone(),
+            announce: self.announce.as_deref().map(announced).transpose()?,
+            leave_timeout,
+        }))
+    }
+
+    /// The limits and timeouts of connections, and the threads that serve them.
+    fn check_connections(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(connections) = self.conn_limit {
             config.connections_max = count("conn-limit (-c)", connections, 1..=1_000_000)?;
         }
@@ -440,17 +476,22 @@ impl Settings {
             let backlog = count("listen-backlog (-b)", backlog, 1..=i32::MAX as usize)?;
             config.backlog = u32::try_from(backlog).unwrap_or(u32::MAX);
         }
-        if let Some(text) = self.idle_timeout {
-            let timeout = amount::time(&text).map_err(|why| bad("idle-timeout (-o idle_timeout)", why))?;
+        if let Some(text) = &self.idle_timeout {
+            let timeout = amount::time(text).map_err(|why| bad("idle-timeout (-o idle_timeout)", why))?;
             config.idle_timeout = (timeout > Duration::ZERO).then_some(timeout);
         }
-        if let Some(text) = self.drain_timeout {
-            config.drain_timeout = amount::time(&text).map_err(|why| bad("drain-timeout", why))?;
+        if let Some(text) = &self.drain_timeout {
+            config.drain_timeout = amount::time(text).map_err(|why| bad("drain-timeout", why))?;
         }
-        if let Some(text) = self.ttl_jitter {
-            config.ttl_jitter.permille = jitter_share(&text).map_err(|why| bad("ttl-jitter", why))?;
+        Ok(())
+    }
+
+    /// The share and the direction of the TTL jitter.
+    fn check_ttl_jitter(&self, config: &mut Config) -> Result<(), ConfigError> {
+        if let Some(text) = &self.ttl_jitter {
+            config.ttl_jitter.permille = jitter_share(text).map_err(|why| bad("ttl-jitter", why))?;
         }
-        if let Some(text) = self.ttl_jitter_mode {
+        if let Some(text) = &self.ttl_jitter_mode {
             config.ttl_jitter.mode = match text.as_str() {
                 "symmetric" => JitterMode::Symmetric,
                 "early" => JitterMode::Early,
@@ -462,20 +503,25 @@ impl Settings {
                 }
             };
         }
-        if let Some(version) = self.version_string {
-            config.version = check_version(version)?;
+        Ok(())
+    }
+
+    /// Which commands clients may use, and the settings of `version`, `watch` and `stats detail`.
+    fn check_commands(&self, config: &mut Config) -> Result<(), ConfigError> {
+        if let Some(version) = &self.version_string {
+            config.version = check_version(version.clone())?;
         }
         config.shutdown_enabled = self.enable_shutdown.unwrap_or(false);
         config.flush_enabled = self.enable_flush_all.unwrap_or(true);
         config.dump_enabled = self.enable_dumping.unwrap_or(true);
         config.watch_enabled = self.enable_watch.unwrap_or(true);
-        if let Some(text) = self.watch_buffer {
+        if let Some(text) = &self.watch_buffer {
             let what = "watch-buffer (-o watcher_logbuf_size)";
-            let bytes = amount::bytes(&text).map_err(|why| bad(what, why))?;
+            let bytes = amount::bytes(text).map_err(|why| bad(what, why))?;
             let bytes = within(what, bytes, WATCH_BUFFER_MIN..=WATCH_BUFFER_MAX)?;
             config.watch_buffer_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         }
-        if let Some(text) = self.stat_key_prefix {
+        if let Some(text) = &self.stat_key_prefix {
             let [delimiter] = text.as_bytes() else {
                 return Err(bad(
                     "stat-key-prefix (-D)",
@@ -485,18 +531,18 @@ impl Settings {
             config.prefix_delimiter = *delimiter;
             config.detail_enabled = true;
         }
+        Ok(())
+    }
+
+    /// The level and the format of the log.
+    fn check_log(&self, config: &mut Config) -> Result<(), ConfigError> {
         config.verbosity = self.verbosity.unwrap_or(0);
         config.log_format = match self.log_format.as_deref() {
             None | Some("text") => LogFormat::Text,
             Some("json") => LogFormat::Json,
             Some(other) => return Err(bad("log-format", format!("expected text or json, not `{other}`"))),
         };
-        config.user = self.user;
-        config.pid_file = self.pidfile;
-        config.crawler_enabled = self.crawler.unwrap_or(true);
-        config.lock_memory = self.lock_memory.unwrap_or(false);
-        config.core_dumps = self.core_dumps.unwrap_or(false);
-        Ok(config)
+        Ok(())
     }
 }
 
