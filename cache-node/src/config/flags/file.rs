@@ -230,10 +230,9 @@ impl File {
             }
             _flag => {}
         }
-        let (long, negated) = match meaning {
-            Some(Meaning::Flag(long)) => (long, false),
-            Some(Meaning::Not(long)) => (long, true),
-            _none => (key, false),
+        let long = match meaning {
+            Some(Meaning::Flag(long) | Meaning::Not(long)) => long,
+            _none => key,
         };
         let Some(flag) = find(command, name, long) else {
             let option = key
@@ -248,38 +247,44 @@ impl File {
                 service::did_you_mean(name, &longs)
             ));
         };
-        let long = flag.get_long().unwrap_or_default();
-        if matches!(
-            long,
-            "config" | "check-config" | "detached" | "help" | "version" | "license"
-        ) {
-            return Err(format!(
-                "{name}: works only on the command line; remove this line"
-            ));
-        }
-        let words = match flag.get_action() {
-            ArgAction::Count => {
-                let times = match values.first().map(|value| value.parse()) {
-                    Some(Ok(times)) => times,
-                    _no_number => usize::from(switch(name, values)?),
-                };
-                vec![format!("--{long}"); times.min(9)]
-            }
-            ArgAction::SetTrue => {
-                let on = switch(name, values)? != negated;
-                on.then(|| format!("--{long}")).into_iter().collect()
-            }
-            _value => {
-                let is_list = matches!(long, "listen" | "join" | "extended");
-                if values.len() > 1 && !is_list {
-                    return Err(format!("{name}: expected one value, not a list"));
-                }
-                let values = values.iter().map(|value| format!("--{long}={}", value.trim()));
-                values.collect()
-            }
-        };
-        Ok(Some(Part::Flags(words)))
+        Ok(Some(Part::Flags(flag_words(flag, given, meaning)?)))
     }
+}
+
+/// The words of a command line that give `flag` the values of a setting.
+fn flag_words(flag: &Arg, given: &Given, meaning: Option<Meaning>) -> Result<Vec<String>, String> {
+    let Given { name, values, .. } = given;
+    let long = flag.get_long().unwrap_or_default();
+    if matches!(
+        long,
+        "config" | "check-config" | "detached" | "help" | "version" | "license"
+    ) {
+        return Err(format!(
+            "{name}: works only on the command line; remove this line"
+        ));
+    }
+    Ok(match flag.get_action() {
+        ArgAction::Count => {
+            let times = match values.first().map(|value| value.parse()) {
+                Some(Ok(times)) => times,
+                _no_number => usize::from(switch(name, values)?),
+            };
+            vec![format!("--{long}"); times.min(9)]
+        }
+        ArgAction::SetTrue => {
+            let negated = matches!(meaning, Some(Meaning::Not(_)));
+            let on = switch(name, values)? != negated;
+            on.then(|| format!("--{long}")).into_iter().collect()
+        }
+        _value => {
+            let is_list = matches!(long, "listen" | "join" | "extended");
+            if values.len() > 1 && !is_list {
+                return Err(format!("{name}: expected one value, not a list"));
+            }
+            let values = values.iter().map(|value| format!("--{long}={}", value.trim()));
+            values.collect()
+        }
+    })
 }
 
 fn extended_part(name: &str, option: &str, values: &[String]) -> Result<Option<Part>, String> {
