@@ -7,84 +7,21 @@ use bytes::BytesMut;
 
 use super::lines::{Lines, fields};
 use crate::config::OTHER_FILES;
+use crate::counters::Totals;
 use crate::cpu::cpu_times;
 use crate::node::Node;
+use crate::store::StoreCounters;
 
-/// `stats`.
+/// `stats`. The lines are in memcached's order.
 pub(super) fn general(node: &Node, out: &mut BytesMut) {
     let totals = node.totals_since_reset();
     let ever = node.totals();
     let store = node.store.counters();
-    let (user, system) = cpu_times();
-    let connections = node.connections.load(Ordering::Relaxed);
-    let version = node.config.version.split(' ').next().unwrap_or_default();
-    let watch = node.watchers.counts();
     let mut lines = Lines::new(out);
-    lines
-        .line("pid", std::process::id())
-        .line("uptime", node.uptime())
-        .line("time", node.now().0)
-        .line("version", version)
-        .line("pointer_size", usize::BITS)
-        .line("rusage_user", seconds_and_micros(user))
-        .line("rusage_system", seconds_and_micros(system))
-        .line("max_connections", node.config.connections_max)
-        .line("curr_connections", connections)
-        .line("total_connections", totals.connections_accepted)
-        .line("rejected_connections", totals.connections_rejected)
-        .line("connection_structures", connections)
-        .zeros("response_obj_oom response_obj_count response_obj_bytes read_buf_count")
-        .line("read_buf_bytes", node.connection_memory.held_bytes())
-        .zeros("read_buf_bytes_free")
-        .line("read_buf_oom", totals.memory_kicks)
-        .line("reserved_fds", OTHER_FILES);
-    fields!(lines, totals; cmd_get cmd_set cmd_flush cmd_touch cmd_meta get_hits get_misses);
-    fields!(lines, store; get_expired get_flushed);
-    fields!(lines, totals;
-        delete_misses delete_hits incr_misses incr_hits decr_misses decr_hits cas_misses cas_hits cas_badval
-        touch_hits touch_misses store_too_large store_no_memory auth_cmds auth_errors idle_kicks
-        bytes_read bytes_written);
-    lines
-        .line("limit_maxbytes", node.memory_limit_bytes.load(Ordering::Relaxed))
-        .line("accepting_conns", u8::from(node.is_accepting()))
-        .line("listen_disabled_num", totals.listen_disabled)
-        .line("time_in_listen_disabled_us", totals.listen_disabled_us)
-        .line("threads", node.config.threads)
-        .line("conn_yields", totals.conn_yields)
-        .line("hash_bytes", store.index_bytes)
-        .line(
-            "hash_power_level",
-            (store.index_bytes / INDEX_LINE_BYTES).max(1).ilog2(),
-        )
-        .zeros("hash_is_expanding")
-        .zeros("slab_reassign_rescues slab_reassign_chunk_rescues slab_reassign_inline_reclaim")
-        .zeros("slab_reassign_busy_items slab_reassign_busy_deletes slab_reassign_busy_nomem")
-        .line("slab_reassign_last_busy_status", "none")
-        .zeros("slab_reassign_running slabs_moved")
-        .zeros("lru_crawler_running lru_crawler_starts lru_maintainer_juggles")
-        .zeros("malloc_fails log_worker_dropped")
-        .line("log_worker_written", watch.events)
-        .line("log_watcher_skipped", watch.skipped)
-        .line("log_watcher_sent", watch.sent)
-        .line("log_watchers", watch.watchers)
-        .zeros("unexpected_napi_ids round_robin_fallback")
-        .line("bytes", store.item_bytes)
-        .line("curr_items", store.items)
-        .line("total_items", store.items_stored)
-        .line("total_malloced", store.used_bytes)
-        .zeros("slab_global_page_pool");
-    fields!(lines, store; expired_unfetched evicted_unfetched);
-    lines
-        .line(
-            "evicted_active",
-            store.evicted.saturating_sub(store.evicted_unfetched),
-        )
-        .line("evictions", store.evicted)
-        .line("reclaimed", store.expired + store.flushed)
-        .line("crawler_reclaimed", store.expired + store.flushed)
-        .zeros("crawler_items_checked lrutail_reflocked")
-        .line("moves_to_warm", store.moved)
-        .zeros("moves_to_cold moves_within_lru direct_reclaims lru_bumps_dropped");
+    process(node, &mut lines);
+    traffic(node, &totals, &store, &mut lines);
+    background_work(node, &store, &mut lines);
+    items(&store, &mut lines);
     if let Some(tls) = &node.tls {
         lines
             .line("ssl_handshake_errors", totals.tls_handshake_errors)
@@ -107,6 +44,92 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
             .line("hearth_restore", folder.restored.outcome)
             .line("hearth_restored_items", folder.restored.items);
     }
+}
+
+fn process(node: &Node, lines: &mut Lines<'_>) {
+    let (user, system) = cpu_times();
+    let version = node.config.version.split(' ').next().unwrap_or_default();
+    lines
+        .line("pid", std::process::id())
+        .line("uptime", node.uptime())
+        .line("time", node.now().0)
+        .line("version", version)
+        .line("pointer_size", usize::BITS)
+        .line("rusage_user", seconds_and_micros(user))
+        .line("rusage_system", seconds_and_micros(system));
+}
+
+/// Connections and their requests.
+fn traffic(node: &Node, totals: &Totals, store: &StoreCounters, lines: &mut Lines<'_>) {
+    let connections = node.connections.load(Ordering::Relaxed);
+    lines
+        .line("max_connections", node.config.connections_max)
+        .line("curr_connections", connections)
+        .line("total_connections", totals.connections_accepted)
+        .line("rejected_connections", totals.connections_rejected)
+        .line("connection_structures", connections)
+        .zeros("response_obj_oom response_obj_count response_obj_bytes read_buf_count")
+        .line("read_buf_bytes", node.connection_memory.held_bytes())
+        .zeros("read_buf_bytes_free")
+        .line("read_buf_oom", totals.memory_kicks)
+        .line("reserved_fds", OTHER_FILES);
+    fields!(lines, totals; cmd_get cmd_set cmd_flush cmd_touch cmd_meta get_hits get_misses);
+    fields!(lines, store; get_expired get_flushed);
+    fields!(lines, totals;
+        delete_misses delete_hits incr_misses incr_hits decr_misses decr_hits cas_misses cas_hits cas_badval
+        touch_hits touch_misses store_too_large store_no_memory auth_cmds auth_errors idle_kicks
+        bytes_read bytes_written);
+    lines
+        .line("limit_maxbytes", node.memory_limit_bytes.load(Ordering::Relaxed))
+        .line("accepting_conns", u8::from(node.is_accepting()))
+        .line("listen_disabled_num", totals.listen_disabled)
+        .line("time_in_listen_disabled_us", totals.listen_disabled_us)
+        .line("threads", node.config.threads)
+        .line("conn_yields", totals.conn_yields);
+}
+
+/// What memcached's background threads report: index, slabs, crawler and watchers.
+fn background_work(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
+    let watch = node.watchers.counts();
+    lines
+        .line("hash_bytes", store.index_bytes)
+        .line(
+            "hash_power_level",
+            (store.index_bytes / INDEX_LINE_BYTES).max(1).ilog2(),
+        )
+        .zeros("hash_is_expanding")
+        .zeros("slab_reassign_rescues slab_reassign_chunk_rescues slab_reassign_inline_reclaim")
+        .zeros("slab_reassign_busy_items slab_reassign_busy_deletes slab_reassign_busy_nomem")
+        .line("slab_reassign_last_busy_status", "none")
+        .zeros("slab_reassign_running slabs_moved")
+        .zeros("lru_crawler_running lru_crawler_starts lru_maintainer_juggles")
+        .zeros("malloc_fails log_worker_dropped")
+        .line("log_worker_written", watch.events)
+        .line("log_watcher_skipped", watch.skipped)
+        .line("log_watcher_sent", watch.sent)
+        .line("log_watchers", watch.watchers)
+        .zeros("unexpected_napi_ids round_robin_fallback");
+}
+
+fn items(store: &StoreCounters, lines: &mut Lines<'_>) {
+    lines
+        .line("bytes", store.item_bytes)
+        .line("curr_items", store.items)
+        .line("total_items", store.items_stored)
+        .line("total_malloced", store.used_bytes)
+        .zeros("slab_global_page_pool");
+    fields!(lines, store; expired_unfetched evicted_unfetched);
+    lines
+        .line(
+            "evicted_active",
+            store.evicted.saturating_sub(store.evicted_unfetched),
+        )
+        .line("evictions", store.evicted)
+        .line("reclaimed", store.expired + store.flushed)
+        .line("crawler_reclaimed", store.expired + store.flushed)
+        .zeros("crawler_items_checked lrutail_reflocked")
+        .line("moves_to_warm", store.moved)
+        .zeros("moves_to_cold moves_within_lru direct_reclaims lru_bumps_dropped");
 }
 
 /// Bytes of the index for each place in it (`hash_power_level` is the logarithm of their number).

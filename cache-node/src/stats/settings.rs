@@ -10,12 +10,25 @@ use super::lines::Lines;
 use crate::config::{OverLimit, Protocol, TlsConfig, TlsVersion};
 use crate::node::Node;
 
-/// `stats settings`.
+/// `stats settings`. The lines are in memcached's order.
 pub(super) fn settings(node: &Node, out: &mut BytesMut) {
     let config = &node.config;
-    let first = config.listen.first();
-    let idle_timeout = config.idle_timeout.map_or(0, |timeout| timeout.as_secs());
     let mut lines = Lines::new(out);
+    flags(node, &mut lines);
+    extended_options(node, &mut lines);
+    if let Some(tls) = &config.tls {
+        tls_settings(tls, &mut lines);
+    }
+    lines
+        .zeros("num_napi_ids")
+        .line("client_flags_size", size_of::<u32>())
+        .line("hearth_ttl_jitter_permille", config.ttl_jitter.permille);
+}
+
+/// What memcached's flags of one letter set.
+fn flags(node: &Node, lines: &mut Lines<'_>) {
+    let config = &node.config;
+    let first = config.listen.first();
     lines
         .line("maxbytes", node.memory_limit_bytes.load(Ordering::Relaxed))
         .line("maxconns", config.connections_max)
@@ -62,7 +75,14 @@ pub(super) fn settings(node: &Node, out: &mut BytesMut) {
             node.users.is_some() || config.accept_any_login,
         )
         .on("auth_enabled_ascii", node.users.is_some())
-        .line("item_size_max", config.item_size_max_bytes)
+        .line("item_size_max", config.item_size_max_bytes);
+}
+
+/// What memcached's `-o` sets, except the details of TLS.
+fn extended_options(node: &Node, lines: &mut Lines<'_>) {
+    let config = &node.config;
+    let idle_timeout = config.idle_timeout.map_or(0, |timeout| timeout.as_secs());
+    lines
         .on("maxconns_fast", config.over_limit == OverLimit::Refuse)
         .line("hashpower_init", 0)
         .on("slab_reassign", false)
@@ -88,13 +108,6 @@ pub(super) fn settings(node: &Node, out: &mut BytesMut) {
         .on("track_sizes", true)
         .on("inline_ascii_response", false)
         .on("ssl_enabled", node.tls.is_some());
-    if let Some(tls) = &config.tls {
-        tls_settings(tls, &mut lines);
-    }
-    lines
-        .zeros("num_napi_ids")
-        .line("client_flags_size", size_of::<u32>())
-        .line("hearth_ttl_jitter_permille", config.ttl_jitter.permille);
 }
 
 fn tls_settings(tls: &TlsConfig, lines: &mut Lines<'_>) {
