@@ -23,6 +23,38 @@ pub(crate) fn bind(
     give_up_root: impl FnOnce() -> Result<(), StartError>,
 ) -> Result<Bound, StartError> {
     raise_file_limit(&mut config);
+    let (tcp, listen) = bind_tcp(&config)?;
+    let unix = config
+        .unix
+        .clone()
+        .map(|unix| unix_listener(&unix, config.backlog).map(|listener| (listener, unix)))
+        .transpose()?;
+    let admin = config.admin.map(|address| {
+        listener(address, 128, Sharing::Alone).map_err(|error| StartError::listen(address, error))
+    });
+    let admin = admin.transpose()?;
+    let admin_address = admin.as_ref().and_then(|admin| admin.local_addr().ok());
+    let listeners = describe(&tcp, &listen, unix.as_ref());
+    let addresses = listen.iter().map(|listen| listen.address).collect();
+    config.listen = listen;
+    let clock = Clock::system();
+    let secrets = Secrets::read(&config, clock.now())?;
+    give_up_root()?;
+    let mut node = Node::new(config, secrets, clock)?;
+    node.listeners = listeners;
+    let node = Arc::new(node);
+    Ok(Bound {
+        node,
+        addresses,
+        admin_address,
+        tcp,
+        unix,
+        admin,
+    })
+}
+
+/// Returns the listeners of each worker, and their addresses with the ports that they got.
+fn bind_tcp(config: &Config) -> Result<(Vec<Vec<BoundListener>>, Vec<Listen>), StartError> {
     let mut tcp: Vec<Vec<BoundListener>> = (0..config.threads).map(|_| Vec::new()).collect();
     let mut listen = Vec::new();
     for wanted in &config.listen {
@@ -54,47 +86,31 @@ pub(crate) fn bind(
         }
         listen.push(Listen { address, transport });
     }
-    let unix = config
-        .unix
-        .clone()
-        .map(|unix| unix_listener(&unix, config.backlog).map(|listener| (listener, unix)))
-        .transpose()?;
-    let admin = config.admin.map(|address| {
-        listener(address, 128, Sharing::Alone).map_err(|error| StartError::listen(address, error))
-    });
-    let admin = admin.transpose()?;
-    let admin_address = admin.as_ref().and_then(|admin| admin.local_addr().ok());
-    // All workers listen on the same addresses; each is told once.
+    Ok((tcp, listen))
+}
+
+/// The listeners as `stats conns` lists them.
+fn describe(
+    tcp: &[Vec<BoundListener>],
+    listen: &[Listen],
+    unix: Option<&(UnixListener, UnixSocket)>,
+) -> Vec<Listener> {
+    // All workers listen on the same addresses; each is listed once.
     let mut listeners: Vec<Listener> = tcp.first().map_or_else(Vec::new, |listeners| {
         let numbers = listeners.iter().map(|door| door.listener.as_raw_fd());
         numbers
-            .zip(&listen)
+            .zip(listen)
             .map(|(number, listen)| Listener {
                 number,
                 address: tcp_name(&listen.address),
             })
             .collect()
     });
-    listeners.extend(unix.iter().map(|(listener, unix)| Listener {
+    listeners.extend(unix.map(|(listener, unix)| Listener {
         number: listener.as_raw_fd(),
         address: format!("unix:{}", unix.path.display()),
     }));
-    let addresses = listen.iter().map(|listen| listen.address).collect();
-    config.listen = listen;
-    let clock = Clock::system();
-    let secrets = Secrets::read(&config, clock.now())?;
-    give_up_root()?;
-    let mut node = Node::new(config, secrets, clock)?;
-    node.listeners = listeners;
-    let node = Arc::new(node);
-    Ok(Bound {
-        node,
-        addresses,
-        admin_address,
-        tcp,
-        unix,
-        admin,
-    })
+    listeners
 }
 
 /// Whether every address could be bound, if nobody used it.
