@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use crate::clock::Clock;
 use crate::envelope::{Envelope, PACKET_MAX, Refused};
-use crate::member::Gossip;
+use crate::member::{Gossip, Now};
 use crate::node::gossip_port;
 use crate::reach::{Role, has_moved, listen};
 use crate::roster::{Member, Roster};
@@ -154,44 +154,19 @@ async fn take_part(
             tell: tell.clone(),
             told: Duration::ZERO,
         };
-        let mut look_around = interval(LOOK_AROUND);
-        let mut has_complained = false;
-        let mut is_leaving = false;
-        loop {
-            part.send().await;
-            tokio::select! {
-                order = orders.recv() => match order {
-                    Some(Order::Leave) => {
-                        is_leaving = true;
-                        part.gossip.leave(clock.now());
-                    }
-                    Some(Order::End) | None => {
-                        part.gossip.end(clock.now());
-                        return part.send().await;
-                    }
-                },
-                Ok(()) = seeds.changed() => part.gossip.seeded(seeds.borrow_and_update().clone()),
-                // Who goes does not join again.
-                _ = look_around.tick(), if !is_leaving => {
-                    let is_elsewhere = has_moved(terms.role, me.address().ip(), &seeds.borrow());
-                    if is_elsewhere || clock.now().was_set_since(begun) {
-                        break;
-                    }
-                    let others = seeds.borrow().iter().any(|seed| *seed != me.address());
-                    let is_alone = others && part.tell.borrow().is_empty();
-                    if is_alone && !has_complained && clock.now().monotonic > begun.monotonic + ALONE {
-                        has_complained = true;
-                        warn!(seeds = ?*seeds.borrow(), "nobody answers gossip: are they there, and does UDP pass both ways?");
-                    }
-                }
-                _ = part.socket.readable() => {}
-                () = sleep_until(clock.at(part.gossip.next_wakeup()).into()) => {}
-            }
-            // What came in is read before anybody is judged for not having answered.
-            part.receive();
-            part.wake();
+        match part.run(terms.role, begun, &mut orders, &mut seeds).await {
+            Outcome::Ended => return,
+            Outcome::Rejoin => {}
         }
     }
+}
+
+/// Why a member stopped using its socket.
+enum Outcome {
+    /// The membership is over.
+    Ended,
+    /// The machine has another address, or its clock was set.
+    Rejoin,
 }
 
 struct Part {
@@ -207,6 +182,56 @@ struct Part {
 }
 
 impl Part {
+    /// Handles packets, timers and orders for the member that started at `begun`.
+    async fn run(
+        &mut self,
+        role: Role,
+        begun: Now,
+        orders: &mut mpsc::Receiver<Order>,
+        seeds: &mut watch::Receiver<Vec<SocketAddr>>,
+    ) -> Outcome {
+        let clock = self.clock;
+        let address = self.gossip.me().address();
+        let mut look_around = interval(LOOK_AROUND);
+        let mut has_complained = false;
+        let mut is_leaving = false;
+        loop {
+            self.send().await;
+            tokio::select! {
+                order = orders.recv() => match order {
+                    Some(Order::Leave) => {
+                        is_leaving = true;
+                        self.gossip.leave(clock.now());
+                    }
+                    Some(Order::End) | None => {
+                        self.gossip.end(clock.now());
+                        self.send().await;
+                        return Outcome::Ended;
+                    }
+                },
+                Ok(()) = seeds.changed() => self.gossip.seeded(seeds.borrow_and_update().clone()),
+                // Who goes does not join again.
+                _ = look_around.tick(), if !is_leaving => {
+                    let is_elsewhere = has_moved(role, address.ip(), &seeds.borrow());
+                    if is_elsewhere || clock.now().was_set_since(begun) {
+                        return Outcome::Rejoin;
+                    }
+                    let others = seeds.borrow().iter().any(|seed| *seed != address);
+                    let is_alone = others && self.tell.borrow().is_empty();
+                    if is_alone && !has_complained && clock.now().monotonic > begun.monotonic + ALONE {
+                        has_complained = true;
+                        warn!(seeds = ?*seeds.borrow(), "nobody answers gossip: are they there, and does UDP pass both ways?");
+                    }
+                }
+                _ = self.socket.readable() => {}
+                () = sleep_until(clock.at(self.gossip.next_wakeup()).into()) => {}
+            }
+            // What came in is read before anybody is judged for not having answered.
+            self.receive();
+            self.wake();
+        }
+    }
+
     async fn send(&mut self) {
         for (to, packet) in self.gossip.take_packets() {
             // What is lost is sent again.
