@@ -58,7 +58,7 @@ pub enum ProtocolError {
     /// The `M` flag of `ma` names no mode.
     #[error("invalid mode for ma")]
     InvalidArithMode,
-    /// A value longer than [`Limits::value_len_bytes`](crate::Limits::value_len_bytes).
+    /// A value longer than [`RequestLimits::value_len_bytes`](crate::RequestLimits::value_len_bytes).
     #[error("value over the size limit")]
     ValueTooLarge,
     /// No LF within the line limit: there is no telling where the next command would start.

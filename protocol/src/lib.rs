@@ -9,9 +9,9 @@
 //!
 //! ```
 //! use bytes::{Buf, BytesMut};
-//! use protocol::{Limits, Request, RequestDecoder, Step, encode};
+//! use protocol::{RequestLimits, Request, RequestDecoder, Step, encode};
 //!
-//! let mut decoder = RequestDecoder::new(Limits::default());
+//! let mut decoder = RequestDecoder::new(RequestLimits::default());
 //! let mut input = BytesMut::from(&b"set k 5 0 3\r\nabc\r\nget k\r\nfoo\r\nget"[..]);
 //! let mut output = BytesMut::new();
 //! loop {
@@ -48,7 +48,7 @@
 //! What is refused, with which words, and where reading goes on afterwards is memcached 1.6.45's; its bugs are not.
 //! `corpus/` holds every rule as a case. Where memcached leaves the outcome to how a line arrives (one of 2049 bytes or
 //! more), we decide: such a line closes the connection, unless it is a retrieval, which may be as long as
-//! [`Limits::get_line_len_bytes`].
+//! [`RequestLimits::get_line_len_bytes`].
 #![warn(missing_docs, clippy::indexing_slicing)]
 
 mod error;
@@ -79,9 +79,13 @@ pub use decoder::{RequestDecoder, ResponseDecoder, ResponseStep, Step, request, 
 pub use error::ProtocolError;
 pub use exptime::{Expiry, Exptime, UnixSeconds};
 pub use key::{Key, KeyError};
-pub use limits::Limits;
+pub use limits::RequestLimits;
 pub use request::{
     Admin, AdminVerb, Arith, ArithVerb, Delete, FlushAll, Get, Keys, KeysBuf, KeysIter, Request, Store,
     StoreVerb, Touch, Verbosity,
 };
 pub use response::Response;
+
+/// The former name of [`RequestLimits`].
+#[doc(hidden)]
+pub type Limits = RequestLimits;

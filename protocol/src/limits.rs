@@ -13,7 +13,7 @@ pub(crate) const BLOCK_LEN_MAX: usize = 2_147_483_645;
 
 /// The bounds of one [`RequestDecoder`](crate::RequestDecoder). `Default` gives memcached's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct RequestLimits {
     /// The longest value taken, in bytes (`-I`). A longer one is thrown away as it arrives and answered with
     /// `SERVER_ERROR object too large for cache`.
     pub value_len_bytes: usize,
@@ -23,7 +23,7 @@ pub struct Limits {
     pub get_line_len_bytes: usize,
 }
 
-impl Limits {
+impl RequestLimits {
     /// memcached's item limit, and so its largest value: 1 MiB (`-I`).
     pub const VALUE_LEN_BYTES: usize = 1024 * 1024;
     /// memcached's line limit: 2048 bytes.
@@ -32,12 +32,20 @@ impl Limits {
     pub const GET_LINE_LEN_BYTES: usize = 8 * 1024 * 1024;
 }
 
-impl Default for Limits {
+impl Default for RequestLimits {
     fn default() -> Self {
         Self {
             value_len_bytes: Self::VALUE_LEN_BYTES,
             line_len_bytes: Self::LINE_LEN_BYTES,
             get_line_len_bytes: Self::GET_LINE_LEN_BYTES,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_former_name_still_works() {
+        assert_eq!(crate::Limits::default(), crate::RequestLimits::default());
     }
 }

@@ -2,14 +2,14 @@
 
 use protocol::testing::corpus::{Case, Outcome, cases};
 use protocol::testing::{Cut, Event, check_replies, check_requests, check_round_trip, replies, requests};
-use protocol::{Limits, ResponseDecoder};
+use protocol::{RequestLimits, ResponseDecoder};
 
 const REQUESTS: &str = include_str!("../corpus/requests.txt");
 const REPLIES: &str = include_str!("../corpus/replies.txt");
 
 /// The outcomes of a client's bytes; whether a rest is left over is told by what was consumed.
 fn request_outcomes(input: &[u8]) -> Vec<Outcome> {
-    let (events, left) = requests(input, Limits::default(), Cut::Whole);
+    let (events, left) = requests(input, RequestLimits::default(), Cut::Whole);
     let mut outcomes: Vec<Outcome> = events
         .into_iter()
         .map(|event| match event {

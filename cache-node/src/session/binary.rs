@@ -8,7 +8,7 @@ use protocol::binary::{
     Command, Operation, Request, RequestDecoder, Status as Reply, Step, Store, Tag, encode,
 };
 use protocol::meta::SetMode;
-use protocol::{Exptime, Key, Limits};
+use protocol::{Exptime, Key, RequestLimits};
 use tracing::{Level, enabled, trace, warn};
 
 use super::observe::{Action, report, too_large};
@@ -21,7 +21,7 @@ use crate::store::{Item, Read};
 #[derive(Debug)]
 pub(super) struct Talk {
     decoder: RequestDecoder,
-    limits: Limits,
+    limits: RequestLimits,
     /// What a client that has yet to say who it is has said so far.
     login: Option<Exchange>,
 }
@@ -39,11 +39,11 @@ fn log_request(client: i32, request: &Request<'_>) {
 }
 
 impl Talk {
-    pub(super) fn new(limits: Limits, must_log_in: bool) -> Self {
+    pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
         // Nothing that a stranger sends is worth keeping.
         let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
         Self {
-            decoder: RequestDecoder::new(Limits {
+            decoder: RequestDecoder::new(RequestLimits {
                 value_len_bytes,
                 ..limits
             }),

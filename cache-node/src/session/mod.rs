@@ -7,7 +7,7 @@ pub(crate) mod stream;
 mod text;
 
 use bytes::BytesMut;
-use protocol::Limits;
+use protocol::RequestLimits;
 use protocol::binary::MAGIC;
 
 use crate::config::Protocol;
@@ -101,9 +101,9 @@ impl Speaks {
     #[cold]
     fn begin(cx: &Context<'_>, first: u8) -> Option<Self> {
         let config = &cx.node.config;
-        let limits = Limits {
+        let limits = RequestLimits {
             value_len_bytes: usize::try_from(config.item_size_max_bytes).unwrap_or(usize::MAX),
-            ..Limits::default()
+            ..RequestLimits::default()
         };
         let must_log_in = cx.node.users.is_some();
         match (config.protocol, first) {

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use bytes::BytesMut;
-use protocol::{Limits, Request, RequestDecoder, ResponseDecoder, ResponseStep, Step, encode};
+use protocol::{Request, RequestDecoder, RequestLimits, ResponseDecoder, ResponseStep, Step, encode};
 
 /// What is measured: some bytes holding `messages` messages (or keys), and the work done on them.
 pub(crate) struct Case {
@@ -119,7 +119,7 @@ fn decode_multiget(input: &[u8], _out: &mut BytesMut) {
 
 /// A decoder past its first byte, as all but the first request of a connection find it.
 fn started() -> RequestDecoder {
-    let mut decoder = RequestDecoder::new(Limits::default());
+    let mut decoder = RequestDecoder::new(RequestLimits::default());
     black_box(decoder.next(b"mn\r\n"));
     decoder
 }

@@ -4,7 +4,7 @@ use super::request::{Arith, Command, Operation, Request, Store, Tag};
 use super::{HEADER_LEN, MAGIC, Status};
 use crate::exptime::Exptime;
 use crate::key::Key;
-use crate::limits::Limits;
+use crate::limits::RequestLimits;
 use crate::meta::SetMode;
 
 /// Reads requests from a client's bytes, the first of which is [`MAGIC`].
@@ -83,7 +83,7 @@ const fn fits(operation: Operation, extras: usize, key: usize, value: usize) -> 
 impl RequestDecoder {
     /// A decoder at the start of a connection. Of the limits only that of values has a meaning here.
     #[must_use]
-    pub const fn new(limits: Limits) -> Self {
+    pub const fn new(limits: RequestLimits) -> Self {
         Self {
             value_len_bytes: limits.value_len_bytes,
             skip: 0,

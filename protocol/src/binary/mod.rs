@@ -5,10 +5,10 @@
 //!
 //! ```
 //! use bytes::{Buf, BytesMut};
-//! use protocol::Limits;
+//! use protocol::RequestLimits;
 //! use protocol::binary::{Command, RequestDecoder, Status, Step, encode};
 //!
-//! let mut decoder = RequestDecoder::new(Limits::default());
+//! let mut decoder = RequestDecoder::new(RequestLimits::default());
 //! let mut input = BytesMut::from(&b"\x80\x00\0\x01\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\0k"[..]);
 //! let mut output = BytesMut::new();
 //! while let Step::Request { request, consumed } = decoder.next(&input) {

@@ -2,7 +2,7 @@
 
 use super::{Block, block, line};
 use crate::error::ProtocolError;
-use crate::limits::{GET_LEADING_BLANKS_MAX, Limits};
+use crate::limits::{GET_LEADING_BLANKS_MAX, RequestLimits};
 use crate::meta::{self, MetaKey};
 use crate::parse::hot::{self, Verb};
 use crate::parse::{self, Command};
@@ -18,7 +18,7 @@ use crate::request::{Get, Request, Store};
 /// ```
 #[derive(Debug)]
 pub struct RequestDecoder {
-    limits: Limits,
+    limits: RequestLimits,
     state: State,
 }
 
@@ -101,7 +101,7 @@ const BINARY_MAGIC: u8 = 0x80;
 impl RequestDecoder {
     /// A decoder at the start of a connection.
     #[must_use]
-    pub const fn new(limits: Limits) -> Self {
+    pub const fn new(limits: RequestLimits) -> Self {
         Self {
             limits,
             state: State::Start,
@@ -110,7 +110,7 @@ impl RequestDecoder {
 
     /// The bounds it was made with.
     #[must_use]
-    pub const fn limits(&self) -> Limits {
+    pub const fn limits(&self) -> RequestLimits {
         self.limits
     }
 
@@ -400,7 +400,7 @@ impl RequestDecoder {
 #[must_use]
 pub fn request(bytes: &[u8]) -> Option<Request<'_>> {
     // It is there: nothing has to be bounded any more.
-    let limits = Limits {
+    let limits = RequestLimits {
         value_len_bytes: bytes.len(),
         line_len_bytes: bytes.len(),
         get_line_len_bytes: bytes.len(),

@@ -2,10 +2,10 @@
 
 use super::Cut;
 use crate::binary::{RequestDecoder, Step};
-use crate::limits::Limits;
+use crate::limits::RequestLimits;
 
 /// What a decoder found, spelled out, and whether the input ends inside a request. Skipped pieces are left out.
-fn frames(input: &[u8], limits: Limits, cut: Cut) -> (Vec<String>, bool) {
+fn frames(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<String>, bool) {
     let mut decoder = RequestDecoder::new(limits);
     let (mut found, mut start, mut awaited) = (Vec::new(), 0, 0);
     for end in cut.ends(input.len()) {
@@ -61,11 +61,11 @@ fn frames(input: &[u8], limits: Limits, cut: Cut) -> (Vec<String>, bool) {
 /// # Panics
 /// If one of these does not hold.
 pub fn check_frames(input: &[u8]) {
-    let small = Limits {
+    let small = RequestLimits {
         value_len_bytes: 10,
-        ..Limits::default()
+        ..RequestLimits::default()
     };
-    for limits in [Limits::default(), small] {
+    for limits in [RequestLimits::default(), small] {
         let whole = frames(input, limits, Cut::Whole);
         let seed = input.iter().fold(input.len() as u64, |seed, byte| {
             seed.rotate_left(5) ^ u64::from(*byte)

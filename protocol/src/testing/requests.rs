@@ -6,7 +6,7 @@ use super::Cut;
 use crate::decoder::{RequestDecoder, Step};
 use crate::encode;
 use crate::error::ProtocolError;
-use crate::limits::Limits;
+use crate::limits::RequestLimits;
 
 /// Something that a decoder found, on its own legs. Skipped pieces are left out: how many there are depends on how
 /// the bytes came.
@@ -23,7 +23,7 @@ pub enum Event {
 }
 
 /// Limits small enough that short inputs reach them.
-const SMALL: Limits = Limits {
+const SMALL: RequestLimits = RequestLimits {
     value_len_bytes: 40,
     line_len_bytes: 100,
     get_line_len_bytes: 200,
@@ -35,14 +35,14 @@ const SMALL: Limits = Limits {
 /// # Panics
 /// If a step breaks its promise.
 #[must_use]
-pub fn requests(input: &[u8], limits: Limits, cut: Cut) -> (Vec<Event>, bool) {
+pub fn requests(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<Event>, bool) {
     events(input, limits, cut, RequestDecoder::next)
 }
 
 /// How a decoder looks at its input.
 type Next = for<'a> fn(&mut RequestDecoder, &'a [u8]) -> Step<'a>;
 
-fn events(input: &[u8], limits: Limits, cut: Cut, next: Next) -> (Vec<Event>, bool) {
+fn events(input: &[u8], limits: RequestLimits, cut: Cut, next: Next) -> (Vec<Event>, bool) {
     let mut decoder = RequestDecoder::new(limits);
     let mut events = Vec::new();
     let mut start = 0;
@@ -110,7 +110,7 @@ fn events(input: &[u8], limits: Limits, cut: Cut, next: Next) -> (Vec<Event>, bo
 /// # Panics
 /// If one of these does not hold.
 pub fn check_requests(input: &[u8]) {
-    for limits in [Limits::default(), SMALL] {
+    for limits in [RequestLimits::default(), SMALL] {
         let whole = requests(input, limits, Cut::Whole);
         assert_eq!(
             whole,
@@ -131,7 +131,7 @@ pub fn check_requests(input: &[u8]) {
             let Event::Request { plain, .. } = event else {
                 continue;
             };
-            let again = requests(plain, Limits::default(), Cut::Whole);
+            let again = requests(plain, RequestLimits::default(), Cut::Whole);
             let expected = Event::Request {
                 plain: plain.clone(),
                 wire: plain.clone(),

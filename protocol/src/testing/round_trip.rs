@@ -6,7 +6,7 @@ use crate::decoder::{RequestDecoder, ResponseDecoder, ResponseStep, Step};
 use crate::encode;
 use crate::exptime::Exptime;
 use crate::key::Key;
-use crate::limits::Limits;
+use crate::limits::RequestLimits;
 use crate::meta::{self, Flags, MetaKey};
 use crate::request::{
     Admin, AdminVerb, Arith, ArithVerb, Delete, FlushAll, Get, Keys, Request, Store, StoreVerb, Touch,
@@ -174,7 +174,7 @@ fn check_meta(source: &mut Source<'_>, wire_flags: &[u8]) {
     } else {
         encode::meta::end(&mut out);
     }
-    match RequestDecoder::new(Limits::default()).next(&out) {
+    match RequestDecoder::new(RequestLimits::default()).next(&out) {
         Step::Request { request, consumed } => {
             assert_eq!(consumed, out.len());
             comes_back(&request);
@@ -188,7 +188,7 @@ fn check_meta(source: &mut Source<'_>, wire_flags: &[u8]) {
 fn comes_back(request: &Request<'_>) {
     let mut out = BytesMut::new();
     encode::request::request(&mut out, request);
-    let step = RequestDecoder::new(Limits::default()).next(&out);
+    let step = RequestDecoder::new(RequestLimits::default()).next(&out);
     assert_eq!(
         step,
         Step::Request {

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use login::text::{self, Attempt};
 use protocol::encode::response as reply;
 use protocol::meta::{KeyScratch, SetMode};
-use protocol::{Get, Limits, ProtocolError, Request, RequestDecoder, Step, Store, StoreVerb};
+use protocol::{Get, ProtocolError, Request, RequestDecoder, RequestLimits, Step, Store, StoreVerb};
 use tracing::{Level, enabled, trace};
 
 use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
@@ -29,7 +29,7 @@ pub(super) struct Talk {
 }
 
 impl Talk {
-    pub(super) fn new(limits: Limits, must_log_in: bool) -> Self {
+    pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
         Self {
             decoder: RequestDecoder::new(limits),
             keys_answered: 0,
