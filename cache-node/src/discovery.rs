@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
-use gossip::{Member, Standing};
+use gossip::{GossipPeer, Standing};
 use parking_lot::Mutex;
 
 /// How long a node that has just started may know nobody of its cluster, seconds. A client that took over the list of
@@ -25,7 +25,7 @@ pub(crate) struct View<'a> {
     /// This node, as the client reaches it.
     pub(crate) own: Option<SocketAddr>,
     /// The others of its cluster; `None` if it is in none.
-    pub(crate) members: Option<&'a [Member]>,
+    pub(crate) members: Option<&'a [GossipPeer]>,
     /// Seconds since the node started.
     pub(crate) uptime: u64,
     /// Unix time in seconds.
@@ -56,7 +56,7 @@ impl Discovery {
 }
 
 /// The servers among the members that can be used, in order.
-fn servers_of(members: &[Member]) -> Vec<SocketAddr> {
+fn servers_of(members: &[GossipPeer]) -> Vec<SocketAddr> {
     let usable = members
         .iter()
         .filter(|member| matches!(member.standing, Standing::Alive | Standing::Suspected));

@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use gossip::{Membership, Role, Terms};
+use gossip::{GossipConfig, Membership, Role};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::runtime::Builder;
@@ -27,7 +27,7 @@ pub(super) fn run(gossip: &Gossip, server: SocketAddr, ready: impl FnOnce()) -> 
         true => Role::Server((Ipv4Addr::UNSPECIFIED, server.port()).into()),
         false => Role::Server(server),
     };
-    let terms = Terms {
+    let gossip_config = GossipConfig {
         cluster: gossip.cluster.clone(),
         key: cluster_key(gossip).map_err(NodeError::from)?,
         seeds: gossip.seeds.clone(),
@@ -41,7 +41,7 @@ pub(super) fn run(gossip: &Gossip, server: SocketAddr, ready: impl FnOnce()) -> 
         let mut joined = None;
         tokio::select! {
             () = stop => info!("stopping: received a signal"),
-            () = speak_for(server, &terms, &mut joined) => {}
+            () = speak_for(server, &gossip_config, &mut joined) => {}
         }
         let Some(membership) = joined else { return };
         if !gossip.leave_timeout.is_zero() {
@@ -57,14 +57,14 @@ pub(super) fn run(gossip: &Gossip, server: SocketAddr, ready: impl FnOnce()) -> 
 }
 
 /// Joins when the server answers, and ends the membership when it no longer does.
-async fn speak_for(server: SocketAddr, terms: &Terms, joined: &mut Option<Membership>) {
+async fn speak_for(server: SocketAddr, gossip_config: &GossipConfig, joined: &mut Option<Membership>) {
     let mut silent = 0;
     loop {
         match answers(server).await {
             true => {
                 silent = 0;
                 if joined.is_none() {
-                    let (membership, part) = gossip::join(terms.clone());
+                    let (membership, part) = gossip::join(gossip_config.clone());
                     tokio::spawn(part);
                     *joined = Some(membership);
                 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use gossip::{Membership, Role, Standing, Terms};
+use gossip::{GossipConfig, Membership, Role, Standing};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -151,7 +151,7 @@ fn join_cluster(node: &Node) {
     let (Some(gossip), Some(listen)) = (&node.config.gossip, listen) else {
         return;
     };
-    let (membership, part) = gossip::join(Terms {
+    let (membership, part) = gossip::join(GossipConfig {
         cluster: gossip.cluster.clone(),
         key: node.cluster_key.clone(),
         seeds: gossip.seeds.clone(),

@@ -25,5 +25,24 @@ mod figures;
 pub use envelope::cluster_name;
 pub use figures::Figures;
 pub use reach::Role;
-pub use roster::{Member, Standing};
-pub use shell::{Membership, Terms, join};
+pub use roster::{GossipPeer, Standing};
+pub use shell::{GossipConfig, Membership, join};
+
+/// The former name of [`GossipPeer`].
+#[doc(hidden)]
+pub type Member = GossipPeer;
+
+/// The former name of [`GossipConfig`].
+#[doc(hidden)]
+pub type Terms = GossipConfig;
+
+#[cfg(test)]
+mod tests {
+    use std::any::TypeId;
+
+    #[test]
+    fn the_former_names_still_work() {
+        assert_eq!(TypeId::of::<crate::Member>(), TypeId::of::<crate::GossipPeer>());
+        assert_eq!(TypeId::of::<crate::Terms>(), TypeId::of::<crate::GossipConfig>());
+    }
+}

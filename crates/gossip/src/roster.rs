@@ -47,9 +47,9 @@ impl Standing {
     }
 }
 
-/// One member.
+/// Another member of the cluster, as this member sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct GossipPeer {
     /// Where it gossips.
     pub address: SocketAddr,
     /// The server that it stands for; a router stands for none.
@@ -65,7 +65,7 @@ pub struct Member {
 
 /// Everybody but this member.
 #[derive(Debug, Default)]
-pub(crate) struct Roster(BTreeMap<SocketAddr, Member>);
+pub(crate) struct Roster(BTreeMap<SocketAddr, GossipPeer>);
 
 impl Roster {
     /// Takes note of what has changed, and tells the log; whether anything has. `told_by` sent what changed it.
@@ -91,7 +91,7 @@ impl Roster {
                 }
                 _ => {}
             }
-            let member = Member {
+            let member = GossipPeer {
                 address,
                 server,
                 standing,
@@ -110,11 +110,11 @@ impl Roster {
     }
 
     /// The list, with how far away each is now.
-    pub(crate) fn told(&self, gossip: &Gossip) -> Vec<Member> {
-        let told = |member: &Member| Member {
+    pub(crate) fn peers(&self, gossip: &Gossip) -> Vec<GossipPeer> {
+        let with_round_trip = |member: &GossipPeer| GossipPeer {
             round_trip: gossip.round_trip(member.address),
             ..member.clone()
         };
-        self.0.values().map(told).collect()
+        self.0.values().map(with_round_trip).collect()
     }
 }

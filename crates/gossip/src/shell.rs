@@ -17,7 +17,7 @@ use crate::envelope::{Envelope, PACKET_MAX, Refused};
 use crate::member::{Gossip, Now};
 use crate::node::gossip_port;
 use crate::reach::{Role, has_moved, listen};
-use crate::roster::{Member, Roster};
+use crate::roster::{GossipPeer, Roster};
 
 /// The port of a seed that has none: memcached's.
 const DEFAULT_PORT: u16 = 11211;
@@ -37,9 +37,9 @@ const ALONE: Duration = Duration::from_secs(15);
 /// How often the log says that a kind of packet was refused.
 const COMPLAINT_PAUSE: Duration = Duration::from_secs(60);
 
-/// What it takes to be a member.
+/// The settings with which a member joins a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct GossipConfig {
     pub cluster: String,
     /// The secret that all members share; empty: everybody may be one.
     pub key: Vec<u8>,
@@ -72,7 +72,7 @@ enum Order {
 /// A cluster as one of its members sees it. Dropping the last of its clones ends the membership.
 #[derive(Clone)]
 pub struct Membership {
-    members: watch::Receiver<Arc<Vec<Member>>>,
+    members: watch::Receiver<Arc<Vec<GossipPeer>>>,
     orders: mpsc::Sender<Order>,
     traffic: Arc<Traffic>,
 }
@@ -80,13 +80,13 @@ pub struct Membership {
 impl Membership {
     /// Everybody else.
     #[must_use]
-    pub fn members(&self) -> Arc<Vec<Member>> {
+    pub fn members(&self) -> Arc<Vec<GossipPeer>> {
         self.members.borrow().clone()
     }
 
     /// Wakes when members have changed, or their round trips are told anew.
     #[must_use]
-    pub fn changes(&self) -> watch::Receiver<Arc<Vec<Member>>> {
+    pub fn changes(&self) -> watch::Receiver<Arc<Vec<GossipPeer>>> {
         self.members.clone()
     }
 
@@ -107,11 +107,11 @@ impl Membership {
 }
 
 /// Joins a cluster. The future keeps the membership up, and ends with it.
-pub fn join(terms: Terms) -> (Membership, impl Future<Output = ()> + Send + 'static) {
+pub fn join(config: GossipConfig) -> (Membership, impl Future<Output = ()> + Send + 'static) {
     let (tell, members) = watch::channel(Arc::default());
     let (orders, ordered) = mpsc::channel(4);
     let traffic = Arc::<Traffic>::default();
-    let part = take_part(terms, tell, ordered, Arc::clone(&traffic));
+    let part = take_part(config, tell, ordered, Arc::clone(&traffic));
     (
         Membership {
             members,
@@ -123,26 +123,26 @@ pub fn join(terms: Terms) -> (Membership, impl Future<Output = ()> + Send + 'sta
 }
 
 async fn take_part(
-    terms: Terms,
-    tell: watch::Sender<Arc<Vec<Member>>>,
+    config: GossipConfig,
+    tell: watch::Sender<Arc<Vec<GossipPeer>>>,
     mut orders: mpsc::Receiver<Order>,
     traffic: Arc<Traffic>,
 ) {
     // Aborted with this future.
     let mut lookups = JoinSet::new();
     let (found, mut seeds) = watch::channel(Vec::new());
-    lookups.spawn(look_up(terms.seeds.clone(), found));
+    lookups.spawn(look_up(config.seeds.clone(), found));
     let clock = Clock::start();
     loop {
         let socket = tokio::select! {
-            socket = listen(terms.role, &mut seeds) => socket,
+            socket = listen(config.role, &mut seeds) => socket,
             // Nobody knows of us yet.
             () = async { while !matches!(orders.recv().await, None | Some(Order::End)) {} } => return,
         };
         let Some((socket, me)) = socket else { return };
-        info!(cluster = terms.cluster, udp = %me.address(), "gossip");
+        info!(cluster = config.cluster, udp = %me.address(), "gossip");
         let begun = clock.now();
-        let envelope = Envelope::new(&terms.cluster, &terms.key);
+        let envelope = Envelope::new(&config.cluster, &config.key);
         let known = seeds.borrow_and_update().clone();
         let mut part = Part {
             gossip: Gossip::new(me, envelope, known, rand::random(), begun),
@@ -154,7 +154,7 @@ async fn take_part(
             tell: tell.clone(),
             told: Duration::ZERO,
         };
-        match part.run(terms.role, begun, &mut orders, &mut seeds).await {
+        match part.run(config.role, begun, &mut orders, &mut seeds).await {
             Outcome::Ended => return,
             Outcome::Rejoin => {}
         }
@@ -177,7 +177,7 @@ struct Part {
     clock: Clock,
     socket: UdpSocket,
     traffic: Arc<Traffic>,
-    tell: watch::Sender<Arc<Vec<Member>>>,
+    tell: watch::Sender<Arc<Vec<GossipPeer>>>,
     told: Duration,
 }
 
@@ -269,7 +269,7 @@ impl Part {
         let has_changed = self.gossip.has_news() && self.roster.update(&self.gossip, told_by, now.unix);
         if has_changed || now.monotonic >= self.told + TELL {
             self.told = now.monotonic;
-            self.tell.send_replace(Arc::new(self.roster.told(&self.gossip)));
+            self.tell.send_replace(Arc::new(self.roster.peers(&self.gossip)));
         }
     }
 
