@@ -13,7 +13,7 @@
 //!           │                            └────────┼────────┘ cold: nothing is copied
 //!           └─────────────── fence ◀──────────────┘ given up
 //! ```
-//! A phase begins when all that route by the ring have confirmed the one before it: what they begin goes by it, and what
+//! A phase begins when all that route by the record have confirmed the one before it: what they begin goes by it, and what
 //! they began earlier has ended. So nobody is ever more than one phase away from anybody else. Only a cold change leaves `fence`
 //! as soon as all go by it: requests that began earlier can only have left something at O, which nobody reads any more.
 
@@ -103,7 +103,7 @@ impl Former {
 
 /// The servers of a pool, and the change of them that is under way.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Ring {
+pub struct ResizeRecord {
     /// [`FORMAT`] or [`FORMAT_OF_SEVERAL`].
     pub format: u32,
     /// Grows with every phase.
@@ -138,6 +138,10 @@ pub struct Ring {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
 }
+
+/// The former name of [`ResizeRecord`].
+#[doc(hidden)]
+pub type Ring = ResizeRecord;
 
 /// What is known of a phase when somebody asks whether it is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -184,7 +188,7 @@ impl fmt::Display for AlarmingLoss {
     }
 }
 
-impl Ring {
+impl ResizeRecord {
     /// A pool that has just been heard of: nobody knows what its servers hold.
     pub fn first(epoch: u64, hash: String, servers: Vec<Server>, cause: String) -> Self {
         Self {
@@ -347,7 +351,9 @@ pub fn addresses(servers: &[Server]) -> BTreeSet<String> {
 mod tests {
     use std::time::Duration;
 
-    use super::{AlarmingLoss, FENCE_MAX, FORMER_SERVERS_MAX, Phase, Progress, Ring, Server, addresses};
+    use super::{
+        AlarmingLoss, FENCE_MAX, FORMER_SERVERS_MAX, Phase, Progress, ResizeRecord, Server, addresses,
+    };
     use crate::server::Weight;
 
     fn servers(names: &str) -> Vec<Server> {
@@ -359,19 +365,24 @@ mod tests {
         names.split(' ').map(server).collect()
     }
 
-    fn told(ring: &Ring) -> String {
+    fn describe(record: &ResizeRecord) -> String {
         let names = |servers: &[Server]| {
             let names: Vec<&str> = servers.iter().map(|server| server.name.as_str()).collect();
             names.join("")
         };
-        format!("{} {}>{}", ring.phase.name(), names(&ring.old), names(&ring.new))
+        format!(
+            "{} {}>{}",
+            record.phase.name(),
+            names(&record.old),
+            names(&record.new)
+        )
     }
 
-    fn fence() -> Ring {
-        let mut ring = Ring::first(1, "h".to_owned(), servers("a b"), "flags".to_owned());
-        ring.unclean.clear();
-        ring.unproven.clear();
-        ring.fence("h".to_owned(), servers("b c"), "POST /topology".to_owned())
+    fn fence() -> ResizeRecord {
+        let mut record = ResizeRecord::first(1, "h".to_owned(), servers("a b"), "flags".to_owned());
+        record.unclean.clear();
+        record.unproven.clear();
+        record.fence("h".to_owned(), servers("b c"), "POST /topology".to_owned())
     }
 
     const DONE: Progress = Progress {
@@ -381,15 +392,15 @@ mod tests {
         lasted: Duration::ZERO,
     };
 
-    /// The phases from `ring` on, each as soon as it may begin.
-    fn way(mut ring: Ring) -> Vec<String> {
-        let mut way = vec![told(&ring)];
-        while let Some(next) = ring.next(&DONE) {
-            assert_eq!(next.epoch, ring.epoch + 1);
-            way.push(told(&next));
-            ring = next;
+    /// The phases from `record` on, each as soon as it may begin.
+    fn way(mut record: ResizeRecord) -> Vec<String> {
+        let mut way = vec![describe(&record)];
+        while let Some(next) = record.next(&DONE) {
+            assert_eq!(next.epoch, record.epoch + 1);
+            way.push(describe(&next));
+            record = next;
         }
-        way.push(format!("{:?}", ring.unclean));
+        way.push(format!("{:?}", record.unclean));
         way
     }
 
@@ -420,7 +431,7 @@ mod tests {
 
     #[test]
     fn a_cold_change_copies_nothing_and_waits_only_until_all_have_heard_of_it() {
-        let cold = Ring {
+        let cold = ResizeRecord {
             cold: true,
             ..fence()
         };
@@ -430,7 +441,7 @@ mod tests {
             ..DONE
         };
         let settle = cold.next(&unconfirmed).expect("all have heard of it");
-        assert_eq!(told(&settle), "settle ab>bc");
+        assert_eq!(describe(&settle), "settle ab>bc");
         assert_eq!(settle.epoch, cold.epoch + 2, "counted like a warm one");
         assert_eq!(settle.next(&unconfirmed), None, "O may still be written to");
         assert_eq!(way(settle)[1..], ["steady >bc", r#"{"a:1", "b:1"}"#]);
@@ -444,42 +455,45 @@ mod tests {
             ..unheard
         };
         assert_eq!(
-            cold.next(&late).map(|ring| told(&ring)),
+            cold.next(&late).map(|record| describe(&record)),
             Some("steady >ab".to_owned())
         );
     }
 
     /// As it was given to `server` by which lists; `any` if that is not known.
-    fn placed(ring: &Ring, server: &str) -> String {
-        let Some(lists) = ring.placed_by(&format!("{server}:1")) else {
+    fn placed(record: &ResizeRecord, server: &str) -> String {
+        let Some(lists) = record.placed_by(&format!("{server}:1")) else {
             return "any".to_owned();
         };
         let names = |list: &[Server]| list.iter().map(|server| server.name.as_str()).collect();
         lists.into_iter().map(names).collect::<Vec<String>>().join(" ")
     }
 
-    /// The ring once `of` has changed to these servers.
-    fn changed(of: &Ring, to: &str) -> Ring {
-        let mut ring = of.fence("h".to_owned(), servers(to), "test".to_owned());
-        while let Some(next) = ring.next(&DONE) {
-            ring = next;
+    /// The record once `of` has changed to these servers.
+    fn changed(of: &ResizeRecord, to: &str) -> ResizeRecord {
+        let mut record = of.fence("h".to_owned(), servers(to), "test".to_owned());
+        while let Some(next) = record.next(&DONE) {
+            record = next;
         }
-        ring
+        record
     }
 
     #[test]
     fn it_is_known_by_which_lists_servers_got_what_they_are_to_forget() {
-        let first = Ring::first(1, "h".to_owned(), servers("a b"), "flags".to_owned());
+        let first = ResizeRecord::first(1, "h".to_owned(), servers("a b"), "flags".to_owned());
         assert_eq!(placed(&first, "a"), "any", "nobody has looked at it yet");
         let clean = first.cleaned("a:1").cleaned("b:1");
-        let ring = changed(&changed(&clean, "b c"), "c d");
-        let of_all = ["a", "b", "c"].map(|server| placed(&ring, server));
+        let record = changed(&changed(&clean, "b c"), "c d");
+        let of_all = ["a", "b", "c"].map(|server| placed(&record, server));
         assert_eq!(of_all, ["ab", "ab bc", "bc"]);
-        let ring = changed(&ring.cleaned("b:1"), "b c");
-        let of_unclean = ["a", "c", "d"].map(|server| placed(&ring, server));
+        let record = changed(&record.cleaned("b:1"), "b c");
+        let of_unclean = ["a", "c", "d"].map(|server| placed(&record, server));
         assert_eq!(of_unclean, ["ab", "bc cd", "cd"]);
-        assert_eq!(placed(&ring.distrusted(), "c"), "any");
-        let written_by_an_older_release = Ring { former: None, ..ring };
+        assert_eq!(placed(&record.distrusted(), "c"), "any");
+        let written_by_an_older_release = ResizeRecord {
+            former: None,
+            ..record
+        };
         let next = changed(&written_by_an_older_release, "c e");
         assert_eq!(placed(&next, "c"), "any");
         assert_eq!(placed(&next, "b"), "bc", "it was clean");
@@ -491,15 +505,15 @@ mod tests {
             let names: Vec<String> = (first..first + 300).map(|number| format!("n{number}")).collect();
             names.join(" ")
         };
-        let mut ring = Ring::first(1, "h".to_owned(), servers(&many(0)), "flags".to_owned());
-        ring.unclean.clear();
+        let mut record = ResizeRecord::first(1, "h".to_owned(), servers(&many(0)), "flags".to_owned());
+        record.unclean.clear();
         for first in 1..20 {
-            ring = changed(&ring, &many(first));
+            record = changed(&record, &many(first));
         }
-        let former = ring.former.as_ref().expect("it is known");
+        let former = record.former.as_ref().expect("it is known");
         assert_eq!(former.lists.len(), FORMER_SERVERS_MAX / 300);
-        assert_eq!(placed(&ring, "n0"), "any", "it left too long ago");
-        assert_ne!(placed(&ring, "n317"), "any");
+        assert_eq!(placed(&record, "n0"), "any", "it left too long ago");
+        assert_ne!(placed(&record, "n317"), "any");
     }
 
     #[test]
@@ -534,7 +548,7 @@ mod tests {
         let next = |progress| {
             phases
                 .each_ref()
-                .map(|ring| ring.next(&progress).map(|next| next.phase))
+                .map(|record| record.next(&progress).map(|next| next.phase))
         };
         assert_eq!(next(unconfirmed), [None; 3]);
         assert_eq!(next(uncopied), [Some(Phase::Pull), None, Some(Phase::Steady)]);
@@ -552,6 +566,12 @@ mod tests {
             json,
             r#"{"format":1,"epoch":2,"phase":"fence","hash":"h","old":[{"name":"a","address":"a:1","weight":1.0},{"name":"b","address":"b:1","weight":1.0}],"new":[{"name":"b","address":"b:1","weight":1.0},{"name":"c","address":"c:1","weight":1.0}],"unclean":[],"cause":"POST /topology"}"#
         );
-        assert_eq!(serde_json::from_str::<Ring>(&json).unwrap(), fence());
+        assert_eq!(serde_json::from_str::<ResizeRecord>(&json).unwrap(), fence());
+    }
+
+    #[test]
+    fn the_former_name_still_works() {
+        let record = super::Ring { ..fence() };
+        assert_eq!(record, fence());
     }
 }

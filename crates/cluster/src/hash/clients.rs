@@ -8,7 +8,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::ketama::digests;
 use super::key_hash::{Murmur3, md5_words};
-use super::ring::{Ring, whole};
+use super::ring::{HashRing, whole};
 use super::twemproxy::without_default_port;
 use super::{jump, natural};
 use crate::server::Server;
@@ -92,7 +92,7 @@ pub(super) enum ClientPlacement {
     /// The hashes of `SERVER-`, to be drawn on with the key, and the servers' ranks by name, which decide a tie.
     Rendezvous(Box<[(Murmur3, usize)]>),
     Slots(Box<[u32]>, fn(&[u8]) -> u32),
-    Ring(Ring<u32>, fn(&[u8]) -> u32),
+    Ring(HashRing<u32>, fn(&[u8]) -> u32),
     /// The servers' positions in the order in which they are jumped over.
     Jump(Box<[u32]>),
 }
@@ -122,15 +122,15 @@ impl ClientPlacement {
                 let turned = points(client, servers)
                     .into_iter()
                     .map(|(at, owner)| (!at, owner));
-                Self::Ring(Ring::new(turned.collect()), |key| !crc32fast::hash(key))
+                Self::Ring(HashRing::new(turned.collect()), |key| !crc32fast::hash(key))
             }
             Client::SpymemcachedKetama | Client::XmemcachedKetama | Client::XmemcachedKetamaNginx => {
-                Self::Ring(Ring::new(points(client, servers)), |key| md5_words(key)[0])
+                Self::Ring(HashRing::new(points(client, servers)), |key| md5_words(key)[0])
             }
             Client::Enyim => Self::Ring(open_ring(points(client, servers)), |key| fnv1a(0, key)),
             Client::EnyimKetama => Self::Ring(open_ring(points(client, servers)), |key| md5_words(key)[0]),
             Client::EnyimCore => Self::Ring(open_ring(points(client, servers)), |key| fnv1a(FNV_START, key)),
-            Client::Swift => Self::Ring(Ring::new(points(client, servers)), swift_position),
+            Client::Swift => Self::Ring(HashRing::new(points(client, servers)), swift_position),
             Client::Loki => Self::Jump(natural::sorted(servers.iter().map(|server| server.name.as_str()))),
         }
     }
@@ -271,13 +271,13 @@ fn md5_start(text: &[u8]) -> u32 {
 
 /// Enyim's search closes no circle at its lower end: a key before the first point belongs to the last one, a key after
 /// the last point to the first.
-fn open_ring(mut points: Vec<(u32, u32)>) -> Ring<u32> {
+fn open_ring(mut points: Vec<(u32, u32)>) -> HashRing<u32> {
     let (first, last) = (points.iter().min().copied(), points.iter().max().copied());
     if let (Some((first, first_owner)), Some((last, last_owner))) = (first, last) {
         points.extend(first.checked_sub(1).map(|before| (before, last_owner)));
         points.extend((last < u32::MAX).then_some((u32::MAX, first_owner)));
     }
-    Ring::new(points)
+    HashRing::new(points)
 }
 
 const FNV_START: u32 = 0x811c_9dc5;

@@ -14,7 +14,7 @@ use super::kind::HashKind;
 use super::mcrouter_rendezvous::McrouterRendezvous;
 use super::modulo::{self, Modulo};
 use super::rendezvous::Rendezvous;
-use super::ring::{Ring, own_point_count, own_points, whole};
+use super::ring::{HashRing, own_point_count, own_points, whole};
 use super::topology::Topology;
 use super::{const_shard, jump, twemproxy};
 
@@ -29,8 +29,8 @@ pub struct Placement {
 #[derive(Debug, Clone)]
 enum Scheme {
     Rendezvous(Rendezvous),
-    Ring(Ring<u64>),
-    Ketama { ring: Ring<u32>, key_hash: KeyHash },
+    Ring(HashRing<u64>),
+    Ketama { ring: HashRing<u32>, key_hash: KeyHash },
     Modulo(Modulo),
     Jump { servers: u32 },
     Ch3 { servers: u32 },
@@ -56,11 +56,11 @@ impl Placement {
                 .hash
                 .ketama_points()
                 .expect("a scheme of the ketama family");
-            Ring::new(ketama::points(servers, flavour))
+            HashRing::new(ketama::points(servers, flavour))
         };
         let scheme = match topology.hash {
             HashKind::Rendezvous => Scheme::Rendezvous(Rendezvous::new(servers)),
-            HashKind::Ring { points } => Scheme::Ring(Ring::new(own_points(servers, points))),
+            HashKind::Ring { points } => Scheme::Ring(HashRing::new(own_points(servers, points))),
             HashKind::Ketama { .. } => Scheme::Ketama {
                 ring: ring(),
                 key_hash: KeyHash::Md5,

@@ -26,7 +26,7 @@ impl Position for u64 {
 
 /// Sorted points and whose they are.
 #[derive(Debug, Clone)]
-pub(super) struct Ring<P> {
+pub(super) struct HashRing<P> {
     points: Box<[P]>,
     owners: Box<[u32]>,
     /// How many of the highest bits index `sectors`.
@@ -35,7 +35,7 @@ pub(super) struct Ring<P> {
     sectors: Box<[u32]>,
 }
 
-impl<P: Position> Ring<P> {
+impl<P: Position> HashRing<P> {
     /// `points` as (position, server); at least one and no more than 2^31. Of two points at one position the first given
     /// wins, as a stable sort of the originals' continuum has it.
     pub(super) fn new(mut points: Vec<(P, u32)>) -> Self {
@@ -73,7 +73,7 @@ impl<P: Position> Ring<P> {
     }
 }
 
-impl Ring<u32> {
+impl HashRing<u32> {
     /// The exact share of the circle each of `servers` servers owns.
     pub(super) fn shares(&self, servers: usize) -> Vec<f64> {
         const CIRCLE: f64 = (1_u64 << 32) as f64;
@@ -81,7 +81,7 @@ impl Ring<u32> {
     }
 }
 
-impl Ring<u64> {
+impl HashRing<u64> {
     /// The share of the circle each of `servers` servers owns.
     #[expect(clippy::cast_precision_loss, reason = "53 bits of an arc are plenty")]
     pub(super) fn shares(&self, servers: usize) -> Vec<f64> {
@@ -90,7 +90,7 @@ impl Ring<u64> {
     }
 }
 
-impl<P: Copy> Ring<P> {
+impl<P: Copy> HashRing<P> {
     fn arcs(&self, servers: usize, arc: impl Fn(P, P) -> f64) -> Vec<f64> {
         let mut shares = vec![0.0; servers];
         if let [_] = *self.points {
@@ -146,11 +146,11 @@ mod tests {
     use proptest::prelude::any;
     use proptest::{prop_assert_eq, proptest};
 
-    use super::Ring;
+    use super::HashRing;
 
     #[test]
     fn a_key_belongs_to_the_next_point_and_past_the_last_to_the_first() {
-        let ring = Ring::new(vec![(30_u32, 2), (10, 0), (20, 1), (20, 0)]);
+        let ring = HashRing::new(vec![(30_u32, 2), (10, 0), (20, 1), (20, 0)]);
         for (hash, owner) in [
             (0, 0),
             (10, 0),
@@ -172,7 +172,7 @@ mod tests {
         ) {
             // Points crowded into one sector are the worst a ring can have.
             let points: Vec<_> = points.into_iter().map(|(at, owner)| (if narrow { at >> 16 } else { at }, owner)).collect();
-            let ring = Ring::new(points.clone());
+            let ring = HashRing::new(points.clone());
             for hash in hashes.into_iter().chain(points.iter().map(|point| point.0)) {
                 let next = points.iter().map(|point| point.0.wrapping_sub(hash)).min().unwrap();
                 let owner = points.iter().find(|point| point.0.wrapping_sub(hash) == next).unwrap().1;
@@ -183,8 +183,8 @@ mod tests {
 
     #[test]
     fn shares_are_the_arcs_before_the_points() {
-        let ring = Ring::new(vec![(0_u32, 0), (1 << 31, 1), (3 << 30, 0)]);
+        let ring = HashRing::new(vec![(0_u32, 0), (1 << 31, 1), (3 << 30, 0)]);
         assert_eq!(ring.shares(3), [0.5, 0.5, 0.0]);
-        assert_eq!(Ring::new(vec![(7_u64, 1)]).shares(2), [0.0, 1.0]);
+        assert_eq!(HashRing::new(vec![(7_u64, 1)]).shares(2), [0.0, 1.0]);
     }
 }
