@@ -28,7 +28,7 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin {
 
     /// Sends what it took and still holds. A bare socket holds nothing.
     #[inline]
-    fn poll_settle(&mut self, _task: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_drain(&mut self, _task: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
@@ -99,7 +99,7 @@ at_once! {
 }
 
 impl Socket for Farewell {
-    fn poll_settle(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_drain(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(self).poll_flush(task)
     }
 

@@ -23,11 +23,11 @@ pub(crate) const REPLIES_HIGH_BYTES: usize = 256 << 10;
 
 /// Where the conversation stands.
 #[derive(Debug, Default)]
-pub(crate) struct Session(Speaks);
+pub(crate) struct Session(ClientProtocol);
 
 /// The first byte decides in which protocol a client is talked to for as long as it is there.
 #[derive(Debug, Default)]
-enum Speaks {
+enum ClientProtocol {
     /// It has said nothing yet.
     #[default]
     New,
@@ -96,7 +96,7 @@ impl ServeState<'_> {
     }
 }
 
-impl Speaks {
+impl ClientProtocol {
     /// Begins a conversation. `None`: this protocol is not spoken here.
     #[cold]
     fn begin(cx: &Context<'_>, first: u8) -> Option<Self> {
@@ -133,10 +133,10 @@ impl Session {
             requests: 0,
             requests_max,
         };
-        if matches!(self.0, Speaks::New)
+        if matches!(self.0, ClientProtocol::New)
             && let Some(first) = input.first()
         {
-            match Speaks::begin(cx, *first) {
+            match ClientProtocol::begin(cx, *first) {
                 Some(begun) => self.0 = begun,
                 None => {
                     cx.counters.protocol_closes.add(1);
@@ -145,9 +145,9 @@ impl Session {
             }
         }
         match &mut self.0 {
-            Speaks::Text(talk) => talk.serve(cx, run, out),
-            Speaks::Binary(talk) => talk.serve(cx, run, out),
-            Speaks::New => run.served(Next::Read { additional: 1 }),
+            ClientProtocol::Text(talk) => talk.serve(cx, run, out),
+            ClientProtocol::Binary(talk) => talk.serve(cx, run, out),
+            ClientProtocol::New => run.served(Next::Read { additional: 1 }),
         }
     }
 }

@@ -72,10 +72,10 @@ impl<'s> Staging<'s> {
             row: self.row,
         };
         let shard = self.lock.lock();
-        self.settle(shard, key, now, read, staged, decide)
+        self.update_locked(shard, key, now, read, staged, decide)
     }
 
-    fn settle<'c, R>(
+    fn update_locked<'c, R>(
         mut self,
         mut shard: MutexGuard<'_, Shard>,
         key: Lookup<'_>,
@@ -227,7 +227,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
             len,
             row: staging.row,
         };
-        staging.settle(shard, key, now, read, staged, decide)
+        staging.update_locked(shard, key, now, read, staged, decide)
     }
 }
 

@@ -181,7 +181,7 @@ impl<S: Socket> Connection<'_, S> {
             if !scratch.kept.unsent.is_empty() {
                 ready!(self.send_unsent(task, &mut scratch.kept))?;
             }
-            ready!(self.settle(task))?;
+            ready!(self.drain_socket(task))?;
             match self.doing {
                 AfterFlush::Reading => {
                     if ready!(self.read(task, scratch))? == 0 {
@@ -458,13 +458,13 @@ impl<S: Socket> Connection<'_, S> {
 
     /// Waits until the socket holds none of our replies any more. Only one that encrypts ever does.
     #[inline]
-    fn settle(&mut self, task: &mut task::Context<'_>) -> Poll<io::Result<()>> {
-        let settled = self.stream.poll_settle(task);
-        if settled.is_pending() {
+    fn drain_socket(&mut self, task: &mut task::Context<'_>) -> Poll<io::Result<()>> {
+        let drained = self.stream.poll_drain(task);
+        if drained.is_pending() {
             self.turn_requests = 0;
             self.client.set_state(State::Writing);
         }
-        settled
+        drained
     }
 }
 

@@ -181,7 +181,7 @@ impl Shard {
         value[HANDLE_BYTES..].copy_from_slice(part);
         self.large.row_mut(row).pieces.push(Location::at(pos));
         self.counters.item_bytes += bytes as u64;
-        self.pay(now, bytes);
+        self.reclaim_for_write(now, bytes);
         Ok(part.len())
     }
 

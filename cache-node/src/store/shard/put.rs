@@ -242,7 +242,7 @@ impl Shard {
         if let CellValue::Large(handle) = payload {
             self.adopt_large(handle.row, loc);
         }
-        self.pay(now, front.cell_bytes());
+        self.reclaim_for_write(now, front.cell_bytes());
         Ok(self.told_cas(&front, loc.pos()))
     }
 

@@ -2,9 +2,9 @@
 //! would evict. A segment is emptied from its start; whoever holds the lock does a bounded piece of that and goes.
 
 mod batch;
+mod cell;
 mod choose;
 mod relocate;
-mod settle;
 
 use batch::{BATCH, Batch};
 use eviction::Queue;
@@ -12,9 +12,9 @@ use eviction::Queue;
 use super::Shard;
 
 /// Cells looked at for each item written while memory is short, besides those for its size.
-const PAY_CELLS: usize = 16;
+const CELLS_PER_WRITE: usize = 16;
 /// Bytes of cells looked at for each item written, besides those for its size.
-const PAY_BYTES: usize = 16 << 10;
+const BYTES_PER_WRITE: usize = 16 << 10;
 /// Free frames that we keep at hand: one in this many, within bounds.
 const RESERVE_SHARE: u32 = 128;
 const RESERVE: (u32, u32) = (3, 8);
@@ -75,7 +75,7 @@ impl Reclaim {
     }
 
     /// Forgets which segments it was about to empty, and answers which those are.
-    pub(super) fn put_down(&mut self) -> Vec<u32> {
+    pub(super) fn cancel_reclaim(&mut self) -> Vec<u32> {
         let mut frames = std::mem::take(&mut self.over);
         frames.extend(self.cursor.take().map(|cursor| cursor.frame));
         frames
@@ -93,7 +93,7 @@ fn reserve_of(frames: u32) -> u32 {
 
 impl Shard {
     /// Sees to it that an item can be written; `false` if all memory is held by what cannot be evicted. There is
-    /// nothing to do as long as those who write pay.
+    /// nothing to do as long as each write reclaims its share.
     #[inline]
     pub(super) fn ensure_reserve(&mut self, now: u32) -> bool {
         self.arena.available() > 0 || self.make_room(now)
@@ -114,15 +114,15 @@ impl Shard {
     /// Reclaims in proportion to what was written, if memory is short; more, the shorter it is. Should the reserve
     /// run out, because nearly all that is met was read lately, then what is met finds no frame to move to, and goes.
     #[inline]
-    pub(super) fn pay(&mut self, now: u32, written_bytes: usize) {
+    pub(super) fn reclaim_for_write(&mut self, now: u32, written_bytes: usize) {
         if self.arena.limit() > self.reclaim.limit {
             self.approach_limit();
         }
         let free = self.arena.available();
         if free < self.reclaim.reserve {
             let urgency = if free < 2 { 4 } else { 1 };
-            let cells = urgency * (PAY_CELLS + written_bytes / 64);
-            self.reclaim(now, cells, urgency * (PAY_BYTES + 4 * written_bytes));
+            let cells = urgency * (CELLS_PER_WRITE + written_bytes / 64);
+            self.reclaim(now, cells, urgency * (BYTES_PER_WRITE + 4 * written_bytes));
         }
     }
 
@@ -149,7 +149,7 @@ impl Shard {
         self.approach_limit();
         let shrunk = self.shrink_index(cells / 8);
         if self.arena.available() < self.reclaim.reserve || self.is_clearing() {
-            self.reclaim(now, cells, PAY_BYTES + cells * 256);
+            self.reclaim(now, cells, BYTES_PER_WRITE + cells * 256);
         }
         let above_limit = self.evict && self.arena.limit() > self.reclaim.limit;
         shrunk || above_limit || self.is_clearing() || self.reclaim.expiry_row != usize::MAX
@@ -180,7 +180,7 @@ impl Shard {
             };
             let batch = Batch::gather(self, cursor, cells.min(BATCH));
             for &(pos, hash) in &batch.cells[..batch.len] {
-                self.settle(pos, hash, cursor.aim, now);
+                self.reclaim_cell(pos, hash, cursor.aim, now);
             }
             cells -= batch.looked_at.min(cells);
             self.shrink_index(BATCH / 4);

@@ -23,7 +23,7 @@ pub(crate) struct ShardImage {
 
 impl ShardImage {
     pub(in crate::store) fn of(mut shard: Shard) -> Self {
-        shard.settle_for_image();
+        shard.prepare_for_image();
         let tables = tables::write(&shard);
         Self { shard, tables }
     }
@@ -136,8 +136,8 @@ impl RestoredShard {
 
 impl Shard {
     /// No segment half emptied, no value held by somebody who is gone.
-    fn settle_for_image(&mut self) {
-        for frame in self.reclaim.put_down() {
+    fn prepare_for_image(&mut self) {
+        for frame in self.reclaim.cancel_reclaim() {
             self.log.put_back(frame);
         }
         for row in 0..self.large.rows.len() {

@@ -27,7 +27,7 @@ use crate::store::image::{Malformed, Reader, Writer};
 
 const FLUSH_NONE: u32 = u32::MAX;
 
-/// The tables of a shard that is settled.
+/// The tables of a shard that is prepared for its image.
 pub(super) fn write(shard: &Shard) -> Vec<u8> {
     let mut out = Writer::default();
     let Arena { made, free, .. } = &shard.arena;

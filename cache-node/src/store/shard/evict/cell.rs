@@ -12,16 +12,16 @@ use crate::store::api::Seconds;
 
 impl Shard {
     /// Decides about one cell of a segment being emptied.
-    pub(super) fn settle(&mut self, pos: usize, hash: u64, aim: ReclaimReason, now: u32) {
+    pub(super) fn reclaim_cell(&mut self, pos: usize, hash: u64, aim: ReclaimReason, now: u32) {
         let loc = Location::at(pos);
         match Record::read(self.arena.tail(pos)) {
             Record::Gap { .. } => {}
-            Record::Item(header) => self.settle_item(loc, header, hash, aim, now),
-            Record::Piece(header) => self.settle_piece(loc, header, hash, aim, now),
+            Record::Item(header) => self.reclaim_item(loc, header, hash, aim, now),
+            Record::Piece(header) => self.reclaim_piece(loc, header, hash, aim, now),
         }
     }
 
-    fn settle_item(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
+    fn reclaim_item(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
         let Some(near) = self.index.entry_of(&self.arena, hash, loc) else {
             debug_assert!(false, "a live cell is in the index");
             return;
@@ -84,7 +84,7 @@ impl Shard {
     }
 
     /// A piece shares the fate of its item, which lies elsewhere; if it has none yet, it is being written and stays.
-    fn settle_piece(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
+    fn reclaim_piece(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
         let handle = Handle::read(self.arena.tail(loc.pos()), header);
         let owner = self.owner_of(handle.row, hash);
         let mut to = self.log.place(&self.arena, loc.pos()).0;
