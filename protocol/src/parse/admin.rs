@@ -1,7 +1,7 @@
 //! The commands for operators, and whatever is no command at all.
 
 use super::Command;
-use super::arith::told;
+use super::arith::accept_or_reject;
 use super::number::{strict_i32, strict_u32};
 use super::token::{noreply, tokens, trim};
 use crate::error::ProtocolError;
@@ -77,7 +77,7 @@ fn flush_all(args: &[u8], noreply: bool) -> Command<'_> {
         },
         _ => Ok(None),
     };
-    told(
+    accept_or_reject(
         delay.map(|delay| Request::FlushAll(FlushAll { delay, noreply })),
         noreply,
     )
@@ -89,7 +89,7 @@ fn verbosity(args: &[u8], noreply: bool) -> Command<'_> {
         .next()
         .and_then(strict_u32)
         .ok_or(ProtocolError::BadCommandLine);
-    told(
+    accept_or_reject(
         level.map(|level| Request::Verbosity(Verbosity { level, noreply })),
         noreply,
     )

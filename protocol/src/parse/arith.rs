@@ -24,7 +24,7 @@ pub(super) fn delete(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     let request = Key::new(key)
         .map_err(|_too_long| ProtocolError::BadCommandLine)
         .and_then(|key| known.map(|()| Request::Delete(Delete { key, noreply })));
-    Ok(told(request, noreply))
+    Ok(accept_or_reject(request, noreply))
 }
 
 /// `incr k delta [noreply]`.
@@ -71,11 +71,11 @@ fn key_and_number<'a>(
     let request = Key::new(key)
         .map_err(|_too_long| ProtocolError::BadCommandLine)
         .and_then(|key| request(key, number, noreply));
-    Ok(told(request, noreply))
+    Ok(accept_or_reject(request, noreply))
 }
 
-/// A request, or an error that is told unless nobody wants to hear.
-pub(super) fn told(request: Result<Request<'_>, ProtocolError>, noreply: bool) -> Command<'_> {
+/// The request, or its rejection. `noreply` hides the reply to a rejection.
+pub(super) fn accept_or_reject(request: Result<Request<'_>, ProtocolError>, noreply: bool) -> Command<'_> {
     match request {
         Ok(request) => Command::Request(request),
         Err(error) => Command::Reject {
