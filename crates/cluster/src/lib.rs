@@ -1,7 +1,6 @@
 //! Who is in the cluster, and which server owns a key. No socket, clock or log.
 //!
-//! The router routes by this crate, the load test predicts by it, and a node that drains asks it who inherits its
-//! keys: one implementation, or the three would disagree.
+//! The router routes by this crate and the load test predicts by it. With one implementation they cannot disagree.
 //!
 //! ```
 //! use cluster::{HashKind, Placement, Server, Topology};
