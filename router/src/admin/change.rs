@@ -16,6 +16,7 @@ use super::body::Posted;
 use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, blocking, describe};
 use crate::old_values::Safety;
 use crate::reload::{KeyMigration, Order};
+use crate::route::config::ServerList;
 
 /// How long whoever changes servers waits for an answer; one that has to wait for another change comes into force later.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
@@ -126,6 +127,25 @@ impl TryFrom<Value> for ServerInput {
     }
 }
 
+/// Servers without a weight have the weight 1 if another has one.
+fn list(servers: Vec<ServerInput>) -> ServerList {
+    let written = |server| match server {
+        ServerInput::Short(text) => (text, None),
+        ServerInput::Long(LongServerInput {
+            name,
+            address,
+            weight,
+        }) => match name {
+            Some(name) => (format!("{name}={address}"), weight),
+            None => (address, weight),
+        },
+    };
+    let (servers, weights): (Vec<String>, Vec<Option<f64>>) = servers.into_iter().map(written).unzip();
+    let has_weights = weights.iter().any(Option::is_some);
+    let weights = has_weights.then(|| weights.into_iter().map(|weight| weight.unwrap_or(1.0)).collect());
+    ServerList { servers, weights }
+}
+
 /// How often it is looked whether a server has left.
 const LEAVE_LOOK: Duration = Duration::from_millis(100);
 
@@ -215,30 +235,10 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         (None, [only]) => only.pool.name.clone(),
         (None, _) => "main".to_owned(),
     };
-    let mut weights = Vec::new();
-    let mut servers = Vec::new();
-    for server in change.servers {
-        let (text, weight) = match server {
-            ServerInput::Short(text) => (text, None),
-            ServerInput::Long(LongServerInput {
-                name,
-                address,
-                weight,
-            }) => (
-                name.map_or_else(|| address.clone(), |name| format!("{name}={address}")),
-                weight,
-            ),
-        };
-        servers.push(text);
-        weights.push(weight);
+    let mut definition = config.with_servers(&pool, list(change.servers)).map_err(bad)?;
+    if let Some(hash) = change.hash {
+        definition = definition.with_hash(&pool, hash);
     }
-    let weights = weights
-        .iter()
-        .any(Option::is_some)
-        .then(|| weights.into_iter().map(|weight| weight.unwrap_or(1.0)).collect());
-    let source = config
-        .with_servers(&pool, servers, weights, change.hash)
-        .map_err(bad)?;
     let reloader = Arc::clone(&admin.reloader);
     let order = Order {
         safety: if change.force {
@@ -253,7 +253,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     // The last word counts, whatever is still to come of an earlier one.
     reloader.withdraw(Some(&pool));
     // Waits for servers that have to be cleaned, and for every worker's word; for the change before it only so long.
-    let applied = blocking(move || reloader.apply(source, order));
+    let applied = blocking(move || reloader.apply(definition, order));
     let Ok(applied) = tokio::time::timeout(CHANGE_PATIENCE, applied).await else {
         return accepted();
     };

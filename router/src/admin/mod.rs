@@ -217,7 +217,7 @@ fn config_told(shared: &Shared) -> Value {
         "tls_last_error": *shared.settings.tls.told().last_error.lock(),
         "tls_last_handshake_error": shared.settings.tls.handshakes().last_error.lock().as_ref()
             .map(|(server, why)| format!("{server}: {why}")),
-        "config": config.source,
+        "config": config.definition.to_json(),
     })
 }
 

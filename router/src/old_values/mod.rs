@@ -251,7 +251,7 @@ impl OldValues {
     /// A change to `new` has begun: a router that starts from here on has to know.
     pub(crate) fn begins(&self, new: &Config) {
         if let Some(history) = &self.history {
-            history.add(&new.source, true);
+            history.add(&new.definition.to_json(), true);
         }
     }
 
@@ -293,7 +293,7 @@ impl OldValues {
     pub(crate) fn changed(&self, old: &Config, new: &Config) {
         self.take_note(old, new);
         if let Some(history) = &self.history {
-            history.add(&new.source, self.stale.lock().count() > 0);
+            history.add(&new.definition.to_json(), self.stale.lock().count() > 0);
         }
     }
 

@@ -136,7 +136,7 @@ impl Reloader {
                     self.enter(
                         changing,
                         Some(change.at(&fence)),
-                        &config.source,
+                        &config.definition,
                         SwitchMode::Independent,
                     )
                     .map_err(ApplyError::Invalid)?;
@@ -219,9 +219,9 @@ impl Reloader {
             .map(|pool| Arc::clone(&pool.moving))
             .collect();
         let after = (!is_over).then(|| change.at(&next));
-        let source = if goes_back { &old.source } else { &current.source };
+        let definition = &if goes_back { &old } else { &current }.definition;
         if self
-            .enter(changing, after, source, SwitchMode::Independent)
+            .enter(changing, after, definition, SwitchMode::Independent)
             .is_err()
         {
             return false;

@@ -5,7 +5,6 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use cluster::transition::{self, Phase, Ring};
-use serde_json::Value;
 use tracing::info;
 
 use super::{Reloader, SwitchMode};
@@ -13,7 +12,7 @@ use crate::clock;
 use crate::coordination::link::Event;
 use crate::coordination::records::Want;
 use crate::copy_keys::{self, Copied, Copying};
-use crate::route::config::{Config, PoolView};
+use crate::route::config::{Config, Definition, PoolView};
 use crate::route::transition::{Moving, MovingCounters, Transitions};
 use crate::worker::Control;
 
@@ -152,16 +151,16 @@ impl Change {
 }
 
 impl Reloader {
-    /// Has every worker go by `source`, in the phases of `next`.
+    /// Has every worker go by `definition`, in the phases of `next`.
     pub(super) fn enter(
         &self,
         changing: &mut Option<Change>,
         next: Option<Change>,
-        source: &Value,
+        definition: &Definition,
         mode: SwitchMode,
     ) -> Result<(), String> {
         let config = self
-            .check(source, &self.shared.ejected.load_full(), next.as_ref())
+            .check(definition, &self.shared.ejected.load_full(), next.as_ref())
             .map_err(|error| self.failed(&error.to_string()))?;
         self.adopt(&Arc::new(config), mode)?;
         let phase = next.as_ref().map_or(Phase::Steady, Change::phase);

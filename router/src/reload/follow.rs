@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use cluster::Weight;
 use cluster::transition::{Phase, Ring, Server};
-use serde_json::{Value, json};
 use tracing::warn;
 
 use super::change::{Change, PoolChange, hash, servers};
@@ -21,8 +20,8 @@ use crate::coordination::plan::{Cleaning, Items};
 use crate::coordination::records::Want;
 use crate::discovery::table::{Member, Query};
 use crate::old_values::{Belongings, Deletion, Pace, Safety};
-use crate::pool::{Destination, Listed, Source};
-use crate::route::config::{Config, PoolView};
+use crate::pool::{Destination, Listed};
+use crate::route::config::{Config, Definition, PoolView, ServerList};
 use crate::route::hash::Ring as HashRing;
 use crate::route::transition::Moving;
 
@@ -38,81 +37,45 @@ pub(super) type Wanted = BTreeMap<String, Vec<Server>>;
 /// configuration; here these are kept as they were written, and what is asked about them.
 #[derive(Debug, Default)]
 pub(super) struct Discovered {
-    lists: BTreeMap<String, Value>,
+    lists: BTreeMap<String, ServerList>,
     pub(super) queries: BTreeSet<Query>,
-}
-
-/// The list of a pool's servers, if it has one of its own.
-fn list<'v>(source: &'v Value, pool: &str) -> Option<&'v Value> {
-    source
-        .get("pools")?
-        .get(pool)?
-        .get("servers")
-        .filter(|list| list.is_array())
-}
-
-/// Whether who is in a list may change without the list.
-fn is_discovered(list: &Value) -> bool {
-    let mut servers = list.as_array().into_iter().flatten().filter_map(Value::as_str);
-    servers.any(|server| {
-        Source::PREFIXES
-            .into_iter()
-            .any(|prefix| server.starts_with(prefix))
-    })
 }
 
 /// The pools that a cluster can agree on: of which it can be said whose their keys are, and who has lists of their own.
 fn pools(config: &Config) -> BTreeMap<String, Pool> {
-    let alike = config.pools.iter().filter(|view| {
-        view.ring().is_some()
-            && view.pool.eject.is_none()
-            && config.is_alone(view)
-            && list(&config.source, &view.pool.name).is_some()
-    });
-    let pool = |view: &PoolView| Pool {
-        hash: hash(view),
-        servers: servers(view),
-        is_discovered: list(&config.source, &view.pool.name).is_some_and(is_discovered),
+    let pool = |view: &PoolView| {
+        let list = config.definition.servers(&view.pool.name)?;
+        let pool = Pool {
+            hash: hash(view),
+            servers: servers(view),
+            is_discovered: list.is_discovered(),
+        };
+        Some((view.pool.name.clone(), pool))
     };
-    alike.map(|view| (view.pool.name.clone(), pool(view))).collect()
-}
-
-/// Writes the servers of a pool into a configuration that has it.
-fn put_servers(source: &mut Value, pool: &str, servers: &[Server]) {
-    let Some(Value::Object(fields)) = source.get_mut("pools").and_then(|pools| pools.get_mut(pool)) else {
-        return;
-    };
-    let written = |server: &Server| match server.name == server.address {
-        true => server.address.clone(),
-        false => format!("{}={}", server.name, server.address),
-    };
-    let weights: Vec<Weight> = servers.iter().map(|server| server.weight).collect();
-    fields.insert(
-        "servers".to_owned(),
-        json!(servers.iter().map(written).collect::<Vec<_>>()),
-    );
-    if fields.contains_key("weights") || weights.iter().any(|weight| *weight != Weight::ONE) {
-        fields.insert("weights".to_owned(), json!(weights));
-    }
+    let placed = config
+        .pools
+        .iter()
+        .filter(|view| view.pool.eject.is_none() && config.is_alone(view));
+    placed.filter_map(pool).collect()
 }
 
 impl Reloader {
-    /// `source` with the servers that the cluster has. It is told of those that somebody wants instead; and these are what
+    /// `definition` with the servers that the cluster has. It is told of those that somebody wants instead; and these are what
     /// comes beside it.
     pub(super) fn submit(
         &self,
-        mut source: Value,
+        definition: Definition,
         order: &Order,
         file: Option<&Path>,
-    ) -> Result<(Value, Wanted), String> {
+    ) -> Result<(Definition, Wanted), String> {
         let is_file = file.is_some();
         let mut submitted = Wanted::new();
         let Some(cluster) = &self.shared.cluster else {
-            return Ok((source, submitted));
+            return Ok((definition, submitted));
         };
         // Now: where it is taken into use, it has the cluster's lists instead of its own.
         let config = self
-            .check(&source, &self.shared.ejected.load_full(), None)
+            .check(&definition, &self.shared.ejected.load_full(), None)
             .map_err(|error| self.refused(error, file))?;
         let rings = self.in_force(cluster);
         for (name, pool) in &pools(&config) {
@@ -123,9 +86,9 @@ impl Reloader {
                     "pool {name}: its cluster places keys by {its}, not by {ours}"
                 )));
             }
-            if let Some(list) = list(&source, name).filter(|_| pool.is_discovered) {
+            if let Some(list) = definition.servers(name).filter(|_| pool.is_discovered) {
                 // What it names now, all routers have to find first.
-                self.discovered.lock().lists.insert(name.clone(), list.clone());
+                self.discovered.lock().lists.insert(name.clone(), list);
                 continue;
             }
             // A file that says what it said before wants nothing new, whatever the cluster has decided since.
@@ -156,9 +119,9 @@ impl Reloader {
                 self.discovered.lock().lists.remove(name);
             }
         }
-        self.put_agreed(&mut source);
-        self.tell_pools_of(&source);
-        Ok((source, submitted))
+        let definition = self.with_agreed(definition);
+        self.tell_pools_of(&definition);
+        Ok((definition, submitted))
     }
 
     /// What the cluster has decided of each pool.
@@ -173,35 +136,30 @@ impl Reloader {
         pools.into_iter().map(|(name, pool)| (name, ring(pool))).collect()
     }
 
-    /// Puts the servers into `source` that the cluster has decided on; another change may have done so a moment ago.
-    pub(super) fn put_agreed(&self, source: &mut Value) {
+    /// With the servers that the cluster has decided on. Another change may have done so a moment ago.
+    pub(super) fn with_agreed(&self, definition: Definition) -> Definition {
         let rings = self.shared.cluster.as_ref().map(|cluster| self.in_force(cluster));
-        for (name, ring) in rings.iter().flatten() {
-            put_servers(source, name, &ring.new);
-        }
+        let rings = rings.iter().flatten();
+        rings.fold(definition, |definition, (pool, ring)| {
+            definition.with_agreed(pool, &ring.new)
+        })
     }
 
     /// Tells the cluster which pools this router has, and which servers it finds where these are discovered.
     pub(super) fn tell_pools(&self) {
-        self.tell_pools_of(&self.shared.config.load().source);
+        self.tell_pools_of(&self.shared.config.load().definition);
     }
 
-    fn tell_pools_of(&self, source: &Value) {
+    fn tell_pools_of(&self, definition: &Definition) {
         let Some(cluster) = &self.shared.cluster else {
             return;
         };
-        let mut source = source.clone();
+        let mut definition = definition.clone();
         for (name, list) in &self.discovered.lock().lists {
-            if let Some(servers) = source.pointer_mut(&format!("/pools/{name}/servers")) {
-                servers.clone_from(list);
-            }
-            if let Some(Value::Object(pool)) = source.pointer_mut(&format!("/pools/{name}")) {
-                // Those of the servers that the cluster has.
-                pool.remove("weights");
-            }
+            definition = definition.with_list(name, list.clone());
         }
         // What is wrong with it is told where it is taken into use.
-        if let Ok(config) = self.check(&source, &self.shared.ejected.load_full(), None) {
+        if let Ok(config) = self.check(&definition, &self.shared.ejected.load_full(), None) {
             self.discovered.lock().queries.clone_from(&config.queries);
             cluster.tell(Event::Has(pools(&config)));
         }
@@ -245,9 +203,9 @@ impl Reloader {
                 .iter()
                 .map(|(name, pool)| (name.clone(), pool.servers.clone()));
             *cluster.configured.lock() = servers.collect();
-            let source = &self.shared.config.load().source;
+            let definition = &self.shared.config.load().definition;
             let discovered = pools.iter().filter(|(_, pool)| pool.is_discovered);
-            let lists = discovered.filter_map(|(name, _)| Some((name.clone(), list(source, name)?.clone())));
+            let lists = discovered.filter_map(|(name, _)| Some((name.clone(), definition.servers(name)?)));
             self.discovered.lock().lists = lists.collect();
             self.tell_pools();
         }
@@ -288,11 +246,11 @@ impl Reloader {
             }
         }
         let was_cut_off = self.is_cut_off.swap(false, Relaxed);
-        let (mut source, mut before) = (current.source.clone(), current.source.clone());
+        let (mut definition, mut before) = (current.definition.clone(), current.definition.clone());
         for (pool, ring) in rings {
-            put_servers(&mut source, pool, &ring.new);
+            definition = definition.with_agreed(pool, &ring.new);
             let old = if ring.old.is_empty() { &ring.new } else { &ring.old };
-            put_servers(&mut before, pool, old);
+            before = before.with_agreed(pool, old);
         }
         let moves = rings.values().any(|ring| ring.phase != Phase::Steady);
         let next = match moves {
@@ -304,7 +262,7 @@ impl Reloader {
             true => SwitchMode::Independent,
             false => SwitchMode::Barrier,
         };
-        self.enter(&mut changing, next, &source, mode)?;
+        self.enter(&mut changing, next, &definition, mode)?;
         if let Some(cluster) = &self.shared.cluster {
             let known = std::mem::replace(&mut *cluster.rings.lock(), rings.clone());
             if known.is_empty() {
@@ -341,7 +299,7 @@ impl Reloader {
     fn change_of(
         &self,
         rings: &BTreeMap<String, Ring>,
-        before: &Value,
+        before: &Definition,
         known: Option<&Change>,
     ) -> Result<Change, String> {
         let old = self
@@ -375,8 +333,7 @@ impl Reloader {
     /// What the cluster uses is what discovery goes on from, whatever this router found.
     fn hold_discovered(&self, rings: &BTreeMap<String, Ring>) {
         for (name, list) in &self.discovered.lock().lists {
-            let entries = list.as_array().map(Vec::as_slice);
-            if let (Some(ring), Some([Value::String(entry)])) = (rings.get(name), entries)
+            if let (Some(ring), [entry]) = (rings.get(name), list.servers.as_slice())
                 && let Ok(Listed::Several { source, .. }) = Listed::read(entry)
             {
                 let member = |server: &Server| Member {
@@ -425,8 +382,8 @@ impl Reloader {
             return;
         }
         warn!(is_cut_off, "coordinator");
-        let source = &self.shared.config.load_full().source;
-        match self.check(source, &self.shared.ejected.load_full(), changing.as_ref()) {
+        let definition = &self.shared.config.load_full().definition;
+        match self.check(definition, &self.shared.ejected.load_full(), changing.as_ref()) {
             Ok(config) => drop(self.adopt(&Arc::new(config), SwitchMode::Barrier)),
             Err(error) => drop(self.failed(&error.to_string())),
         }
@@ -472,10 +429,9 @@ impl Reloader {
     /// newer ones: all keys that have another owner since. Waits for it.
     pub(crate) fn forget(&self, pool: &str, was: &Ring) -> Result<(), String> {
         let config = self.shared.config.load_full();
-        let mut source = config.source.clone();
-        put_servers(&mut source, pool, &was.new);
+        let definition = config.definition.clone().with_agreed(pool, &was.new);
         let before = self
-            .check(&source, &self.shared.ejected.load_full(), None)
+            .check(&definition, &self.shared.ejected.load_full(), None)
             .map_err(|error| error.to_string())?;
         let view = |config: &Config| config.pools.iter().find(|view| view.pool.name == pool).cloned();
         let Some((view, before)) = view(&config).zip(view(&before)) else {
@@ -520,9 +476,16 @@ impl Reloader {
         let record = &records.rings.get(&cleaning.pool)?.record;
         let lists = record.placed_by(&cleaning.address)?;
         let ring = |list: &[Server]| {
-            let mut source = self.shared.config.load().source.clone();
-            put_servers(&mut source, &cleaning.pool, list);
-            let config = self.check(&source, &self.shared.ejected.load_full(), None).ok()?;
+            let definition = self
+                .shared
+                .config
+                .load()
+                .definition
+                .clone()
+                .with_agreed(&cleaning.pool, list);
+            let config = self
+                .check(&definition, &self.shared.ejected.load_full(), None)
+                .ok()?;
             let view = config.pools.iter().find(|view| view.pool.name == cleaning.pool);
             view?.ring().cloned()
         };
@@ -547,14 +510,13 @@ impl Reloader {
             }
             None => {
                 // One that is to come has the settings of the others.
-                let mut source = config.source.clone();
                 let alone = Server {
                     name: address.clone(),
                     address: address.clone(),
                     weight: Weight::ONE,
                 };
-                put_servers(&mut source, pool, &[alone]);
-                let config = self.check(&source, &self.shared.ejected.load_full(), None);
+                let definition = config.definition.clone().with_agreed(pool, &[alone]);
+                let config = self.check(&definition, &self.shared.ejected.load_full(), None);
                 let server = config.ok().as_ref().and_then(find);
                 (server.ok_or_else(|| format!("{address} is no server"))?, None)
             }

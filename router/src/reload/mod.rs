@@ -24,7 +24,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use serde::Deserialize;
-use serde_json::Value;
 use tracing::{error, info, warn};
 
 use crate::clock;
@@ -37,8 +36,8 @@ use crate::health::eject::Ejected;
 use crate::invalidation::replayers::Replayers;
 use crate::old_values::{OldValues, Renames, Safety};
 use crate::pool::Address;
-use crate::route::config::Config;
 use crate::route::config::check::{ConfigError, Defaults};
+use crate::route::config::{Config, Definition};
 use crate::settings::Shared;
 use crate::source;
 use crate::tls::ReloadMode;
@@ -98,7 +97,7 @@ impl Order {
 
 /// Other servers, which somebody wants and which cannot be used yet.
 struct Postponed {
-    source: Value,
+    definition: Definition,
     order: Order,
     /// When it is tried again; never, if somebody has to say that it is meant.
     retry_at: Option<Instant>,
@@ -243,10 +242,10 @@ impl Reloader {
         told.recv_timeout(CONFIRM_MAX).ok()
     }
 
-    /// Takes `source` into use in every worker; the new epoch. Where it changes servers, the new ones are in use by then, and
+    /// Takes `definition` into use in every worker; the new epoch. Where it changes servers, the new ones are in use by then, and
     /// go on to be filled. Waits for the change before it. `None`: it has to wait, see [`Delay`].
-    pub(crate) fn apply(&self, source: Value, order: Order) -> Result<Option<u64>, String> {
-        let wanted = self.apply_of(source, None, order)?;
+    pub(crate) fn apply(&self, definition: Definition, order: Order) -> Result<Option<u64>, String> {
+        let wanted = self.apply_of(definition, None, order)?;
         let is_used = wanted.is_some_and(|wanted| self.agree(&wanted));
         Ok(is_used.then(|| self.shared.config.load().epoch))
     }
@@ -260,16 +259,19 @@ impl Reloader {
     pub(crate) fn try_again(&self) {
         let is_due = |postponed: &mut Postponed| postponed.retry_at.is_some_and(|at| at <= clock::now());
         let due = self.postponed.lock().take_if(is_due);
-        if let Some(Postponed { source, order, .. }) = due {
+        if let Some(Postponed {
+            definition, order, ..
+        }) = due
+        {
             // Why not has been told.
-            let _ = self.apply_of(source, None, order);
+            let _ = self.apply_of(definition, None, order);
         }
     }
 
-    fn postpone(&self, source: Value, order: Order, why: String, retry_at: Option<Instant>) {
+    fn postpone(&self, definition: Definition, order: Order, why: String, retry_at: Option<Instant>) {
         let needs_force = retry_at.is_none();
         *self.postponed.lock() = Some(Postponed {
-            source,
+            definition,
             order,
             retry_at,
         });
@@ -287,17 +289,18 @@ impl Reloader {
     }
 
     /// What the cluster was asked for; `None`: it was postponed.
-    fn apply_of(&self, source: Value, file: Option<&Path>, order: Order) -> Result<Option<Wanted>, String> {
+    fn apply_of(
+        &self,
+        definition: Definition,
+        file: Option<&Path>,
+        order: Order,
+    ) -> Result<Option<Wanted>, String> {
         let now = clock::unix().as_secs();
         self.shared.status.lock().last_attempt_unix = now;
-        let (source, wanted) = self.submit(source, &order, file)?;
+        let (definition, wanted) = self.submit(definition, &order, file)?;
         let mut changing = self.changing.lock();
-        let source = || {
-            let mut source = source.clone();
-            self.put_agreed(&mut source);
-            source
-        };
-        let config = self.in_turn(&mut changing, source, file, order.how)?;
+        let definition = || self.with_agreed(definition.clone());
+        let config = self.in_turn(&mut changing, definition, file, order.how)?;
         if !self.use_or_postpone(&mut changing, &config, order)? {
             return Ok(None);
         }
@@ -307,17 +310,17 @@ impl Reloader {
         Ok(Some(wanted))
     }
 
-    /// The configuration that `source` is when no change of servers is under way any more that it would disturb.
+    /// The configuration that `definition` is when no change of servers is under way any more that it would disturb.
     fn in_turn(
         &self,
         changing: &mut MutexGuard<'_, Option<Change>>,
-        source: impl Fn() -> Value,
+        definition: impl Fn() -> Definition,
         file: Option<&Path>,
         how: KeyMigration,
     ) -> Result<Arc<Config>, String> {
         loop {
             self.expect_no_end()?;
-            let checked = self.check(&source(), &self.shared.ejected.load_full(), changing.as_ref());
+            let checked = self.check(&definition(), &self.shared.ejected.load_full(), changing.as_ref());
             let config = checked.map_err(|error| self.refused(error, file))?;
             if !self.waits(changing, &config, how) {
                 return Ok(Arc::new(config));
@@ -336,17 +339,17 @@ impl Reloader {
             Ok(()) => self.drop_postponed(),
             Err(ApplyError::Invalid(why)) => return Err(why),
             Err(ApplyError::Waits { why, retry_at }) => {
-                self.postpone(config.source.clone(), order, why, retry_at);
+                self.postpone(config.definition.clone(), order, why, retry_at);
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// The configuration that `source` is while `change` is under way.
+    /// The configuration that `definition` is while `change` is under way.
     fn check(
         &self,
-        source: &Value,
+        definition: &Definition,
         ejected: &Arc<Ejected>,
         change: Option<&Change>,
     ) -> Result<Config, ConfigError> {
@@ -357,7 +360,7 @@ impl Reloader {
             ..self.shared.settings.defaults.clone()
         };
         let epoch = self.shared.config.load().epoch + 1;
-        Config::check_with_names(source, &defaults, &self.shared.names, epoch)
+        Config::check_with_names(definition, &defaults, &self.shared.names, epoch)
     }
 
     /// If `config` changes servers while another change does, waits for that one to end: there is one at a time.
@@ -381,20 +384,24 @@ impl Reloader {
     /// Does what waits for somebody to say that it is meant.
     pub(crate) fn force_waiting_change(&self) -> Result<(), String> {
         self.force_in_cluster();
-        let Some(Postponed { source, order, .. }) = self.postponed.lock().take() else {
+        let Some(Postponed {
+            definition, order, ..
+        }) = self.postponed.lock().take()
+        else {
             return Ok(());
         };
         let safety = Safety::Forced;
-        self.apply_of(source, None, Order { safety, ..order }).map(drop)
+        self.apply_of(definition, None, Order { safety, ..order })
+            .map(drop)
     }
 
     /// Takes the configuration into use anew because what its names stand for has changed.
     pub(crate) fn names_changed(&self) {
         self.tell_pools();
         let mut changing = self.changing.lock();
-        let source = || self.shared.config.load().source.clone();
+        let definition = || self.shared.config.load().definition.clone();
         // What is wrong has been told. It has been checked before: only too many or too few servers for a hash can be.
-        if let Ok(config) = self.in_turn(&mut changing, source, None, KeyMigration::Copy)
+        if let Ok(config) = self.in_turn(&mut changing, definition, None, KeyMigration::Copy)
             && !config.has_the_servers_of(&self.shared.config.load())
         {
             let _ = self.use_or_postpone(&mut changing, &config, Order::by("discovery"));
@@ -414,12 +421,18 @@ impl Reloader {
         self.adopt_stable_lists();
         drop(changing);
         // Where it is listed, it is taken out of the list.
-        let source = self.shared.config.load().without_server(server);
+        let definition = self
+            .shared
+            .config
+            .load()
+            .definition
+            .clone()
+            .without_server(server);
         let order = Order {
             is_for_now: true,
             ..Order::by("POST /servers/leave")
         };
-        self.apply(source, order).map(drop)
+        self.apply(definition, order).map(drop)
     }
 
     /// Takes the servers into use that DNS and other sources name, as far as that is to be believed. Not while servers are being
@@ -457,7 +470,7 @@ impl Reloader {
         let changing = self.changing.lock();
         let ejected = Arc::new(ejected);
         let old = self.shared.config.load_full();
-        match self.check(&old.source, &ejected, changing.as_ref()) {
+        match self.check(&old.definition, &ejected, changing.as_ref()) {
             Ok(config) => {
                 // Why not has been told.
                 let _ = self.switch(&Arc::new(config), Safety::Checked);
@@ -708,7 +721,7 @@ impl Reloader {
             Some(Ok(source)) => {
                 let sources = source::digests(&source.files);
                 // Already told where it failed.
-                let used = self.apply_of(source.value, Some(&file.path), Order::by("file"));
+                let used = self.apply_of(source.value.into(), Some(&file.path), Order::by("file"));
                 if used.is_ok() {
                     self.shared.status.lock().sources = sources;
                 }

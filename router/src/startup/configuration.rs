@@ -143,7 +143,7 @@ pub(super) fn find(
         .collect();
     let named = origin(options, settings, &embedded);
     let (origin, config, refused) = usable(options, named, |source| {
-        Config::check_with_names(source, &settings.defaults, names, 1)
+        Config::check_with_names(&source.clone().into(), &settings.defaults, names, 1)
     })?;
     config.tell_ignored();
     names.want(&config.queries);

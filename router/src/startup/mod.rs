@@ -47,7 +47,7 @@ fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), Start
         names: shared.names.table(),
         ..shared.settings.defaults.clone()
     };
-    let before = |source| Config::check(source, &defaults, 0).ok();
+    let before = |saved: serde_json::Value| Config::check(saved, &defaults, 0).ok();
     shared.server_lists.publish(&config);
     // Whoever starts a router may be inside a runtime, where nobody can wait for another one.
     let cleaned = std::thread::scope(|threads| {
@@ -63,7 +63,7 @@ fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), Start
             transitions: Arc::new(change.transitions()),
             ..shared.settings.defaults.clone()
         };
-        let config = Config::check_with_names(&config.source, &defaults, &shared.names, 1)?;
+        let config = Config::check_with_names(&config.definition, &defaults, &shared.names, 1)?;
         shared.config.store(Arc::new(config));
         *shared.change.phase.lock() = change.phase();
     }

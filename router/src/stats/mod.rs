@@ -310,7 +310,7 @@ pub(crate) fn settings(shared: &Shared) -> Stats {
 
 /// The MD5 of a configuration's JSON, in hexadecimal.
 pub(crate) fn config_digest(config: &Config) -> String {
-    md5_of(&config.source.to_string())
+    md5_of(&config.definition.to_json().to_string())
 }
 
 #[cfg(test)]

@@ -201,7 +201,10 @@ impl Recorder {
         // Large configurations are not compared every second.
         let (pools, fingerprint) = match before.filter(|before| before.epoch == config.epoch) {
             Some(before) => (Arc::clone(&before.pools), before.config),
-            None => (Arc::new(addresses(&config)), fingerprint(&config.source)),
+            None => (
+                Arc::new(addresses(&config)),
+                fingerprint(&config.definition.to_json()),
+            ),
         };
         let mut servers: BTreeMap<String, ServerLook> = pools
             .values()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error};
 use serde_json::{Map, Value};
 
+use super::definition::Definition;
 pub(crate) use super::pools::{Pool, PoolSettings};
 pub(crate) use super::read::Children;
 use super::read::{self, Reader};
@@ -120,6 +121,7 @@ pub(crate) enum UnknownPrefix {
 
 /// Checks a configuration from the top: pools first, then the route, handle by handle.
 pub(crate) struct Checker<'v> {
+    pub(super) definition: &'v Definition,
     /// Pools as they are written, for those that inherit from them.
     pub(super) written_pools: Option<&'v Map<String, Value>>,
     pub(super) defaults: &'v Defaults,
@@ -190,8 +192,10 @@ const UNSUPPORTED: [&str; 12] = [
 pub(crate) const HANDLE: [&str; 2] = ["type", "name"];
 
 impl<'v> Checker<'v> {
-    pub(crate) fn new(source: &'v Value, defaults: &'v Defaults) -> Result<Self, ConfigError> {
+    pub(crate) fn new(definition: &'v Definition, defaults: &'v Defaults) -> Result<Self, ConfigError> {
+        let source = definition.written();
         let mut checker = Self {
+            definition,
             written_pools: source.get("pools").and_then(Value::as_object),
             defaults,
             path: String::new(),

@@ -3,6 +3,7 @@
 pub(crate) mod amounts;
 mod announced;
 pub(crate) mod check;
+mod definition;
 mod place;
 mod pools;
 mod read;
@@ -24,11 +25,12 @@ use crate::clock;
 use crate::discovery::Resolver;
 use crate::discovery::table::Query;
 use crate::invalidation::replayers::{Recipients, ReplicatedPool};
-use crate::pool::{Address, Destination, Listed};
+use crate::pool::{Address, Destination};
 use crate::route::hash::{HashSettings, Placing, Ring};
 use crate::route::{Blueprint, big_value, cut_off, lease, logging, operation, read_after, root};
 use crate::source::DEFAULT_PREFIX;
 use check::{Checker, ConfigError, Defaults, Pool};
+pub(crate) use definition::{Definition, ServerList};
 
 /// A pool as operators see it.
 #[derive(Clone)]
@@ -65,8 +67,7 @@ pub(crate) struct Config {
     mixed: AHashSet<Address>,
     /// Pools whose servers hold every key.
     pub replicated: Vec<ReplicatedPool>,
-    /// What it was read from, as plain JSON.
-    pub source: Value,
+    pub definition: Definition,
     /// What has to be asked about its servers.
     pub queries: BTreeSet<Query>,
     /// Raised at every change.
@@ -98,10 +99,14 @@ const NAMES_PATIENCE: Duration = Duration::from_secs(5);
 const NAMES_ROUNDS: usize = 3;
 
 impl Config {
-    /// Checks `source`.
-    pub(crate) fn check(source: Value, defaults: &Defaults, epoch: u64) -> Result<Self, ConfigError> {
-        let mut checker = Checker::new(&source, defaults)?;
-        let root = checker.within("", |checker| read_root(&source, checker))?;
+    pub(crate) fn check(
+        definition: impl Into<Definition>,
+        defaults: &Defaults,
+        epoch: u64,
+    ) -> Result<Self, ConfigError> {
+        let definition = definition.into();
+        let mut checker = Checker::new(&definition, defaults)?;
+        let root = checker.within("", |checker| read_root(definition.written(), checker))?;
         let root = match defaults.is_cut_off {
             true => cut_off::blueprint(root),
             false => root,
@@ -143,14 +148,14 @@ impl Config {
             queries,
             epoch,
             ignored,
-            source,
+            definition,
         })
     }
 
     /// The same, with its names asked for; one that is not answered in time counts as one that stands for nothing, until
     /// it is answered.
     pub(crate) fn check_with_names(
-        source: &Value,
+        definition: &Definition,
         defaults: &Defaults,
         names: &Resolver,
         epoch: u64,
@@ -160,7 +165,7 @@ impl Config {
         let mut rounds = 0..NAMES_ROUNDS;
         loop {
             defaults.names = names.table();
-            let config = Self::check(source.clone(), &defaults, epoch)?;
+            let config = Self::check(definition.clone(), &defaults, epoch)?;
             let known = |query| defaults.names.knows(query);
             if config.queries.iter().all(known) || rounds.next().is_none() {
                 return Ok(config);
@@ -251,59 +256,16 @@ impl Config {
         view.ring().is_some() && !servers.any(|server| self.mixed.contains(&server.address))
     }
 
-    /// The configuration with another list of servers in one pool.
-    pub(crate) fn with_servers(
-        &self,
-        pool: &str,
-        servers: Vec<String>,
-        weights: Option<Vec<f64>>,
-        hash: Option<String>,
-    ) -> Result<Value, ConfigError> {
-        let known: Vec<&str> = self.pools.iter().map(|view| view.pool.name.as_str()).collect();
-        let mut source = self.source.clone();
-        let Some(Value::Object(fields)) =
-            source.pointer_mut(&format!("/pools/{}", pool.replace('~', "~0").replace('/', "~1")))
-        else {
+    /// Its definition with another list of servers in one pool.
+    pub(crate) fn with_servers(&self, pool: &str, list: ServerList) -> Result<Definition, ConfigError> {
+        if !self.definition.has_pool(pool) {
+            let known: Vec<&str> = self.pools.iter().map(|view| view.pool.name.as_str()).collect();
             return Err(ConfigError {
                 path: "pool".to_owned(),
                 message: check::unknown("pool", pool, &known),
             });
-        };
-        fields.insert("servers".to_owned(), json!(servers));
-        match weights {
-            Some(weights) => fields.insert("weights".to_owned(), json!(weights)),
-            None => fields.remove("weights"),
-        };
-        if let Some(hash) = hash {
-            match fields.get_mut("hash") {
-                // Its salt, and what it skips, stay as they are.
-                Some(Value::Object(settings)) => settings.insert("hash_func".to_owned(), json!(hash)),
-                _ => fields.insert("hash".to_owned(), json!(hash)),
-            };
         }
-        Ok(source)
-    }
-
-    /// The configuration without a server, wherever it is listed by itself.
-    pub(crate) fn without_server(&self, name: &str) -> Value {
-        let mut source = self.source.clone();
-        let pools = source.get_mut("pools").and_then(Value::as_object_mut);
-        for pool in pools.into_iter().flat_map(|pools| pools.values_mut()) {
-            let is_it = |entry: &Value| {
-                let listed = entry.as_str().map(Listed::read);
-                matches!(listed, Some(Ok(Listed::One(server))) if server.name == name)
-            };
-            let servers = pool.get("servers").and_then(Value::as_array);
-            let Some(place) = servers.and_then(|servers| servers.iter().position(is_it)) else {
-                continue;
-            };
-            for list in ["servers", "weights", "tags", "failure_domains", "hostnames"] {
-                if let Some(Value::Array(list)) = pool.get_mut(list) {
-                    list.remove(place);
-                }
-            }
-        }
-        source
+        Ok(self.definition.clone().with_list(pool, list))
     }
 
     /// A fingerprint of all placements: equal in two routers that send every key to the same server.

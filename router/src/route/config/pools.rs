@@ -21,6 +21,9 @@ use crate::route::hash::{HashSettings, weights};
 use crate::route::{Blueprint, FailureDomain, keep_prefix, server as server_route};
 use crate::source::error::{ConfigError, unknown};
 
+/// What is written of a pool.
+type Fields = Map<String, Value>;
+
 /// A named list of servers with their settings. With `inherit`, the pool uses the settings of another pool where it
 /// has none.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -181,7 +184,7 @@ impl<'v> Checker<'v> {
             .get("name")
             .ok_or_else(|| ConfigError::here("a pool that is defined here needs a \"name\""))?;
         let name: String = self.read(".name", name)?;
-        self.define_pool(&name, value)
+        self.define_pool(&name, value.as_object().cloned())
     }
 
     /// The pool of that name, which is read now if a route among another's servers is the first to ask for it.
@@ -193,12 +196,18 @@ impl<'v> Checker<'v> {
         if let Some(pool) = self.pools.get(name) {
             return Ok(pool.clone());
         }
-        let Some(written) = self.written_pools.and_then(|pools| pools.get(name)) else {
+        if !self.is_written(name) {
             let known: Vec<&str> = self.pools.keys().map(String::as_str).collect();
             return Err(ConfigError::here(unknown("pool", name, &known)));
-        };
+        }
         let place = [".pools", &read::step(name)].concat();
-        self.defined(&place, |checker| checker.define_pool(name, written))
+        self.defined(&place, |checker| {
+            checker.define_pool(name, checker.definition.pool(name))
+        })
+    }
+
+    fn is_written(&self, pool: &str) -> bool {
+        self.written_pools.is_some_and(|pools| pools.contains_key(pool))
     }
 
     /// The name of a pool as its definition has it. Blanks around a name mean nothing.
@@ -214,7 +223,7 @@ impl<'v> Checker<'v> {
     }
 
     /// Reads what is written of a pool, after those that it inherits from.
-    fn define_pool(&mut self, name: &str, written: &Value) -> Result<Pool, ConfigError> {
+    fn define_pool(&mut self, name: &str, written: Option<Fields>) -> Result<Pool, ConfigError> {
         let written = self.inherited(written, &mut vec![name.to_owned()])?;
         let settings = self.settings(&Value::Object(written), &HANDLE)?;
         let pool = self.read_pool(name, settings)?;
@@ -223,8 +232,8 @@ impl<'v> Checker<'v> {
     }
 
     /// What is written of a pool, and of those that it inherits from where it says nothing.
-    fn inherited(&self, written: &Value, heirs: &mut Vec<String>) -> Result<Map<String, Value>, ConfigError> {
-        let Value::Object(mut fields) = written.clone() else {
+    fn inherited(&self, written: Option<Fields>, heirs: &mut Vec<String>) -> Result<Fields, ConfigError> {
+        let Some(mut fields) = written else {
             return Err(ConfigError::here(
                 "expected an object with \"servers\", or \"file:PATH\"",
             ));
@@ -233,11 +242,11 @@ impl<'v> Checker<'v> {
             return Ok(fields);
         };
         let parent = parent.as_str().unwrap_or_default();
-        let Some(inherited) = self.written_pools.and_then(|pools| pools.get(parent)) else {
+        if !self.is_written(parent) {
             let known = self.written_pools.into_iter().flat_map(|pools| pools.keys());
             let known: Vec<&str> = known.map(String::as_str).collect();
             return Err(self.error_in("inherit", unknown("pool", parent, &known)));
-        };
+        }
         heirs.push(parent.to_owned());
         if heirs[..heirs.len() - 1].iter().any(|heir| heir == parent) {
             let why = format!(
@@ -246,7 +255,7 @@ impl<'v> Checker<'v> {
             );
             return Err(self.error_in("inherit", why));
         }
-        for (key, value) in self.inherited(inherited, heirs)? {
+        for (key, value) in self.inherited(self.definition.pool(parent), heirs)? {
             fields.entry(key).or_insert(value);
         }
         Ok(fields)

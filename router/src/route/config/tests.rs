@@ -281,9 +281,11 @@ fn another_list_of_servers_changes_that_pool_and_nothing_else() {
     )
     .expect("good");
     let config = Config::check(source, &Defaults::default(), 1).expect("good");
-    let changed = config
-        .with_servers("A", vec!["h:1".to_owned(), "n2=h:2".to_owned()], None, None)
-        .expect("there is a pool A");
+    let list = super::ServerList {
+        servers: vec!["h:1".to_owned(), "n2=h:2".to_owned()],
+        weights: None,
+    };
+    let changed = config.with_servers("A", list.clone()).expect("there is a pool A");
     let changed = Config::check(changed, &Defaults::default(), 2).expect("still good");
     let names: Vec<&str> = changed.pools[0]
         .pool
@@ -293,9 +295,7 @@ fn another_list_of_servers_changes_that_pool_and_nothing_else() {
         .collect();
     assert_eq!(names, ["h:1", "n2"]);
     assert_ne!(changed.checksum(), config.checksum());
-    let error = config
-        .with_servers("C", Vec::new(), None, None)
-        .expect_err("there is no pool C");
+    let error = config.with_servers("C", list).expect_err("there is no pool C");
     assert_eq!(
         error.to_string(),
         "pool: unknown pool \"C\"; expected one of: A, B"
@@ -338,9 +338,9 @@ fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
             assert!(told.ends_with(&owner), "{key}: {told}");
         }
     }
-    let other = config.with_servers("main", servers, None, Some("dalli".to_owned()));
+    let other = config.definition.clone().with_hash("main", "dalli".to_owned());
     assert_eq!(
-        other.expect("good")["pools"]["main"]["hash"],
+        other.to_json()["pools"]["main"]["hash"],
         serde_json::json!({"hash_func": "dalli", "skip_prefix": "app:"})
     );
 }

@@ -131,7 +131,7 @@ fn configuration(core: &Core, question: &str) -> Option<String> {
             let sources: Map<String, Value> = sources.map(|(file, digest)| (file, json!(digest))).collect();
             pretty(&Value::Object(sources))
         }
-        "preprocessed_config" => pretty(&core.config.source),
+        "preprocessed_config" => pretty(&core.config.definition.to_json()),
         _ => return None,
     })
 }

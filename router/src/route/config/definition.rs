@@ -1,0 +1,255 @@
+//! What a configuration is made of: the document that somebody wrote, and what has become of its pools' servers since.
+//!
+//! The document never changes. The admin API, a server that leaves and the coordinator each make a new [`Definition`] that shares
+//! it. A file that is read again begins anew.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster::Weight;
+use cluster::transition::Server;
+use serde_json::{Map, Value, json};
+
+use crate::pool::{Listed, Source};
+
+/// Settings of a pool that have one value for each server, and that a new list of servers leaves as they are.
+const LABELS: [&str; 3] = ["tags", "failure_domains", "hostnames"];
+
+#[derive(Debug, Clone)]
+pub(crate) struct Definition {
+    written: Arc<Value>,
+    pools: BTreeMap<String, PoolState>,
+}
+
+/// The servers of a pool, as a configuration names them.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct ServerList {
+    pub servers: Vec<String>,
+    pub weights: Option<Vec<f64>>,
+}
+
+/// How a pool differs from what is written of it.
+#[derive(Debug, Clone, Default)]
+struct PoolState {
+    list: Option<ServerList>,
+    hash: Option<String>,
+    /// The places of written servers that have left, in the order in which they did.
+    left: Vec<usize>,
+}
+
+impl ServerList {
+    /// Whether its servers may change without it.
+    pub(crate) fn is_discovered(&self) -> bool {
+        let is_source = |server: &String| Source::PREFIXES.iter().any(|prefix| server.starts_with(prefix));
+        self.servers.iter().any(is_source)
+    }
+}
+
+impl From<Value> for Definition {
+    fn from(written: Value) -> Self {
+        Self {
+            written: Arc::new(written),
+            pools: BTreeMap::new(),
+        }
+    }
+}
+
+impl Definition {
+    /// The document, with the servers that it was written with.
+    pub(super) fn written(&self) -> &Value {
+        &self.written
+    }
+
+    /// The settings that a pool has now, without those that it inherits.
+    pub(super) fn pool(&self, name: &str) -> Option<Map<String, Value>> {
+        let mut fields = self.written.get("pools")?.get(name)?.as_object()?.clone();
+        if let Some(state) = self.pools.get(name) {
+            state.put_into(&mut fields);
+        }
+        Some(fields)
+    }
+
+    /// The document that defines the same: for people, and for the next start.
+    pub(crate) fn to_json(&self) -> Value {
+        let mut document = Value::clone(&self.written);
+        for name in self.pools.keys() {
+            if let Some(pool) = self.pool(name) {
+                document["pools"][name] = Value::Object(pool);
+            }
+        }
+        document
+    }
+
+    /// Whether a pool is defined under `pools`. Only the servers of these can be changed.
+    pub(crate) fn has_pool(&self, name: &str) -> bool {
+        self.pool(name).is_some()
+    }
+
+    /// The servers that a pool lists itself, without weights. Nothing if it inherits them, or if routes stand among them.
+    pub(crate) fn servers(&self, pool: &str) -> Option<ServerList> {
+        let servers = serde_json::from_value(self.pool(pool)?.remove("servers")?).ok()?;
+        let weights = None;
+        Some(ServerList { servers, weights })
+    }
+
+    pub(crate) fn with_list(mut self, pool: &str, list: ServerList) -> Self {
+        self.state(pool).list = Some(list);
+        self
+    }
+
+    /// With another hash function. The salt, and what the hash skips, stay as they are.
+    pub(crate) fn with_hash(mut self, pool: &str, hash: String) -> Self {
+        self.state(pool).hash = Some(hash);
+        self
+    }
+
+    /// With the servers that a cluster has agreed on.
+    pub(crate) fn with_agreed(self, pool: &str, servers: &[Server]) -> Self {
+        let Some(fields) = self.pool(pool) else {
+            return self;
+        };
+        // A pool with weights has another default hash, even if they are equal.
+        let has_weights =
+            fields.contains_key("weights") || servers.iter().any(|server| server.weight != Weight::ONE);
+        let written = |server: &Server| match server.name == server.address {
+            true => server.address.clone(),
+            false => format!("{}={}", server.name, server.address),
+        };
+        let list = ServerList {
+            servers: servers.iter().map(written).collect(),
+            weights: has_weights.then(|| servers.iter().map(|server| server.weight.get()).collect()),
+        };
+        self.with_list(pool, list)
+    }
+
+    /// Without a server, wherever it is listed by itself.
+    pub(crate) fn without_server(mut self, name: &str) -> Self {
+        let is_it = |entry: &Value| {
+            let listed = entry.as_str().map(Listed::read);
+            matches!(listed, Some(Ok(Listed::One(server))) if server.name == name)
+        };
+        let written = Arc::clone(&self.written);
+        for pool in written["pools"].as_object().into_iter().flat_map(Map::keys) {
+            let Some(fields) = self.pool(pool) else { continue };
+            let servers = fields.get("servers").and_then(Value::as_array);
+            let Some(place) = servers.and_then(|servers| servers.iter().position(is_it)) else {
+                continue;
+            };
+            let has_label = |key: &&str| fields.get(*key).is_some_and(|labels| labels.get(place).is_some());
+            let state = self.state(pool);
+            if state.list.is_none() || LABELS.iter().any(has_label) {
+                state.left.push(place);
+            }
+            if let Some(list) = &mut state.list {
+                remove(&mut list.servers, place);
+                list.weights.iter_mut().for_each(|weights| remove(weights, place));
+            }
+        }
+        self
+    }
+
+    fn state(&mut self, pool: &str) -> &mut PoolState {
+        self.pools.entry(pool.to_owned()).or_default()
+    }
+}
+
+impl PoolState {
+    fn put_into(&self, fields: &mut Map<String, Value>) {
+        for key in ["servers", "weights"].into_iter().chain(LABELS) {
+            if let Some(Value::Array(list)) = fields.get_mut(key) {
+                self.left.iter().for_each(|place| remove(list, *place));
+            }
+        }
+        if let Some(ServerList { servers, weights }) = &self.list {
+            fields.insert("servers".to_owned(), json!(servers));
+            match weights {
+                Some(weights) => fields.insert("weights".to_owned(), json!(weights)),
+                None => fields.shift_remove("weights"),
+            };
+        }
+        if let Some(hash) = &self.hash {
+            match fields.get_mut("hash") {
+                Some(Value::Object(settings)) => settings.insert("hash_func".to_owned(), json!(hash)),
+                _ => fields.insert("hash".to_owned(), json!(hash)),
+            };
+        }
+    }
+}
+
+/// Lists of weights and tags may be shorter than the list of servers.
+fn remove<T>(list: &mut Vec<T>, place: usize) {
+    if place < list.len() {
+        list.remove(place);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::{Definition, ServerList};
+    use crate::route::config::Config;
+    use crate::route::config::check::Defaults;
+
+    fn definition(pool: &Value) -> Definition {
+        let pools = json!({"A": pool, "heir": {"inherit": "A"}});
+        let route = json!({"type": "AllSyncRoute", "children": ["PoolRoute|A", "PoolRoute|heir"]});
+        json!({"pools": pools, "route": route}).into()
+    }
+
+    fn list(servers: &[&str]) -> ServerList {
+        ServerList {
+            servers: servers.iter().map(|server| (*server).to_owned()).collect(),
+            weights: None,
+        }
+    }
+
+    #[test]
+    fn a_server_leaves_with_its_weight_and_its_labels() {
+        let pool =
+            json!({"servers": ["a=h:1", "b=h:2", "c=h:3"], "weights": [1, 2, 3], "tags": ["x", "y", "z"]});
+        let rest = definition(&pool).without_server("a").without_server("c");
+        let expected = json!({"servers": ["b=h:2"], "weights": [2], "tags": ["y"]});
+        assert_eq!(rest.to_json()["pools"]["A"], expected);
+        assert_eq!(rest.written()["pools"]["A"], pool, "the document stays as it is");
+    }
+
+    #[test]
+    fn a_server_without_a_weight_can_leave() {
+        let pool = json!({"servers": ["a=h:1", "b=h:2"], "weights": [1]});
+        let rest = definition(&pool).without_server("b").to_json();
+        assert_eq!(rest["pools"]["A"], json!({"servers": ["a=h:1"], "weights": [1]}));
+    }
+
+    #[test]
+    fn servers_that_come_and_go_leave_nothing_behind() {
+        let mut definition = definition(&json!({"servers": ["a=h:1"]}));
+        for _ in 0..100 {
+            definition = definition
+                .with_list("A", list(&["a=h:1", "b=h:2"]))
+                .without_server("b");
+        }
+        assert_eq!(definition.servers("A"), Some(list(&["a=h:1"])));
+        assert!(definition.pools["A"].left.is_empty());
+    }
+
+    #[test]
+    fn what_is_saved_defines_the_same_and_heirs_follow() {
+        let pool = json!({"servers": ["a=h:1", "b=h:2"], "hash": {"hash_func": "rendezvous", "salt": "s"}});
+        let changed = definition(&pool).with_list("A", list(&["a=h:1", "c=h:3", "d=h:4"]));
+        let changed = changed.with_hash("A", "ketama".to_owned()).without_server("a");
+        let saved = changed.to_json();
+        assert_eq!(
+            saved["pools"]["A"]["hash"],
+            json!({"hash_func": "ketama", "salt": "s"})
+        );
+        let [used, reread] = [changed, saved.into()]
+            .map(|definition| Config::check(definition, &Defaults::default(), 1).expect("good"));
+        let servers: Vec<_> = used
+            .servers()
+            .map(|(pool, server)| format!("{pool} {}", server.name))
+            .collect();
+        assert_eq!(servers, ["A c", "A d", "heir c", "heir d"]);
+        assert_eq!(used.checksum(), reread.checksum());
+    }
+}
