@@ -144,6 +144,59 @@ fn beyond_the_limit_clients_get_what_the_operator_chose() {
 }
 
 #[test]
+fn the_misses_of_a_lost_server_are_limited_too() {
+    for ask in ["get lostKEY\r\n", "get lost\r\n", "gets lostKEY\r\n"] {
+        let mut cluster = Cluster::start("error");
+        cluster.teach();
+        cluster.server.kill();
+        let mut client = cluster.client();
+        eventually(PATIENCE, "the router knows that the server is down", || {
+            let reply = client.ask("get taught0");
+            let metrics = scrape::metrics(cluster.router.admin());
+            let up = scrape::sum(&metrics, "router_server_state", &[r#"state="up""#]);
+            (up < 1.0).then_some(()).ok_or(reply)
+        });
+        let all = (0..2000).map(|key| ask.replace("KEY", &key.to_string()));
+        client.send(all.collect::<String>());
+        let replies: Vec<String> = (0..2000).map(|_| client.read_line()).collect();
+        let count = |start: &str| replies.iter().filter(|line| line.starts_with(start)).count();
+        let (misses, refused) = (count("END"), count("SERVER_ERROR the database"));
+        assert!(
+            misses > 0 && refused > 0,
+            "{ask:?}: {misses} misses, {refused} refused"
+        );
+        assert_eq!(misses + refused, replies.len(), "{ask:?}");
+    }
+}
+
+#[test]
+fn a_client_of_the_binary_protocol_gets_the_value_that_another_fills() {
+    const HEADER_BYTES: usize = 24;
+    let cluster = Cluster::start("error");
+    cluster.teach();
+    let mut round = 1000;
+    eventually(PATIENCE, "a binary get that waits", || {
+        round += 1;
+        let key = format!("{round}");
+        let (mut first, mut other) = (cluster.client(), cluster.client());
+        assert_eq!(first.get(&key), None);
+        let before = cluster.metric("router_misses_waited_total");
+        // Magic, opcode, length of the key; length of the body.
+        let mut get = [0; HEADER_BYTES];
+        (get[0], get[3], get[11]) = (0x80, 4, 4);
+        other.send([&get[..], key.as_bytes()].concat());
+        let waited = cluster.metric("router_misses_waited_total") - before;
+        first.set(&key, "x");
+        let header = other.try_read_exact(HEADER_BYTES).expect("a reply");
+        let body = other.try_read_exact(header[11].into()).expect("its body");
+        let is_filled = waited > 0.0 && header[7] == 0 && body == b"\0\0\0\0x";
+        is_filled
+            .then_some(())
+            .ok_or(format!("{waited} waited: {body:?}"))
+    });
+}
+
+#[test]
 fn a_request_for_many_missing_keys_waits_once() {
     let cluster = Cluster::start("error");
     cluster.teach();

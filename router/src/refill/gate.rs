@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use super::clients::{Clients, Habit};
+use super::repeated_reads::{ReadState, RepeatedReads};
 use super::{Limit, Micros};
 
 /// Levels of importance. Level 0 is the least important.
@@ -160,6 +161,7 @@ pub struct Gate<T> {
     queues: [VecDeque<u64>; LEVELS],
     decided: Vec<(T, Outcome)>,
     clients: Clients,
+    repeated: RepeatedReads,
     answered_at: Micros,
     waited: u64,
     refused: u64,
@@ -183,6 +185,7 @@ impl<T> Gate<T> {
             queues: Default::default(),
             decided: Vec::new(),
             clients: Clients::default(),
+            repeated: RepeatedReads::default(),
             answered_at: 0,
             waited: 0,
             refused: 0,
@@ -239,6 +242,21 @@ impl<T> Gate<T> {
         Decision::Wait
     }
 
+    /// The same for a key whose server does not answer. The client only waits for its turn: no other client's value will be stored.
+    pub fn unanswered(
+        &mut self,
+        now: Micros,
+        key: u64,
+        client: Option<u64>,
+        ticket: impl FnOnce() -> (T, usize),
+    ) -> Decision {
+        if self.clients.never_store(key) {
+            return Decision::Miss;
+        }
+        let keys = &[self.repeated.begin(key)];
+        self.missed(now, Missed { keys, client }, ticket)
+    }
+
     /// Whether anybody waits for the value of a key. If so, call [`Gate::stored`] when the server has it, else at once.
     #[must_use]
     pub fn is_awaited(&self, key: u64) -> bool {
@@ -253,7 +271,11 @@ impl<T> Gate<T> {
 
     /// A value was stored under a key.
     pub fn stored(&mut self, now: Micros, key: u64) {
-        if let Some(fill) = self.fills.remove(&key) {
+        let read = match self.repeated.is_empty() {
+            true => key,
+            false => self.repeated_read(key).unwrap_or(key),
+        };
+        if let Some(fill) = self.fills.remove(&read) {
             if fill.is_in_flight() {
                 self.in_flight -= 1;
             }
@@ -265,6 +287,20 @@ impl<T> Gate<T> {
             self.decide(number, Outcome::Stored);
         }
         self.on_time(now);
+    }
+
+    /// The read that a store ends, if the key's server did not answer.
+    #[cold]
+    fn repeated_read(&mut self, key: u64) -> Option<u64> {
+        if self.fills.get(&key).is_some_and(|fill| fill.counts) {
+            return None;
+        }
+        self.repeated.end(key, |read| match self.fills.get(&read) {
+            Some(fill) if fill.counts => ReadState::InProgress,
+            Some(_) => ReadState::Late,
+            None if self.of_key.contains_key(&read) => ReadState::Waits,
+            None => ReadState::Over,
+        })
     }
 
     /// A key was deleted: what is being read may be older than that, so later clients do not wait for it.

@@ -8,6 +8,7 @@
 
 mod clients;
 mod limit;
+mod repeated_reads;
 
 mod gate;
 

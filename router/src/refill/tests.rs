@@ -51,6 +51,29 @@ fn one_client_reads_a_key_and_the_others_get_its_value() {
 }
 
 #[test]
+fn each_read_of_a_key_whose_server_does_not_answer_counts() {
+    let mut gate = learned();
+    let limit = gate.figures().limit.expect("it is known");
+    for _ in 0..limit {
+        assert_eq!(gate.unanswered(START, 1, None, || ("first", 0)), Decision::Miss);
+    }
+    for who in ["next", "last"] {
+        assert_eq!(gate.unanswered(START, 1, None, || (who, 0)), Decision::Wait);
+    }
+    gate.stored(START + 5 * MS, 1);
+    let decided: Vec<_> = gate.decided().collect();
+    assert_eq!(
+        decided,
+        [("next", Outcome::Miss)],
+        "nothing was stored that it could read"
+    );
+    for _ in 0..=limit {
+        gate.stored(START + 6 * MS, 1);
+    }
+    assert_eq!(gate.figures().in_flight, 0);
+}
+
+#[test]
 fn a_client_that_disappears_holds_up_the_others_for_a_few_response_times() {
     let mut gate = learned();
     assert_eq!(miss(&mut gate, START, &[1], "disappears"), Decision::Miss);

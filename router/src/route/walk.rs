@@ -361,12 +361,8 @@ pub(crate) fn begin<C: Carrier>(
             }
         };
         if let Err((error, gets)) = sent {
-            conclude(
-                carrier,
-                request,
-                (to, quiet),
-                Some(ReplyRef::Failed { error, gets }),
-            );
+            let (watching, failure) = (watch.map(|(handle, _)| handle), ReplyRef::Failed { error, gets });
+            not_sent(carrier, watching, failure, request, (to, quiet), &mut detached);
         }
     } else {
         let at = At {
@@ -394,6 +390,27 @@ pub(crate) fn begin<C: Carrier>(
     if let Some(detached) = detached {
         begin_detached(carrier, request, detached);
     }
+}
+
+/// A server takes no request. Whoever watches the request decides about that: its client may get a miss.
+#[cold]
+fn not_sent<C: Carrier>(
+    carrier: &mut C,
+    watching: Option<&Handle>,
+    failure: ReplyRef<'_>,
+    request: &RequestRef<'_>,
+    whom: (ReplyTo, bool),
+    detached: &mut Beside,
+) {
+    let Some(here) = watching else {
+        return conclude(carrier, request, whom, Some(failure));
+    };
+    let base = carrier.calls().frames.len();
+    let at = At {
+        tried: 1,
+        ..At::new(here)
+    };
+    back(carrier, base, (at, Last::There(failure)), request, whom, detached);
 }
 
 #[cold]

@@ -74,6 +74,14 @@ pub(crate) struct Guard {
     hasher: RandomState,
 }
 
+/// Why a client is about to read the database, with the hashes of its keys.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Lacking<'a> {
+    Missing(&'a [u64]),
+    /// The key's server does not answer.
+    Unanswered(u64),
+}
+
 /// A request that waits.
 #[derive(Debug, Default)]
 pub(crate) struct Wait(Mutex<WaitState>);
@@ -133,16 +141,17 @@ impl Guard {
     pub(super) fn missed(
         &self,
         now: Micros,
-        keys: &[u64],
+        keys: Lacking<'_>,
         client: Option<u64>,
         level: impl FnOnce() -> usize,
     ) -> Option<Arc<Wait>> {
         let mut wait = None;
         let mut gate = self.gate.lock();
-        let request = Missed { keys, client };
-        let decision = gate.missed(now, request, || {
-            (Arc::clone(wait.insert(Arc::new(Wait::default()))), level())
-        });
+        let ticket = || (Arc::clone(wait.insert(Arc::new(Wait::default()))), level());
+        let decision = match keys {
+            Lacking::Missing(keys) => gate.missed(now, Missed { keys, client }, ticket),
+            Lacking::Unanswered(key) => gate.unanswered(now, key, client, ticket),
+        };
         self.is_full.store(gate.is_full(), Ordering::Relaxed);
         tell(gate);
         if decision == Decision::Miss && !self.has_fills.load(Ordering::Relaxed) {

@@ -37,10 +37,10 @@ use crate::pool::GetErrors;
 use crate::route::config::amounts::Timeout;
 use crate::route::config::check::Checker;
 use crate::wire::ids::{ClientId, Watcher};
-use crate::wire::reply::{Kind, Reply};
+use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 pub(crate) use guard::Guards;
-use guard::{Guard, Wait};
+use guard::{Guard, Lacking, Wait};
 
 /// How long a client has for its set.
 const LEASE: Duration = Duration::from_secs(10);
@@ -153,6 +153,7 @@ fn blueprint(
     checker: &mut Checker<'_>,
 ) -> Blueprint {
     let guard = checker.defaults().guards.at(checker.path(), limit.settings());
+    let is_outermost = matches!(checker.path(), "" | ".route");
     Blueprint::new(move |builder| {
         let target = builder.once(&target);
         let past_leases = match old_values {
@@ -163,6 +164,7 @@ fn blueprint(
             past_leases,
             target,
             old_values,
+            is_outermost,
             limit: limit.clone(),
             guard: Arc::clone(&guard),
             leases: RefCell::default(),
@@ -181,6 +183,8 @@ struct LeaseRoute {
     /// The same for writes that have no lease, to which one must not look like an item.
     past_leases: Handle,
     old_values: OldValues,
+    /// No handle above this one asks another server after a failure: the client gets it, perhaps as a miss.
+    is_outermost: bool,
     limit: MissLimit,
     guard: Arc<Guard>,
     leases: RefCell<Leases>,
@@ -221,21 +225,58 @@ impl Leases {
 impl LeaseRoute {
     /// Some keys are not there. Nothing if the client gets its misses now.
     fn missing(&self, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
-        let now = self.worker.unix_us();
-        let thread = Rc::as_ptr(&self.worker) as usize;
-        let client = client.map(|client| self.guard.client(thread, client));
+        match keys {
+            [key] => self.ask_guard(Lacking::Missing(&[self.guard.hash(key)]), keys, client),
+            keys => {
+                let hashes: Vec<u64> = keys.iter().map(|key| self.guard.hash(key)).collect();
+                self.ask_guard(Lacking::Missing(&hashes), keys, client)
+            }
+        }
+    }
+
+    fn ask_guard(&self, lacking: Lacking<'_>, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
         let level = || {
             let levels = keys
                 .iter()
                 .map(|key| self.limit.level(key, self.worker.hot_keys.share(key)));
             levels.max().unwrap_or(0)
         };
-        match keys {
-            [key] => self.guard.missed(now, &[self.guard.hash(key)], client, level),
-            keys => {
-                let hashes: Vec<u64> = keys.iter().map(|key| self.guard.hash(key)).collect();
-                self.guard.missed(now, &hashes, client, level)
-            }
+        self.guard
+            .missed(self.worker.unix_us(), lacking, self.client(client), level)
+    }
+
+    /// What the guard knows a client of this thread by.
+    fn client(&self, client: Option<ClientId>) -> Option<u64> {
+        let thread = Rc::as_ptr(&self.worker) as usize;
+        client.map(|client| self.guard.client(thread, client))
+    }
+
+    /// Whether the client gets a miss, although the target has failed.
+    fn looks_like_a_miss(&self, reply: ReplyRef<'_>) -> bool {
+        self.is_outermost
+            && matches!(
+                reply,
+                ReplyRef::Failed {
+                    gets: GetErrors::Miss,
+                    ..
+                }
+            )
+    }
+
+    /// The target has failed, and the client will read the database for that: it waits for its turn.
+    async fn read_without_server(
+        self: Rc<Self>,
+        failure: Reply,
+        request: Rc<OwnedRequest>,
+        cx: TaskContext,
+    ) -> Reply {
+        let lacking = Lacking::Unanswered(self.guard.hash(&request.key));
+        let Some(wait) = self.ask_guard(lacking, &[&request.key], cx.client) else {
+            return failure;
+        };
+        match self.decided(&wait, &cx).await {
+            Outcome::Refused => Reply::server_error(OVERLOADED),
+            Outcome::Miss | Outcome::Stored => failure,
         }
     }
 
@@ -367,7 +408,7 @@ impl LeaseRoute {
             },
             None if is_plain(op, expect) => Step::Try(&self.target),
             None => Step::Try(&self.past_leases),
-            Some(reply) if reply.is_miss() => {
+            Some(reply) if reply.is_miss() || self.looks_like_a_miss(reply) => {
                 self.waits.take();
                 Step::Task
             }
@@ -411,11 +452,12 @@ impl Route for LeaseRoute {
         }
     }
 
-    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+    fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let wait = self.waits.take();
-        match request.op.is_get() {
-            true => Box::pin(self.read(wait, request, cx)),
-            false => Box::pin(self.write(request, cx)),
+        match tried.last.filter(Reply::failed) {
+            _ if !request.op.is_get() => Box::pin(self.write(request, cx)),
+            Some(failure) => Box::pin(self.read_without_server(failure, request, cx)),
+            None => Box::pin(self.read(wait, request, cx)),
         }
     }
 
