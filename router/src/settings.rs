@@ -176,7 +176,10 @@ impl Settings {
                     cross_region: options.cross_region_timeout,
                 },
                 leases: Arc::default(),
-                guards: Guards::new(options.protect_database),
+                guards: Guards::new(
+                    options.protect_database,
+                    Some(options.serve_stale).filter(|time| !time.is_zero()),
+                ),
                 near_caches: Arc::default(),
                 round_trips: RoundTrips::default(),
                 get_errors: options.get_errors,

@@ -67,6 +67,7 @@ mod router_tls;
 mod routing;
 mod row_changes;
 mod runbook;
+mod serve_stale;
 mod server_lists;
 mod spool;
 mod staleness;

@@ -420,6 +420,15 @@ pub struct Options {
     /// Example: --protect-database error
     #[arg(long, default_value = "off", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
     pub protect_database: ProtectDatabase,
+    /// Return the last known value while another client fills a missing key [default: 0s, off]
+    ///
+    /// The router returns a value for up to this time after a server last returned it. Writes and deletes through this
+    /// router remove the value. Those through other routers do not. The option turns on --protect-database miss.
+    ///
+    /// Example: --serve-stale 30s
+    #[arg(long, default_value = "0s", value_parser = amount::time, value_name = "TIME")]
+    #[arg(help_heading = heading::FAILURES, hide_short_help = true)]
+    pub serve_stale: Duration,
     /// Pending deletes per second that the router sends to a server that is back
     ///
     /// If this would take longer than 30 s, the router empties the server instead.

@@ -170,6 +170,8 @@ worker_counters! {
         "Failed requests whose errors no client sees: those with noreply, and copies in the background";
     failovers "router_failovers_total" ["failover_all"] "Requests that were sent to another server after an error";
     near_hits "router_near_cache_hits_total" ["near_cache_hits"] "Gets answered by a NearCacheRoute";
+    stale_hits "router_stale_hits_total" []
+        "Gets of missing keys that were answered with the last known value (serve_stale)";
     coalesced "router_coalesced_gets_total" ["coalesced_gets"]
         "Gets that shared the request of another client (CoalesceRoute)";
     background_dropped "router_detached_dropped_total" ["background_dropped"]

@@ -57,7 +57,7 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
         counter "router_misses_waited_total" = misses.waited,
             "Misses that waited for another client's value or for their turn";
         counter "router_misses_refused_total" = misses.refused,
-            "Misses that were answered with an error, because the database was overloaded";
+            "Misses that were answered with an error or the last known value, because the database was overloaded";
         counter "router_lease_tokens_rerouted_total" = rerouted, "Writes sent to the failover child that granted their lease";
     }
 }

@@ -263,6 +263,13 @@ impl<T> Gate<T> {
         self.of_key.contains_key(&key)
     }
 
+    /// Whether another client reads a key from the database, or waits for its turn to.
+    #[must_use]
+    pub fn is_taken(&mut self, now: Micros, key: u64, client: Option<u64>) -> bool {
+        self.on_time(now);
+        self.is_awaited(key) || self.waits_for_another(&Missed { keys: &[key], client })
+    }
+
     /// Whether the next miss has to wait for its turn.
     #[must_use]
     pub fn is_full(&self) -> bool {

@@ -10,7 +10,7 @@ use super::rate_limit::Rates;
 use super::shadow::Shadows;
 use super::shard_split::Split;
 use super::slow_warm_up::SlowWarmUp;
-use super::{Built, hash, null, outstanding_limit, rate_limit, shadow, shard_split, slow_warm_up};
+use super::{Built, hash, lease, null, outstanding_limit, rate_limit, shadow, shard_split, slow_warm_up};
 use crate::route::config::check::{Checker, Pool};
 use hash::bucket::{Bucketizing, Buckets};
 
@@ -60,6 +60,7 @@ pub(crate) fn build(settings: PoolRoute, checker: &mut Checker<'_>) -> Built {
             checker.place(&pool, hash, buckets)?
         }
     };
+    let placed = lease::of_pool(placed, &pool, checker);
     let placed = match settings.rates {
         Some(rates) => rate_limit::blueprint(placed, null::blueprint(), &rates),
         None => placed,

@@ -26,6 +26,7 @@ pub(crate) struct RandomPlacement {
 }
 
 pub(crate) fn build(settings: RandomPlacement, checker: &mut Checker<'_>) -> Built {
+    settings.pool.expect_no_stale_values()?;
     let servers = settings.pool.blueprints();
     if servers.is_empty() {
         return Err(checker.error_in("pool", "needs at least one server"));

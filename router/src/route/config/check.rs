@@ -122,6 +122,8 @@ pub(crate) enum UnknownPrefix {
 /// Checks a configuration from the top: pools first, then the route, handle by handle.
 pub(crate) struct Checker<'v> {
     pub(super) definition: &'v Definition,
+    /// That of the configuration.
+    pub epoch: u64,
     /// Pools as they are written, for those that inherit from them.
     pub(super) written_pools: Option<&'v Map<String, Value>>,
     pub(super) defaults: &'v Defaults,
@@ -192,10 +194,15 @@ const UNSUPPORTED: [&str; 12] = [
 pub(crate) const HANDLE: [&str; 2] = ["type", "name"];
 
 impl<'v> Checker<'v> {
-    pub(crate) fn new(definition: &'v Definition, defaults: &'v Defaults) -> Result<Self, ConfigError> {
+    pub(crate) fn new(
+        definition: &'v Definition,
+        defaults: &'v Defaults,
+        epoch: u64,
+    ) -> Result<Self, ConfigError> {
         let source = definition.written();
         let mut checker = Self {
             definition,
+            epoch,
             written_pools: source.get("pools").and_then(Value::as_object),
             defaults,
             path: String::new(),
@@ -479,6 +486,7 @@ impl<'v> Checker<'v> {
             },
             _ => return Ok(None),
         };
+        pool.expect_no_stale_values()?;
         self.listed.insert(pool.name.clone());
         Ok(Some(pool))
     }

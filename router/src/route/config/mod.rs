@@ -105,7 +105,7 @@ impl Config {
         epoch: u64,
     ) -> Result<Self, ConfigError> {
         let definition = definition.into();
-        let mut checker = Checker::new(&definition, defaults)?;
+        let mut checker = Checker::new(&definition, defaults, epoch)?;
         let root = checker.within("", |checker| read_root(definition.written(), checker))?;
         let root = match defaults.is_cut_off {
             true => cut_off::blueprint(root),

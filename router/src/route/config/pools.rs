@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::{Topology, Weight};
 use serde_json::{Map, Value};
 
-use super::amounts::{Count, Timeout};
+use super::amounts::{Count, TimeOrOff, Timeout};
 use super::announced::SrvWeights;
 use super::check::{Checker, HANDLE};
 use super::read;
@@ -45,6 +45,9 @@ pub(crate) struct PoolSettings {
     hash: Option<HashSettings>,
     /// What a get returns if no server answers: `miss` or `error`. Default: that of `--get-errors`.
     get_errors: Option<GetErrors>,
+    /// While one client fills a missing key, the others get its last value, if a server returned it no longer ago than this.
+    /// Deletes through other routers do not remove that value. Default: off. Example: `"30s"`
+    serve_stale: Option<TimeOrOff>,
     /// Returns errors instead of misses while the pool has no servers. Default: true.
     error_on_empty: Option<bool>,
     /// How long a server may take to answer. Milliseconds, or a text with a unit. Default: that of
@@ -138,9 +141,22 @@ pub(crate) struct Pool {
     pub domains: Vec<Option<FailureDomain>>,
     /// Whether servers that keep failing leave the ring.
     pub eject: Option<Ejecting>,
+    /// How old a value may be that clients get while its key is being filled.
+    pub serve_stale: Option<Duration>,
 }
 
 impl Pool {
+    /// For routes that reach its servers in a way of their own: their deletes would not remove the last values.
+    pub(crate) fn expect_no_stale_values(&self) -> Result<(), ConfigError> {
+        match self.serve_stale {
+            None => Ok(()),
+            Some(_) => Err(ConfigError::here(format_args!(
+                "pool {:?} has \"serve_stale\", which needs a PoolRoute or a ReplicatedPoolRoute: move the setting into a LeaseRoute around this route",
+                self.name
+            ))),
+        }
+    }
+
     /// As what holds every key on every server.
     pub(crate) fn replicated(&self) -> ReplicatedPool {
         ReplicatedPool {
@@ -357,6 +373,7 @@ impl<'v> Checker<'v> {
             error_on_empty: given.error_on_empty.unwrap_or(true),
             copies: fanout + 1,
             domains: server_domains,
+            serve_stale: given.serve_stale.and_then(|time| time.0),
             eject: given.auto_eject_hosts.then_some(Ejecting {
                 failure_limit: given.server_failure_limit.unwrap_or(2).max(1),
                 rest: given.server_retry_timeout.map_or(REST, |rest| rest.0),

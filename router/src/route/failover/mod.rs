@@ -80,6 +80,7 @@ pub(crate) fn build_salted(
     SaltedFailover { pool, failover }: SaltedFailover,
     checker: &mut Checker<'_>,
 ) -> Built {
+    pool.expect_no_stale_values()?;
     let placed = checker.place(&pool, failover.order.hash.clone(), None)?;
     checker.listed.insert(pool.name.clone());
     let children = [placed].into_iter().chain(pool.blueprints()).collect();

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use crate::refill::{Decision, Figures, Gate, Micros, Missed, Outcome, Settings};
 use ahash::RandomState;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::MissLimit;
+use super::last_values::LastValues;
+use super::settings::MissLimit;
 use crate::args::ProtectDatabase;
 use crate::pool::GetErrors;
 use crate::route::task::RemoteWaker;
@@ -20,27 +22,27 @@ use crate::wire::ids::ClientId;
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
     known: Mutex<BTreeMap<String, Weak<Guard>>>,
-    /// What clients get beyond the limit for all routes together, if there is one.
-    of_all_routes: Option<GetErrors>,
+    /// The limit for all routes together, if there is one.
+    of_all_routes: Option<MissLimit>,
 }
 
 impl Guards {
     /// Those of a router that was started so.
-    pub(crate) fn new(protects: ProtectDatabase) -> Arc<Self> {
-        let of_all_routes = match protects {
-            ProtectDatabase::Off => None,
-            ProtectDatabase::Miss => Some(GetErrors::Miss),
+    pub(crate) fn new(protects: ProtectDatabase, serve_stale: Option<Duration>) -> Arc<Self> {
+        let overload = match protects {
+            ProtectDatabase::Off if serve_stale.is_none() => None,
+            ProtectDatabase::Off | ProtectDatabase::Miss => Some(GetErrors::Miss),
             ProtectDatabase::Error => Some(GetErrors::Error),
         };
         Arc::new(Self {
-            of_all_routes,
+            of_all_routes: overload.map(|overload| MissLimit::with(overload, serve_stale)),
             ..Self::default()
         })
     }
 
     /// The limit for all routes together, if there is one.
     pub(crate) fn of_all_routes(&self) -> Option<MissLimit> {
-        self.of_all_routes.map(MissLimit::with)
+        self.of_all_routes.clone()
     }
 
     pub(super) fn at(&self, place: &str, settings: Settings) -> Arc<Guard> {
@@ -55,9 +57,23 @@ impl Guards {
         guard
     }
 
+    fn all(&self) -> Vec<Arc<Guard>> {
+        self.known.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Servers will flush their items by `time`: none of those that they return until then may outlive that.
+    pub(crate) fn expect_flush(&self, time: Micros) {
+        for guard in self.all() {
+            guard
+                .last_values
+                .get()
+                .inspect(|values| values.distrust_until(time));
+        }
+    }
+
     /// The figures of all routes together: sums, and the longest response time.
     pub(crate) fn figures(&self) -> Figures {
-        let guards: Vec<Arc<Guard>> = self.known.lock().values().filter_map(Weak::upgrade).collect();
+        let guards = self.all();
         let figures = guards.iter().map(|guard| guard.gate.lock().figures());
         figures.fold(Figures::default(), Figures::and)
     }
@@ -72,6 +88,8 @@ pub(crate) struct Guard {
     /// Whether a store may be the answer to a miss.
     has_fills: AtomicBool,
     hasher: RandomState,
+    /// From the first configuration on that has `serve_stale`.
+    last_values: OnceLock<Arc<LastValues>>,
 }
 
 /// Why a client is about to read the database, with the hashes of its keys.
@@ -120,7 +138,20 @@ impl Guard {
             is_full: AtomicBool::new(false),
             has_fills: AtomicBool::new(false),
             hasher: RandomState::new(),
+            last_values: OnceLock::new(),
         }
+    }
+
+    pub(super) fn last_values(&self) -> Arc<LastValues> {
+        Arc::clone(self.last_values.get_or_init(|| Arc::new(LastValues::new())))
+    }
+
+    /// Whether another client reads a key from the database, or waits for its turn to.
+    pub(super) fn is_taken(&self, now: Micros, key: &[u8], client: Option<u64>) -> bool {
+        let mut gate = self.gate.lock();
+        let is_taken = gate.is_taken(now, self.hash(key), client);
+        tell(gate);
+        is_taken
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -1,7 +1,7 @@
 //! LeaseRoute: one client fills a missing key, and no more are filled at a time than the database can answer.
 //!
 //! A [`Guard`] decides which client gets a miss, and which waits for another client's value or for its turn. It knows what passes
-//! this router.
+//! this router. With `serve_stale`, clients get the [last value](last_values) instead of waiting.
 //!
 //! What a client has made of data that it read before a delete is not stored after that delete, unless `old_values` allows it. For
 //! this, a get that misses leaves a lease on the key, which is a [claim](super::copy) for 10 s, for the client connection that it
@@ -12,17 +12,19 @@
 //! Nobody is told of a lease as if it were an item. A server that cannot hold claims has no leases, and all sets are stored.
 
 mod guard;
+mod last_values;
+mod settings;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::refill::{Outcome, Settings};
 use ahash::AHashMap;
 use bytes::Bytes;
 use protocol::encode::response::STORED;
@@ -32,15 +34,17 @@ use super::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
 };
-use crate::clock::Micros;
+use crate::clock::{self, Micros};
 use crate::pool::GetErrors;
-use crate::route::config::amounts::Timeout;
-use crate::route::config::check::Checker;
+use crate::refill::Outcome;
+use crate::route::config::check::{Checker, Pool};
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 pub(crate) use guard::Guards;
 use guard::{Guard, Lacking, Wait};
+use last_values::{LastValues, Now};
+use settings::{Lease, MissLimit, OldValues};
 
 /// How long a client has for its set.
 const LEASE: Duration = Duration::from_secs(10);
@@ -51,116 +55,63 @@ const LOOK: Duration = Duration::from_millis(4);
 const LEASES_MAX: usize = 65_536;
 /// A client that waits looks at least so often whether its wait is over, if something else may end it.
 const WAIT_LOOKS: u32 = 8;
+/// The memo of a store whose value other clients wait for.
+const AWAITED: u64 = 1;
 /// What a client is told that was refused.
 const OVERLOADED: &str = "the database behind the cache is overloaded: try again later";
-/// From these shares of a thread's requests on, a key is popular, or very popular.
-const POPULAR: f64 = 0.0;
-const VERY_POPULAR: f64 = 0.001;
-
-#[derive(serde::Deserialize, schemars::JsonSchema)]
-pub(crate) struct Lease {
-    target: Blueprint,
-    /// What happens with a value if its key was written or deleted after the client missed it: `refuse` or `store`. `refuse`
-    /// costs one more request for each miss and each delete, and needs servers with meta commands. Default: `refuse`.
-    #[serde(default)]
-    old_values: OldValues,
-    #[serde(rename = "...")]
-    #[schemars(flatten)]
-    limit: MissLimit,
-}
-
-/// How the misses that are filled at a time are limited.
-#[derive(Debug, Clone, Default, PartialEq, serde::Deserialize, schemars::JsonSchema)]
-pub(crate) struct MissLimit {
-    /// The longest time that a client waits for another client's value, or for its turn to read the database.
-    /// Milliseconds, or a text with a unit. Default: 200 ms. Example: `"100ms"`
-    wait: Option<Timeout>,
-    /// What a client gets that has waited so long, while the database is overloaded: `miss` or `error`. Default: `miss`.
-    overload: Option<GetErrors>,
-    /// Importance of keys by their beginning, for clients that wait: `low`, `normal` or `high`. The longest matching
-    /// beginning decides. Example: `{"report:": "low"}`
-    #[serde(default)]
-    priorities: BTreeMap<String, Importance>,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "lowercase")]
-enum OldValues {
-    #[default]
-    Refuse,
-    Store,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "lowercase")]
-enum Importance {
-    Low,
-    #[default]
-    Normal,
-    High,
-}
-
-impl MissLimit {
-    /// With these answers to clients that have waited too long.
-    pub(crate) fn with(overload: GetErrors) -> Self {
-        Self {
-            overload: Some(overload),
-            ..Self::default()
-        }
-    }
-
-    fn settings(&self) -> Settings {
-        let usual = Settings::default();
-        Settings {
-            wait_us: self.wait.map_or(usual.wait_us, |wait| {
-                u64::try_from(wait.0.as_micros()).unwrap_or(u64::MAX)
-            }),
-            refuses: self.overload == Some(GetErrors::Error),
-            ..usual
-        }
-    }
-
-    /// Which of the clients that wait is served first.
-    fn level(&self, key: &[u8], share: f64) -> usize {
-        let matching = self
-            .priorities
-            .iter()
-            .filter(|(start, _)| key.starts_with(start.as_bytes()));
-        let longest = matching.max_by_key(|(start, _)| start.len());
-        let importance = longest.map_or(Importance::Normal, |(_, importance)| *importance);
-        3 * importance as usize + usize::from(share > POPULAR) + usize::from(share > VERY_POPULAR)
-    }
-}
-
 pub(crate) fn build(settings: Lease, checker: &mut Checker<'_>) -> Built {
-    Ok(blueprint(
-        settings.target,
-        settings.old_values,
-        settings.limit,
-        checker,
-    ))
+    let Lease {
+        target,
+        old_values,
+        limit,
+    } = settings;
+    Ok(blueprint(target, old_values, limit, checker.path(), checker))
 }
 
 /// `target`, behind which no more misses are filled at a time than the database can answer.
-pub(crate) fn protect(target: Blueprint, limit: MissLimit, checker: &mut Checker<'_>) -> Blueprint {
-    blueprint(target, OldValues::Store, limit, checker)
+pub(crate) fn protect(target: Blueprint, limit: MissLimit, checker: &Checker<'_>) -> Blueprint {
+    blueprint(target, OldValues::Store, limit, checker.path(), checker)
 }
 
+/// The route to a pool, with what the pool's `serve_stale` asks for. All routes to one pool share its last values.
+pub(crate) fn of_pool(route: Blueprint, pool: &Pool, checker: &Checker<'_>) -> Blueprint {
+    if pool.serve_stale.is_none() {
+        return route;
+    }
+    let limit = MissLimit::with(GetErrors::Miss, pool.serve_stale);
+    blueprint(
+        route,
+        OldValues::Store,
+        limit,
+        &format!("pool {}", pool.name),
+        checker,
+    )
+}
+
+/// Handles with the same `name` share what they know, in this configuration and in the next.
 fn blueprint(
     target: Blueprint,
     old_values: OldValues,
     limit: MissLimit,
-    checker: &mut Checker<'_>,
+    name: &str,
+    checker: &Checker<'_>,
 ) -> Blueprint {
-    let guard = checker.defaults().guards.at(checker.path(), limit.settings());
+    let guard = checker.defaults().guards.at(name, limit.settings());
     let is_outermost = matches!(checker.path(), "" | ".route");
+    let last_values = limit.serve_stale().map(|_| guard.last_values());
+    let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
     Blueprint::new(move |builder| {
         let target = builder.once(&target);
         let past_leases = match old_values {
             OldValues::Refuse => past_claims(&target),
             OldValues::Store => Rc::clone(&target),
         };
+        if let Some(values) = &last_values {
+            let quiet = clock::unix() + write_time;
+            values.used_by(epoch, u64::try_from(quiet.as_micros()).unwrap_or(u64::MAX));
+        }
         let route = Rc::new(LeaseRoute {
+            last_values: last_values.clone(),
             past_leases,
             target,
             old_values,
@@ -187,6 +138,8 @@ struct LeaseRoute {
     is_outermost: bool,
     limit: MissLimit,
     guard: Arc<Guard>,
+    /// With `serve_stale`.
+    last_values: Option<Arc<LastValues>>,
     leases: RefCell<Leases>,
     /// What the task that is about to begin waits for.
     waits: Cell<Option<Arc<Wait>>>,
@@ -275,7 +228,7 @@ impl LeaseRoute {
             return failure;
         };
         match self.decided(&wait, &cx).await {
-            Outcome::Refused => Reply::server_error(OVERLOADED),
+            Outcome::Refused => self.refusal(&request),
             Outcome::Miss | Outcome::Stored => failure,
         }
     }
@@ -302,6 +255,59 @@ impl LeaseRoute {
         }
     }
 
+    fn now(&self) -> Now {
+        Now {
+            time: self.worker.unix_us(),
+            flushes: self.worker.flushes.load(Ordering::Acquire),
+        }
+    }
+
+    /// Keeps the last values up to date with a request, when it begins and when its reply has come.
+    fn note(&self, values: &LastValues, cx: &mut RouteContext<'_>) {
+        let (op, key) = (cx.request.op, cx.request.key);
+        match cx.last {
+            _ if cx.explains => {}
+            // A `gat` can end an item, too.
+            _ if !matches!(op, Op::Get | Op::Gets) => values.forget(key),
+            _ if !is_plain(op, cx.request.expect) => {}
+            None => cx.memo = values.version(key, self.now()),
+            Some(ReplyRef::Said {
+                kind: Kind::Hit,
+                bytes,
+            }) => values.keep(key, op, bytes, cx.memo, self.now()),
+            Some(_) => {}
+        }
+    }
+
+    /// The reply that a server last gave to this request, if `serve_stale` allows it.
+    fn last_value(&self, request: &OwnedRequest) -> Option<Bytes> {
+        let (values, age_max) = self.last_values.as_ref().zip(self.limit.serve_stale())?;
+        let value = values.get(&request.key, request.op, age_max, self.now());
+        value.filter(|_| is_plain(request.op, request.expect))
+    }
+
+    fn stale(&self, bytes: Bytes) -> Reply {
+        self.worker.counters.stale_hits.add(1);
+        Reply::Said {
+            kind: Kind::Hit,
+            bytes,
+        }
+    }
+
+    /// What a client gets whose turn has not come in time.
+    fn refusal(&self, request: &OwnedRequest) -> Reply {
+        let value = self.last_value(request);
+        value.map_or_else(|| Reply::server_error(OVERLOADED), |value| self.stale(value))
+    }
+
+    /// Passes a request on that neither fills a key nor has a lease. The last values have to see it end.
+    fn pass_on(&self) -> Step<'_> {
+        match self.last_values {
+            Some(_) => Step::Try(&self.past_leases),
+            None => Step::Forward(&self.past_leases),
+        }
+    }
+
     /// The target has nothing.
     async fn read(
         self: Rc<Self>,
@@ -309,10 +315,17 @@ impl LeaseRoute {
         request: Rc<OwnedRequest>,
         cx: TaskContext,
     ) -> Reply {
+        let is_taken = || {
+            self.guard
+                .is_taken(self.worker.unix_us(), &request.key, self.client(cx.client))
+        };
+        if let Some(value) = self.last_value(&request).filter(|_| is_taken()) {
+            return self.stale(value);
+        }
         if let Some(wait) = wait.or_else(|| self.missing(&[&request.key], cx.client)) {
             match self.decided(&wait, &cx).await {
                 Outcome::Miss => {}
-                Outcome::Refused => return Reply::server_error(OVERLOADED),
+                Outcome::Refused => return self.refusal(&request),
                 Outcome::Stored => {
                     let reply = cx.ask(&self.target, &request).await;
                     if !reply.is_miss() {
@@ -364,6 +377,9 @@ impl LeaseRoute {
 
     async fn write(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let reply = Rc::clone(&self).store(&request, &cx).await;
+        if let Some(values) = &self.last_values {
+            values.forget(&request.key);
+        }
         if is_store(request.op) {
             self.guard.stored(self.worker.unix_us(), &request.key);
         }
@@ -398,11 +414,11 @@ impl LeaseRoute {
             ReplyFormat::MetaGet => !cx.request.asks_for_lease(),
             _ => false,
         };
-        if !fills {
-            return Step::Forward(&self.past_leases);
-        }
+        let only_misses_matter = self.old_values == OldValues::Store && self.last_values.is_none();
         match cx.last {
-            None if self.old_values == OldValues::Store && is_plain(op, expect) => match self.watcher.get() {
+            None if !fills => self.pass_on(),
+            Some(_) if !fills => Step::Accept,
+            None if only_misses_matter && is_plain(op, expect) => match self.watcher.get() {
                 Watcher::NOBODY => Step::Try(&self.target),
                 watcher => Step::Watch(&self.target, watcher),
             },
@@ -430,11 +446,16 @@ const fn is_store(op: Op) -> bool {
 impl Route for LeaseRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let (op, key) = (cx.request.op, cx.request.key);
+        if let Some(values) = &self.last_values {
+            self.note(values, cx);
+        }
         if op.is_get() {
             return self.step_get(cx);
         }
         if cx.last.is_some() {
-            self.guard.stored(self.worker.unix_us(), key);
+            if cx.memo == AWAITED {
+                self.guard.stored(self.worker.unix_us(), key);
+            }
             return Step::Accept;
         }
         if !self.leases.borrow().of.is_empty() {
@@ -446,10 +467,11 @@ impl Route for LeaseRoute {
         if op == Op::Delete {
             self.guard.deleted(key);
         }
-        match is_store(op) && self.guard.stores(self.worker.unix_us(), key) {
-            true => Step::Try(&self.past_leases),
-            false => Step::Forward(&self.past_leases),
+        if is_store(op) && self.guard.stores(self.worker.unix_us(), key) {
+            cx.memo = AWAITED;
+            return Step::Try(&self.past_leases);
         }
+        self.pass_on()
     }
 
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {

@@ -102,7 +102,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
     }
     let servers = pool.servers.clone();
     let replicas = pool.blueprints();
-    Ok(Blueprint::new(move |builder| {
+    let route = Blueprint::new(move |builder| {
         let members = replicas.iter().zip(&servers).zip(&round_trips);
         let members = members.map(|((replica, server), round_trip)| Member {
             handle: builder.once(replica),
@@ -131,7 +131,8 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
             read: settings.read,
             durable: builder.invalidations.are_durable(),
         })
-    }))
+    });
+    Ok(super::lease::of_pool(route, &pool, checker))
 }
 
 /// A server of the pool.

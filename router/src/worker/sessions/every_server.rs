@@ -10,7 +10,10 @@ use protocol::{Admin, AdminVerb};
 use tracing::info;
 
 use super::merged_stats;
+use protocol::{Expiry, UnixSeconds};
+
 use crate::args::FlushPolicy;
+use crate::clock;
 use crate::route::all::worst;
 use crate::route::step::{Route, RouteContext, Step, Tried};
 use crate::route::task::{TaskContext, join_all};
@@ -32,6 +35,9 @@ enum Merge {
     /// The router's own statistics, with the servers' among them.
     General(Vec<(String, String)>),
 }
+
+/// Servers count in whole seconds, so a flush with a delay may come this much later.
+const FLUSH_LATE_SECONDS: u64 = 2;
 
 /// What `flush_all` gets where it is not allowed: mcrouter's words. What to change is in the log.
 pub(super) const FLUSH_DENIED: &[u8] = b"Command disabled";
@@ -73,6 +79,11 @@ impl Core {
     pub(super) fn flush(&mut self, id: ClientId, flush: &protocol::FlushAll, to: ReplyTo) {
         // What is kept of before is not to be given away, from now on and once more when the last server has flushed.
         self.shared.flushes.fetch_add(1, Ordering::AcqRel);
+        let now = UnixSeconds(clock::unix().as_secs());
+        if let Some(Expiry::At(UnixSeconds(due))) = flush.delay.map(|delay| delay.expiry(now)) {
+            let over = due.saturating_add(FLUSH_LATE_SECONDS).saturating_mul(1_000_000);
+            self.settings.defaults.guards.expect_flush(over);
+        }
         let merge = Merge::Flush(Arc::clone(&self.shared.flushes));
         self.ask_all(id, OwnedRequest::flush_all(flush), merge, to);
     }
