@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use crate::route::config::{Config, PoolView};
-use crate::route::hash::{HashSettings, moved};
+use crate::route::hash::placing::moved;
+use crate::route::hash::settings::HashSettings;
 
 /// Keys looked at. Their shares are true to a fifth of a percent.
 const KEYS: usize = 100_000;

@@ -17,7 +17,7 @@ use crate::clock;
 use crate::invalidation::Invalidations;
 use crate::net::run_all::run_all;
 use crate::pool::Destination;
-use crate::route::hash::Ring;
+use crate::route::hash::ring::Ring;
 use crate::route::task::{join_all, unix};
 use crate::route::transition::Moving;
 use crate::server_lists::other_routers::is_record;

@@ -5,7 +5,8 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 use crate::route::HANDLES;
-use crate::route::config::check::{PoolSettings, REMARKS};
+use crate::route::config::check::REMARKS;
+use crate::route::config::pool_settings::PoolSettings;
 
 /// The schema in ops/config/router.schema.json.
 pub(crate) fn schema() -> String {

@@ -15,11 +15,12 @@ use tracing::{debug, error, info};
 
 use super::pending::{EVERYTHING, ReplayBatch};
 use super::read_lease::ReadLease;
-use super::replayers::ReplayContext;
 use super::{Invalidations, Replica, micros, stale_flags};
 use crate::clock;
+use crate::counters::Registry;
 use crate::health::tko;
 use crate::pool::Destination;
+use crate::tls::Tls;
 use crate::upstream::open::{self, Connection};
 use crate::upstream::proxy::{self, ServerKind};
 
@@ -42,6 +43,15 @@ const NO_CAS: u64 = 0;
 const LOCK_SECONDS: i64 = 3;
 /// Tries to change flags that other routers change at the same time, before others get their turn.
 const FLAG_TRIES: usize = 8;
+
+/// What all replayers work with.
+#[derive(Debug)]
+pub(crate) struct ReplayContext {
+    pub invalidations: Arc<Invalidations>,
+    /// Tells what went wrong with a server.
+    pub registry: Arc<Registry>,
+    pub tls: Tls,
+}
 
 pub(crate) struct Replayer {
     pub context: Arc<ReplayContext>,

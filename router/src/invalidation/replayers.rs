@@ -14,11 +14,9 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::read_lease::ReadLease;
-use super::replayer::Replayer;
+use super::replayer::{ReplayContext, Replayer};
 use super::{Invalidations, Replica};
-use crate::counters::Registry;
 use crate::pool::{Address, Destination};
-use crate::tls::Tls;
 
 /// A replicated pool of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,15 +35,6 @@ pub(crate) struct Recipients {
 
 /// How long a start waits until every replica has been looked at, at most: a server that is down takes its time.
 const FIRST_LOOK_MAX: Duration = Duration::from_millis(500);
-
-/// What all replayers work with.
-#[derive(Debug)]
-pub(crate) struct ReplayContext {
-    pub invalidations: Arc<Invalidations>,
-    /// Tells what went wrong with a server.
-    pub registry: Arc<Registry>,
-    pub tls: Tls,
-}
 
 /// The replayers from outside. They end when this is dropped.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 //! [`stale_servers`] for the rules and [`delete`] for the work.
 
 mod delete;
+mod own_keys;
 mod renamed_servers;
 mod shared_servers;
 mod stale_servers;
@@ -21,14 +22,14 @@ use crate::config_history::ConfigHistory;
 use crate::net::run_all::run_all;
 use crate::pool::Destination;
 use crate::route::config::Config;
-use crate::route::hash::Ring;
+use crate::route::hash::ring::Ring;
 use crate::server_lists::other_routers;
 use crate::tls::Tls;
 use crate::upstream::key_list::{self, InspectError};
 use crate::upstream::proxy::{self, ServerKind};
 pub(crate) use delete::Pace;
+pub(crate) use own_keys::OwnKeys;
 pub(crate) use renamed_servers::Renames;
-pub(crate) use shared_servers::OwnKeys;
 use stale_servers::{Cleaning, Ended, Needs, StaleServers};
 
 /// How long a server is left alone that could not be reached, or would not be cleaned, while no change needs it.

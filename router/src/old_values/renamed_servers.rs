@@ -78,7 +78,7 @@ mod tests {
     use super::Renames;
     use crate::discovery::table::{Answer, Query, Table};
     use crate::route::config::Config;
-    use crate::route::config::check::Defaults;
+    use crate::route::config::defaults::Defaults;
 
     /// One pool of `servers`; the names in it stand for these addresses.
     fn config(servers: &str, names: &[(&str, [u8; 4])]) -> Config {

@@ -1,6 +1,4 @@
-//! Servers that another program uses, too: how that shows, and which keys are this router's own there.
-
-use std::sync::Arc;
+//! Servers that another program uses, too: how that shows in their keys.
 
 use super::stale_servers::Cleaning;
 use crate::tls::Tls;
@@ -12,31 +10,6 @@ const SAMPLE: u64 = 20_000;
 const STRAYS_MIN: u64 = 16;
 /// A server is shared if more than one key in so many was not put there by this router.
 const STRAYS_SHARE: u64 = 4;
-
-/// Keys that belong to this router on servers that others use, too: those that begin so. None: all keys.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct OwnKeys(Arc<[Vec<u8>]>);
-
-impl OwnKeys {
-    /// Those that begin with one of `prefixes`; all without any.
-    pub(crate) fn beginning_with(prefixes: impl IntoIterator<Item = String>) -> Self {
-        Self(
-            prefixes
-                .into_iter()
-                .filter(|prefix| !prefix.is_empty())
-                .map(String::into_bytes)
-                .collect(),
-        )
-    }
-
-    pub(crate) fn are_all(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(crate) fn have(&self, key: &[u8]) -> bool {
-        self.are_all() || self.0.iter().any(|prefix| key.starts_with(prefix))
-    }
-}
 
 /// What a look at a server's keys found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +45,8 @@ pub(crate) async fn sample(cleaning: &Cleaning, tls: &Tls) -> Result<Sample, Ins
 
 #[cfg(test)]
 mod tests {
-    use super::{OwnKeys, Sample};
+    use super::Sample;
+    use crate::old_values::OwnKeys;
 
     #[test]
     fn a_few_odd_keys_are_nobody_elses() {

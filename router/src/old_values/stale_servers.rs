@@ -15,11 +15,11 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::own_keys::OwnKeys;
 use super::renamed_servers::Renames;
-use super::shared_servers::OwnKeys;
 use crate::pool::{Address, Destination};
 use crate::route::config::Config;
-use crate::route::hash::Ring;
+use crate::route::hash::ring::Ring;
 use crate::server_lists::other_routers::is_record;
 
 /// So many rings are remembered of a server, until it is taken to have owned any key.
@@ -411,7 +411,7 @@ mod tests {
     use crate::clock;
     use crate::pool::Destination;
     use crate::route::config::Config;
-    use crate::route::config::check::Defaults;
+    use crate::route::config::defaults::Defaults;
 
     /// `pool: servers` of each pool, hashed by rendezvous.
     fn config(pools: &str) -> Config {

@@ -22,7 +22,7 @@ use crate::discovery::table::{Member, Query};
 use crate::old_values::{Belongings, Deletion, Pace, Safety};
 use crate::pool::{Destination, Listed};
 use crate::route::config::{Config, Definition, PoolView, ServerList};
-use crate::route::hash::Ring as HashRing;
+use crate::route::hash::ring::Ring as HashRing;
 use crate::route::transition::Moving;
 
 /// How often it is looked whether something is over.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cluster::{HashKind, Placement};
 
-use super::hash::HashSettings;
+use super::hash::settings::HashSettings;
 use super::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step};
 use crate::route::config::check::{Checker, Children, ConfigError};
 use crate::wire::request::RequestRef;

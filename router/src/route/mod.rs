@@ -283,6 +283,14 @@ pub(crate) const HANDLES: &[HandleKind] = handles! {
     "WarmUpRoute" => warm_up::build,
 };
 
+/// The children that one handle stands for: itself, or each of its own children with a shadow.
+fn children_of(handle: &Value, checker: &mut Checker<'_>) -> Result<Vec<Blueprint>, ConfigError> {
+    if handle["type"] == "ShadowRoute" && handle.get("children").is_some() {
+        return shadow::several(checker.settings(handle, &HANDLE)?, checker);
+    }
+    Ok(vec![checker.route(handle)?])
+}
+
 /// Handles of mcrouter's that only mean something inside Facebook: refused with the reason.
 pub(crate) const FOREIGN: &[(&str, &str)] = &[
     ("AxonLogRoute", "it writes to a service of Facebook's"),

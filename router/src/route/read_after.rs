@@ -92,7 +92,7 @@ mod tests {
     use std::sync::Arc;
 
     use crate::database::positions::{Position, Positions};
-    use crate::route::config::check::Defaults;
+    use crate::route::config::defaults::Defaults;
     use crate::route::testing::{POOLS, Recording};
 
     #[test]

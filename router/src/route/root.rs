@@ -10,7 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
-use crate::route::config::check::UnknownPrefix;
+use crate::route::config::defaults::UnknownPrefix;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
@@ -139,7 +139,7 @@ impl Route for RootRoute {
 
 #[cfg(test)]
 mod tests {
-    use crate::route::config::check::{Defaults, UnknownPrefix};
+    use crate::route::config::defaults::{Defaults, UnknownPrefix};
     use crate::route::testing::{POOLS, Recording};
 
     #[test]

@@ -275,7 +275,7 @@ mod tests {
         let copies: std::collections::HashSet<String> = hosts
             .iter()
             .map(|host| {
-                let defaults = crate::route::config::check::Defaults {
+                let defaults = crate::route::config::defaults::Defaults {
                     host_id: (*host).to_owned(),
                     ..Default::default()
                 };
@@ -326,7 +326,7 @@ mod tests {
                 crate::route::testing::POOLS
             );
             let source = crate::source::parse(&config).expect("JSON");
-            let defaults = crate::route::config::check::Defaults::default();
+            let defaults = crate::route::config::defaults::Defaults::default();
             let error = crate::route::config::Config::check(source, &defaults, 1)
                 .err()
                 .expect("odd");

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 
-use super::failover::Strays;
+use super::failover::strays::Strays;
 use super::{Answer, Handle, Route};
 use crate::clock::{self, Micros};
 use crate::counters::{Registry, WorkerCounters};

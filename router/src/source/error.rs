@@ -19,23 +19,6 @@ impl ConfigError {
             message: message.to_string(),
         }
     }
-
-    /// The same, naming the file: `FILE:LINE:COLUMN`, `FILE:LINE: PATH`, or `FILE: PATH` if no line of it says that.
-    pub(crate) fn of_file(self, file: &std::path::Path) -> Self {
-        let has_line = self.path.starts_with(|first: char| first.is_ascii_digit());
-        let line = match has_line {
-            true => None,
-            false => super::text(file)
-                .ok()
-                .and_then(|text| super::outline::line_of(&text, &self.path)),
-        };
-        let path = match line {
-            _ if has_line => format!("{}:{}", file.display(), self.path),
-            Some(line) => format!("{}:{line}: {}", file.display(), self.path),
-            None => format!("{}: {}", file.display(), self.path),
-        };
-        Self { path, ..self }
-    }
 }
 
 /// How keys begin that are remarks to readers and mean nothing: mcrouter knows no key that does.

@@ -11,6 +11,23 @@ use super::error::{ConfigError, REMARKS};
 /// How deep lists and objects may stand in each other.
 const DEPTH_MAX: usize = 100;
 
+impl ConfigError {
+    /// The same mistake, naming the file: `FILE:LINE:COLUMN`, `FILE:LINE: PATH`, or `FILE: PATH` if no line of it says that.
+    pub(crate) fn of_file(self, file: &std::path::Path) -> Self {
+        let has_line = self.path.starts_with(|first: char| first.is_ascii_digit());
+        let line = match has_line {
+            true => None,
+            false => super::text(file).ok().and_then(|text| line_of(&text, &self.path)),
+        };
+        let path = match line {
+            _ if has_line => format!("{}:{}", file.display(), self.path),
+            Some(line) => format!("{}:{line}: {}", file.display(), self.path),
+            None => format!("{}: {}", file.display(), self.path),
+        };
+        Self { path, ..self }
+    }
+}
+
 /// The line of a place in `text`, counted from 1.
 fn line(text: &str, at: usize) -> usize {
     text.as_bytes()[..at]

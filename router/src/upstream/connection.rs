@@ -25,7 +25,7 @@ use client::Pipeline;
 use tracing::{debug, warn};
 
 use super::open::open;
-use super::{Asked, Entry, late};
+use super::{Asked, Entry, closing};
 use crate::clock::Micros;
 use crate::counters::DestinationCounters;
 use crate::health::ServerState;
@@ -439,7 +439,7 @@ impl Upstream {
         });
         if let Some(socket) = self.parting.take() {
             match error {
-                UpstreamError::Timeout if loses_writes => late::see_out(socket, begun, counters),
+                UpstreamError::Timeout if loses_writes => closing::see_out(socket, begun, counters),
                 // What the server has not taken yet it is not to get later: it would come behind newer writes.
                 _ => socket.abort(),
             }

@@ -1,5 +1,6 @@
 //! Servers: the connection to each, what is under way on it, and what became of it.
 
+mod closing;
 pub(crate) mod connection;
 mod idle;
 pub(crate) mod key_list;

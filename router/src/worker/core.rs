@@ -24,7 +24,7 @@ use crate::upstream::Upstream;
 use crate::upstream::connection::AdminState;
 use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::sessions::Sessions;
-use crate::worker::sessions::fan_out::{self, Batch};
+use crate::worker::sessions::multiget_keys::Batch;
 
 /// What requests and replies are handled with.
 pub(crate) struct Core {
@@ -264,7 +264,7 @@ impl Core {
     }
     /// The end of a turn: tasks go on, servers are sent to, then clients.
     pub(super) fn settle(&mut self) {
-        fan_out::take_turns(self);
+        self.take_turns();
         // Failures while sending give tasks more to do: so often, and the rest next turn.
         for _ in 0..4 {
             walk::run_tasks(self);

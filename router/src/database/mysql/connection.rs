@@ -2,16 +2,16 @@
 //!
 //! Source: "Client/Server Protocol" in MySQL's internals manual.
 
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use changes::binlog::Gtids;
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use super::start::{Flavor, Start};
 use crate::database::connect::tcp;
 use crate::database::url::{DatabaseUrl, Encryption};
 use crate::tls::{ServerTls, Tls, Verification};
@@ -125,6 +125,31 @@ fn proof(method: &[u8], password: &[u8], salt: &[u8]) -> io::Result<Vec<u8>> {
             String::from_utf8_lossy(other)
         ))),
     }
+}
+
+/// What the router asks the server to send.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Start {
+    /// All from a position on.
+    At { file: String, position: u32 },
+    /// All transactions but these.
+    After(Gtids),
+}
+
+impl fmt::Display for Start {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::At { file, position } => write!(f, "{file}:{position}"),
+            Self::After(gtids) => write!(f, "after {gtids}"),
+        }
+    }
+}
+
+/// Which protocol a server speaks where MySQL and MariaDB differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flavor {
+    MySql,
+    MariaDb,
 }
 
 impl Connection {

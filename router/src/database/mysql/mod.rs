@@ -28,8 +28,9 @@ use super::url::DatabaseUrl;
 use super::{Database, Retries, saved};
 use crate::clock;
 use crate::tls::Tls;
+use connection::Start;
 use connection::{Connection, code};
-use start::{Saved, Server, Start, backlog};
+use start::{Saved, Server, backlog};
 use unread::Unread;
 
 /// How often an idle server sends something, and when a silent one counts as gone.

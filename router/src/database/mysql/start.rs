@@ -1,12 +1,11 @@
 //! Where to begin in the binary log. After a failover, the numbers of transactions say where the new server has what comes next.
 
-use std::fmt;
 use std::io;
 
 use changes::binlog::Gtids;
 use serde::{Deserialize, Serialize};
 
-use super::connection::{Connection, code};
+use super::connection::{Connection, Flavor, Start, code};
 
 /// Where the router goes on after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,31 +17,6 @@ pub(super) struct Saved {
     /// The last transactions up to there. Empty if the server does not number them.
     #[serde(default)]
     pub gtids: Gtids,
-}
-
-/// What the router asks the server to send.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Start {
-    /// All from a position on.
-    At { file: String, position: u32 },
-    /// All transactions but these.
-    After(Gtids),
-}
-
-impl fmt::Display for Start {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::At { file, position } => write!(f, "{file}:{position}"),
-            Self::After(gtids) => write!(f, "after {gtids}"),
-        }
-    }
-}
-
-/// Which protocol a server speaks where MySQL and MariaDB differ.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Flavor {
-    MySql,
-    MariaDb,
 }
 
 /// A database server.

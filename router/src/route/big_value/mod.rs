@@ -7,6 +7,7 @@
 
 mod index;
 mod read;
+pub(crate) mod sizes;
 mod write;
 
 use std::borrow::Cow;
@@ -20,20 +21,10 @@ use crate::route::config::check::Checker;
 use crate::wire::reply::Reply;
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 use index::{BIG, Index};
+use sizes::{BigValues, THRESHOLD_MIN};
 
 /// mcrouter's default for `batch_size`.
 const BATCH: usize = 10;
-/// An index has to be smaller than what it stands for.
-pub(crate) const THRESHOLD_MIN: usize = 64;
-
-/// Which values are split, and how.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct BigValues {
-    /// Bytes above which a value is split, and of each chunk.
-    pub threshold: usize,
-    /// Chunks asked for at a time.
-    pub batch: usize,
-}
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct BigValue {

@@ -1,123 +1,25 @@
 //! Checking a configuration from the top: pools first, then the route, handle by handle.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::de::{DeserializeOwned, DeserializeSeed, Error};
 use serde_json::{Map, Value};
 
+use super::defaults::Defaults;
 use super::definition::Definition;
-pub(crate) use super::pools::{Pool, PoolSettings};
+pub(crate) use super::pool::Pool;
 pub(crate) use super::read::Children;
-use super::read::{self, Reader};
-use super::timeouts::LocalityTimeouts;
-use crate::database::positions::Positions;
-use crate::discovery::round_trips::RoundTrips;
-use crate::discovery::table::{Query, Table};
-use crate::health::eject::Ejected;
+use super::read::{self, Context, Part, Reader};
+use crate::discovery::table::Query;
 use crate::invalidation::replayers::ReplicatedPool;
-use crate::pool::GetErrors;
-use crate::route::big_value::BigValues;
-use crate::route::failover::Leases;
-use crate::route::hash::{HashSettings, Ring};
-use crate::route::lease::Guards;
-use crate::route::near_cache::NearCaches;
-use crate::route::transition::Transitions;
-use crate::route::{Blueprint, FOREIGN, HANDLES, shadow};
+use crate::route::hash::ring::Ring;
+use crate::route::hash::settings::HashSettings;
+use crate::route::{Blueprint, FOREIGN, HANDLES, children_of};
 pub(crate) use crate::source::error::{ConfigError, REMARKS, unknown};
 use crate::source::runtime_vars;
-use crate::tls::{ServerTls, Tls};
-
-/// What settings fall back to.
-#[derive(Debug, Clone)]
-pub(crate) struct Defaults {
-    pub server_timeout: Duration,
-    pub connect_timeout: Duration,
-    /// Timeouts in a row after which a server is not asked any more.
-    pub timeouts_until_tko: u32,
-    pub host_id: String,
-    /// Connections of each worker to a server.
-    pub connections: usize,
-    /// Sessions with servers: where files of a pool's own are made ready.
-    pub secure: Tls,
-    /// What names stand for.
-    pub names: Arc<Table>,
-    /// Servers that are out of their pools' rings.
-    pub ejected: Arc<Ejected>,
-    /// Nobody is to be asked.
-    pub is_cut_off: bool,
-    /// Pools whose servers are being changed.
-    pub transitions: Arc<Transitions>,
-    /// How servers are spoken to over TLS, unless their pool says otherwise.
-    pub tls: ServerTls,
-    /// `/region/cluster/` of keys without a prefix, if somebody said so.
-    pub route_prefix: Option<String>,
-    pub unknown_prefix: UnknownPrefix,
-    /// Timeouts of pools that say where they are.
-    pub distances: LocalityTimeouts,
-    /// Leases that were won from others than the first child of a failover.
-    pub leases: Arc<Leases>,
-    /// Limits for misses that are in use.
-    pub guards: Arc<Guards>,
-    /// Near caches that are in use.
-    pub near_caches: Arc<NearCaches>,
-    /// How far away servers are, for pools that are read nearby.
-    pub round_trips: RoundTrips,
-    /// What gets that no server answered are, unless their pool says otherwise.
-    pub get_errors: GetErrors,
-    /// Whether what mcrouter ignores is left out of the configuration instead of refused.
-    pub lenient: bool,
-    /// Whether what writes is dropped, whatever the configuration says.
-    pub only_gets: bool,
-    /// Whether all requests are logged, whatever the configuration says.
-    pub log_requests: bool,
-    /// Up to where the log of the database is carried out, if the router follows one.
-    pub positions: Option<Arc<Positions>>,
-    /// Values that are stored in chunks, whatever the configuration says.
-    pub big_values: Option<BigValues>,
-}
-
-impl Default for Defaults {
-    fn default() -> Self {
-        Self {
-            server_timeout: Duration::from_secs(1),
-            connect_timeout: Duration::from_secs(1),
-            timeouts_until_tko: 3,
-            host_id: "host".to_owned(),
-            connections: 1,
-            secure: Tls::default(),
-            names: Arc::default(),
-            ejected: Arc::default(),
-            is_cut_off: false,
-            transitions: Arc::default(),
-            tls: ServerTls::default(),
-            route_prefix: None,
-            unknown_prefix: UnknownPrefix::PartOfTheKey,
-            distances: LocalityTimeouts::default(),
-            leases: Arc::default(),
-            guards: Arc::default(),
-            near_caches: Arc::default(),
-            round_trips: RoundTrips::default(),
-            get_errors: GetErrors::Miss,
-            lenient: false,
-            only_gets: false,
-            log_requests: false,
-            positions: None,
-            big_values: None,
-        }
-    }
-}
-
-/// What a key is that begins as with a routing prefix, which no route has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UnknownPrefix {
-    /// A key like any other.
-    PartOfTheKey,
-    /// One of the default route, without the prefix.
-    OfTheDefault,
-}
 
 /// Checks a configuration from the top: pools first, then the route, handle by handle.
 pub(crate) struct Checker<'v> {
@@ -340,24 +242,6 @@ impl<'v> Checker<'v> {
         })
     }
 
-    /// A key where only those `known` are read.
-    pub(super) fn unknown_key(&mut self, name: &str, known: &[&str]) -> Result<(), ConfigError> {
-        if REMARKS.iter().any(|mark| name.starts_with(mark)) || runtime_vars::is_named_by(name) {
-            return Ok(());
-        }
-        if WITHOUT_EFFECT.contains(&name) {
-            let told = self.error_in(name, "this setting of mcrouter has no effect here");
-            self.ignored.push(told.to_string());
-            return Ok(());
-        }
-        let known: Vec<&str> = known.iter().copied().filter(|known| *known != "...").collect();
-        let why = match UNSUPPORTED.contains(&name) {
-            true => "this setting of mcrouter is not supported".to_owned(),
-            false => unknown("key", name, &known),
-        };
-        self.leave_out(self.error_in(name, why))
-    }
-
     /// Has the log and `--check-config` say what works otherwise than whoever wrote it may expect.
     pub(crate) fn tell(&mut self, key: &str, what: impl Into<String>) {
         self.ignored.push(self.error_in(key, what).to_string());
@@ -465,11 +349,7 @@ impl<'v> Checker<'v> {
                 Ok(lists.into_iter().flat_map(|children| children.0).collect())
             }
             Value::String(text) if text.is_empty() => Ok(Vec::new()),
-            Value::Object(fields) if fields.contains_key("children") && is(value, "ShadowRoute") => {
-                let settings = self.settings(value, &HANDLE)?;
-                shadow::several(settings, self)
-            }
-            _ => Ok(vec![self.route(value)?]),
+            _ => children_of(value, self),
         }
     }
 
@@ -480,7 +360,7 @@ impl<'v> Checker<'v> {
                 Some(name) => self.known_pool(name)?,
                 None => return Ok(None),
             },
-            Value::Object(fields) if is(value, "Pool") => match fields.get("pool") {
+            Value::Object(fields) if value["type"] == "Pool" => match fields.get("pool") {
                 Some(pool) => self.read(".pool", pool)?,
                 None => self.pool(value)?,
             },
@@ -492,6 +372,38 @@ impl<'v> Checker<'v> {
     }
 }
 
-fn is(value: &Value, kind: &str) -> bool {
-    value.get("type").is_some_and(|found| found == kind)
+impl Context for Checker<'_> {
+    fn make(&mut self, part: Part, value: &Value) -> Result<Box<dyn Any>, ConfigError> {
+        Ok(match part {
+            Part::Route => Box::new(self.route(value)?),
+            Part::Routes => Box::new(Children(self.children(value)?)),
+            Part::Pool => Box::new(self.pool(value)?),
+        })
+    }
+
+    fn read_within<'j, S: DeserializeSeed<'j>>(
+        &mut self,
+        step: &str,
+        value: &'j Value,
+        seed: S,
+    ) -> Result<S::Value, ConfigError> {
+        self.within(step, |checker| checker.read_as(value, seed))
+    }
+
+    fn unknown_key(&mut self, name: &str, known: &[&str]) -> Result<(), ConfigError> {
+        if REMARKS.iter().any(|mark| name.starts_with(mark)) || runtime_vars::is_named_by(name) {
+            return Ok(());
+        }
+        if WITHOUT_EFFECT.contains(&name) {
+            let told = self.error_in(name, "this setting of mcrouter has no effect here");
+            self.ignored.push(told.to_string());
+            return Ok(());
+        }
+        let known: Vec<&str> = known.iter().copied().filter(|known| *known != "...").collect();
+        let why = match UNSUPPORTED.contains(&name) {
+            true => "this setting of mcrouter is not supported".to_owned(),
+            false => unknown("key", name, &known),
+        };
+        self.leave_out(self.error_in(name, why))
+    }
 }

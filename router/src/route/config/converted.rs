@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::Config;
-use super::check::Defaults;
+use super::defaults::Defaults;
 use crate::route::explain;
 use crate::source::twemproxy::{HASH, convert};
 use crate::wire::request::Op;

@@ -189,7 +189,7 @@ mod tests {
 
     use super::{Definition, ServerList};
     use crate::route::config::Config;
-    use crate::route::config::check::Defaults;
+    use crate::route::config::defaults::Defaults;
 
     fn definition(pool: &Value) -> Definition {
         let pools = json!({"A": pool, "heir": {"inherit": "A"}});

@@ -3,11 +3,14 @@
 pub(crate) mod amounts;
 mod announced;
 pub(crate) mod check;
+pub(crate) mod defaults;
 mod definition;
 mod place;
-mod pools;
+pub(crate) mod pool;
+pub(crate) mod pool_settings;
 mod read;
-mod servers;
+mod read_pools;
+mod read_servers;
 pub(crate) mod timeouts;
 
 use std::collections::{BTreeSet, HashMap};
@@ -26,37 +29,13 @@ use crate::discovery::Resolver;
 use crate::discovery::table::Query;
 use crate::invalidation::replayers::{Recipients, ReplicatedPool};
 use crate::pool::{Address, Destination};
-use crate::route::hash::{HashSettings, Placing, Ring};
+use crate::route::hash::ring::Ring;
 use crate::route::{Blueprint, big_value, cut_off, lease, logging, operation, read_after, root};
 use crate::source::DEFAULT_PREFIX;
-use check::{Checker, ConfigError, Defaults, Pool};
+use check::{Checker, ConfigError};
+use defaults::Defaults;
 pub(crate) use definition::{Definition, ServerList};
-
-/// A pool as operators see it.
-#[derive(Clone)]
-pub(crate) struct PoolView {
-    pub pool: Pool,
-    /// Where its keys are; `None` for pools that no hash is applied to (replicated ones).
-    pub topology: Option<Topology>,
-    /// How they are hashed there.
-    pub hashed: Option<HashSettings>,
-    /// Who owns them at the moment: without the servers that are out of the ring, and once for each way in which the pool
-    /// is hashed. Empty if any server may hold any key, or nobody can say.
-    pub rings: Vec<Arc<Ring>>,
-}
-
-impl PoolView {
-    /// Its ring, if it can be said whose its keys are.
-    pub(crate) fn ring(&self) -> Option<&Arc<Ring>> {
-        let (first, others) = self.rings.split_first()?;
-        others.iter().all(|ring| ring.is_same(first)).then_some(first)
-    }
-
-    /// From its keys to their servers, if it is hashed and has servers.
-    pub(crate) fn placing(&self) -> Option<Placing> {
-        Placing::new(self.hashed.as_ref()?, self.topology.as_ref()?).ok()
-    }
-}
+pub(crate) use pool::PoolView;
 
 /// A configuration, checked: ready to be made in every worker.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Config;
-use super::check::Defaults;
+use super::defaults::Defaults;
 use crate::route::HANDLES;
 
 /// A handle of every kind with all its settings, over the pools `A`, of two servers, and `E`, of none.

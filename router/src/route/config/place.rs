@@ -5,9 +5,12 @@ use std::sync::Arc;
 use cluster::HashKind;
 
 use super::check::Checker;
-use super::pools::Pool;
+use super::pool::Pool;
+use crate::route::hash;
 use crate::route::hash::bucket::Buckets;
-use crate::route::hash::{self, HashSettings, Placing, Ring};
+use crate::route::hash::placing::Placing;
+use crate::route::hash::ring::Ring;
+use crate::route::hash::settings::HashSettings;
 use crate::route::{Built, error, null, transition};
 use crate::source::error::ConfigError;
 

@@ -1,4 +1,4 @@
-//! Settings are serde types; this reads them out of JSON, for a [`Checker`]. Routes among them come out checked, a mistake
+//! Settings are serde types; this reads them out of JSON, in a [`Context`]. Routes among them come out checked, a mistake
 //! is told with its place, and a key that nothing reads is one.
 //!
 //! What stands where a type with keys is expected, and is no object, is the value of its first key: `"hash": "ketama"`,
@@ -16,15 +16,39 @@ use serde::de::{
 use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::{Number, Value};
 
-use super::check::Checker;
-use super::pools::Pool;
+use super::pool::Pool;
 use crate::route::Blueprint;
 use crate::source::error::{ConfigError, REMARKS, unknown};
 
+/// Settings that are more than data.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Part {
+    Route,
+    Routes,
+    Pool,
+}
+
+/// Who knows where in the configuration the reading is, and makes routes and pools.
+pub(super) trait Context {
+    /// A [`Blueprint`], [`Children`] or a [`Pool`].
+    fn make(&mut self, part: Part, value: &Value) -> Read<Box<dyn Any>>;
+
+    /// Reads what is one step down.
+    fn read_within<'j, S: DeserializeSeed<'j>>(
+        &mut self,
+        step: &str,
+        value: &'j Value,
+        seed: S,
+    ) -> Read<S::Value>;
+
+    /// There is a key where only those `known` are read.
+    fn unknown_key(&mut self, name: &str, known: &[&str]) -> Read<()>;
+}
+
 /// A place in the configuration, to be read as some type.
-pub(super) struct Reader<'r, 'v, 'c> {
+pub(super) struct Reader<'r, 'v, C> {
     pub value: &'v Value,
-    pub checker: &'r mut Checker<'c>,
+    pub checker: &'r mut C,
     /// Keys of the same object that others read.
     pub elsewhere: &'r [&'static str],
 }
@@ -34,7 +58,7 @@ const SAME_OBJECT: &str = "...";
 
 type Read<T> = Result<T, ConfigError>;
 
-impl<'v> Reader<'_, 'v, '_> {
+impl<'v, C: Context> Reader<'_, 'v, C> {
     /// Refuses keys that nobody reads.
     fn only(&mut self, known: &[&str]) -> Read<()> {
         let mut names = self
@@ -79,7 +103,7 @@ macro_rules! number {
     )*};
 }
 
-impl<'v> Deserializer<'v> for Reader<'_, 'v, '_> {
+impl<'v, C: Context> Deserializer<'v> for Reader<'_, 'v, C> {
     type Error = ConfigError;
 
     fn deserialize_any<V: Visitor<'v>>(self, visitor: V) -> Read<V::Value> {
@@ -120,12 +144,12 @@ impl<'v> Deserializer<'v> for Reader<'_, 'v, '_> {
 
     /// What the checker makes of a part goes round serde; see [`made`].
     fn deserialize_unit_struct<V: Visitor<'v>>(self, name: &'static str, visitor: V) -> Read<V::Value> {
-        let made: Box<dyn Any> = match name {
-            "route" => Box::new(self.checker.route(self.value)?),
-            "routes" => Box::new(Children(self.checker.children(self.value)?)),
-            _ => Box::new(self.checker.pool(self.value)?),
+        let part = match name {
+            "route" => Part::Route,
+            "routes" => Part::Routes,
+            _ => Part::Pool,
         };
-        MADE.set(Some(made));
+        MADE.set(Some(self.checker.make(part, self.value)?));
         visitor.visit_unit()
     }
 
@@ -183,22 +207,18 @@ impl<'v> Deserializer<'v> for Reader<'_, 'v, '_> {
 }
 
 /// The keys of an object, each with its value.
-struct Fields<'r, 'v, 'c> {
+struct Fields<'r, 'v, C> {
     fields: std::vec::IntoIter<(&'v str, &'v Value)>,
     next: Option<(&'v str, &'v Value)>,
-    checker: &'r mut Checker<'c>,
+    checker: &'r mut C,
     /// What is read here, for who reads the rest.
     known: &'r [&'static str],
     /// Whether the first value stands here without its key.
     is_shorthand: bool,
 }
 
-impl<'r, 'v, 'c> Fields<'r, 'v, 'c> {
-    fn new(
-        fields: Vec<(&'v str, &'v Value)>,
-        checker: &'r mut Checker<'c>,
-        known: &'r [&'static str],
-    ) -> Self {
+impl<'r, 'v, C> Fields<'r, 'v, C> {
+    fn new(fields: Vec<(&'v str, &'v Value)>, checker: &'r mut C, known: &'r [&'static str]) -> Self {
         Self {
             fields: fields.into_iter(),
             next: None,
@@ -209,7 +229,7 @@ impl<'r, 'v, 'c> Fields<'r, 'v, 'c> {
     }
 }
 
-impl<'v> MapAccess<'v> for Fields<'_, 'v, '_> {
+impl<'v, C: Context> MapAccess<'v> for Fields<'_, 'v, C> {
     type Error = ConfigError;
 
     fn next_key_seed<K: DeserializeSeed<'v>>(&mut self, seed: K) -> Read<Option<K::Value>> {
@@ -233,25 +253,21 @@ impl<'v> MapAccess<'v> for Fields<'_, 'v, '_> {
             true => String::new(),
             false => step(name),
         };
-        self.checker.within(&step, |checker| checker.read_as(value, seed))
+        self.checker.read_within(&step, value, seed)
     }
 }
 
 /// The items of a list.
-struct List<'r, 'v, 'c>(
-    std::iter::Enumerate<std::slice::Iter<'v, Value>>,
-    &'r mut Checker<'c>,
-);
+struct List<'r, 'v, C>(std::iter::Enumerate<std::slice::Iter<'v, Value>>, &'r mut C);
 
-impl<'v> SeqAccess<'v> for List<'_, 'v, '_> {
+impl<'v, C: Context> SeqAccess<'v> for List<'_, 'v, C> {
     type Error = ConfigError;
 
     fn next_element_seed<T: DeserializeSeed<'v>>(&mut self, seed: T) -> Read<Option<T::Value>> {
         let Some((index, value)) = self.0.next() else {
             return Ok(None);
         };
-        let read = |checker: &mut Checker<'_>| checker.read_as(value, seed);
-        self.1.within(&format!("[{index}]"), read).map(Some)
+        self.1.read_within(&format!("[{index}]"), value, seed).map(Some)
     }
 }
 

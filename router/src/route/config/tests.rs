@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::Config;
-use super::check::Defaults;
+use super::defaults::Defaults;
 use crate::source::parse;
 
 /// Reads and checks: the names of the pools, or the complaint.

@@ -6,10 +6,10 @@
 
 mod errors;
 mod exptime;
-mod lease;
+pub(crate) mod lease;
 mod limit;
 mod policy;
-mod strays;
+pub(crate) mod strays;
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -27,11 +27,9 @@ use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use errors::FailoverErrors;
 pub(crate) use exptime::build as build_with_exptime;
-pub(crate) use lease::Leases;
-use lease::{LeasePairing, LeaseUse};
+use lease::{LeasePairing, LeaseUse, Leases};
 use limit::FailoverLimit;
 use policy::{OrderSettings, Policy, PolicySettings};
-pub(crate) use strays::Strays;
 
 /// Settings that all failover handles have.
 #[derive(serde::Deserialize, schemars::JsonSchema)]

@@ -7,7 +7,7 @@ use cluster::{HashKind, Placement, hashed_part};
 
 use super::errors::{FailoverError, are};
 use crate::route::config::check::ConfigError;
-use crate::route::hash::HashSettings;
+use crate::route::hash::settings::HashSettings;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, ReplyRef};
 

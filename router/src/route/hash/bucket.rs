@@ -8,7 +8,7 @@ use cluster::{ch3_bucket, hashed_part};
 use serde::de::Error;
 
 use crate::route::config::amounts::Count;
-use crate::route::config::check::ConfigError;
+use crate::source::error::ConfigError;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Bucketizing {

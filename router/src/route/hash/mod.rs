@@ -1,9 +1,9 @@
 //! HashRoute: one child by the key's hash. A pool is a HashRoute over its servers.
 
 pub(crate) mod bucket;
-mod placing;
-mod ring;
-mod settings;
+pub(crate) mod placing;
+pub(crate) mod ring;
+pub(crate) mod settings;
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -17,9 +17,8 @@ use super::{
 use crate::route::config::check::{Checker, Children, ConfigError};
 use crate::wire::ids::ServerId;
 use crate::wire::request::RequestRef;
-pub(crate) use placing::{Placing, moved};
-pub(crate) use ring::Ring;
-pub(crate) use settings::{HashSettings, weights};
+use placing::Placing;
+use settings::HashSettings;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct HashOver {

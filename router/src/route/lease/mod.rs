@@ -11,7 +11,7 @@
 //!
 //! Nobody is told of a lease as if it were an item. A server that cannot hold claims has no leases, and all sets are stored.
 
-mod guard;
+pub(crate) mod guard;
 mod last_values;
 mod settings;
 
@@ -41,7 +41,6 @@ use crate::route::config::check::{Checker, Pool};
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
-pub(crate) use guard::Guards;
 use guard::{Guard, Lacking, Wait};
 use last_values::{LastValues, Now};
 use settings::{Lease, MissLimit, OldValues};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::route::config::check::Defaults;
+use crate::route::config::defaults::Defaults;
 use crate::route::testing::{Recording, tree};
 
 /// The pool, and its servers in the order of key `k`: which one leads is the hash's business.

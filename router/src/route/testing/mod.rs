@@ -18,7 +18,7 @@ use crate::counters::{DestinationCounters, Registry};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::pool::{Address, Destination};
 use crate::route::config::Config;
-use crate::route::config::check::Defaults;
+use crate::route::config::defaults::Defaults;
 use crate::upstream::Upstream;
 use crate::upstream::connection::Limits;
 use crate::wire::ids::ReplyTo;

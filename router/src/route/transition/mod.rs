@@ -13,7 +13,7 @@
 //!
 //! Some servers cannot hold claims. Nothing is copied to these: what is only at O is read and changed there until the pull is over.
 
-mod moving;
+pub(crate) mod moving;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +29,7 @@ use super::copy::{Found, Place, claim, fetch, look};
 use super::{
     Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, at_once, server,
 };
-use crate::route::hash::Ring;
+use crate::route::hash::ring::Ring;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 pub(crate) use moving::{Moving, MovingCounters, Transitions};

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use crate::clock;
 use crate::pool::Destination;
-use crate::route::config::PoolView;
-use crate::route::hash::Ring;
+use crate::route::config::pool::PoolView;
+use crate::route::hash::ring::Ring;
 
 /// Keys remembered that an old owner could not be told to forget. Beyond that, writes that miss it are errors, as they are
 /// while nothing changes.

@@ -7,7 +7,7 @@ use cluster::transition::Phase;
 
 use super::Moving;
 use crate::route::config::Config;
-use crate::route::config::check::Defaults;
+use crate::route::config::defaults::Defaults;
 use crate::route::testing::Recording;
 
 fn tree(phase: Phase) -> Recording {

@@ -6,8 +6,9 @@
 use std::rc::Rc;
 
 use bytes::BufMut;
-use protocol::{Exptime, Get, Key, KeysBuf, encode};
+use protocol::{Get, Key, encode};
 
+use super::multiget_keys::{Batch, Rest};
 use super::session::Usual;
 use super::{Multiget, admin_gets};
 use crate::route::walk::{self};
@@ -28,35 +29,6 @@ const NEW_CLIENTS_VALUE_LEN_BYTES: usize = 16 * 1024;
 const TOUCH_LINE_LEN_BYTES: usize = 2048;
 /// What stands on such a line beside its keys, and one more key.
 const TOUCH_LINE_ROOM_BYTES: usize = "gats -9223372036854775808 \r\n".len() + Key::MAX_LEN + 1;
-
-/// The retrieval whose keys are being sent on their ways: those for one server share a line.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Batch {
-    id: MultigetId,
-    op: Op,
-    touch: Option<Exptime>,
-    /// The key at hand.
-    key: u32,
-}
-
-/// The keys of a retrieval that are still to be asked for.
-#[derive(Debug)]
-pub(crate) struct Rest {
-    with_cas: bool,
-    touch: Option<Exptime>,
-    keys: KeysBuf,
-}
-
-impl Rest {
-    /// Whether it changes nothing at the servers: nobody misses it when its client is gone.
-    pub(crate) const fn only_reads(&self) -> bool {
-        self.touch.is_none()
-    }
-
-    pub(crate) fn len_bytes(&self) -> usize {
-        self.keys.as_keys().as_wire().len()
-    }
-}
 
 /// Begins a retrieval of several keys.
 pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize) {
@@ -109,23 +81,6 @@ pub(crate) fn go_on(core: &mut Core, id: ClientId) {
         return core.front.flight.wait(id, expected);
     }
     portion(core, id, rest, value);
-}
-
-/// Has the clients go on whose turn it is.
-pub(crate) fn take_turns(core: &mut Core) {
-    while let Some(id) = core.front.flight.next() {
-        // It may have left.
-        if let Some(client) = core.front.clients.get_mut(id) {
-            client.awaits_turn = false;
-            if let Some(rest) = client.rest.take() {
-                let value = usual_value(core, id);
-                portion(core, id, rest, value);
-            } else {
-                client.has_turn = true;
-                core.go_on_reading(id);
-            }
-        }
-    }
 }
 
 /// Asks for as much of the rest of a retrieval as may be on its way at a time.
@@ -294,6 +249,23 @@ pub(crate) fn abandon(core: &mut Core, batch: Batch) {
 }
 
 impl Core {
+    /// Has the clients go on whose turn it is.
+    pub(crate) fn take_turns(&mut self) {
+        while let Some(id) = self.front.flight.next() {
+            // It may have left.
+            if let Some(client) = self.front.clients.get_mut(id) {
+                client.awaits_turn = false;
+                if let Some(rest) = client.rest.take() {
+                    let value = usual_value(self, id);
+                    portion(self, id, rest, value);
+                } else {
+                    client.has_turn = true;
+                    self.go_on_reading(id);
+                }
+            }
+        }
+    }
+
     /// Adds the key at hand to its server's line, beginning one if there is none.
     pub(crate) fn add_to_line(&mut self, server: ServerId, key: &[u8], batch: Batch, call: Option<CallId>) {
         let (Some(gather), Some(upstream)) =

@@ -5,7 +5,7 @@ use login::text::{self, Attempt};
 use protocol::RequestDecoder;
 use protocol::binary::MAGIC;
 
-use super::binary::Conversation;
+use super::binary::conversation::Conversation;
 use super::dispatch::ReadOutcome;
 use super::session::Speaks;
 use crate::wire::ids::ClientId;

@@ -13,6 +13,7 @@ mod greeting;
 pub(crate) mod local;
 mod merged_stats;
 pub(crate) mod multiget;
+pub(crate) mod multiget_keys;
 pub(crate) mod relay;
 pub(crate) mod replies;
 pub(crate) mod session;
@@ -33,7 +34,8 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};
 use crate::wire::request::{Op, ReplyFormat};
-use binary::{Awaited, reply};
+use binary::conversation::Awaited;
+use binary::reply;
 use flight::Flight;
 use session::{Buffers, Usual};
 

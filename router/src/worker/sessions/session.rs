@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
 use tracing::debug;
 
-use super::binary::Conversation;
-use super::fan_out::Rest;
+use super::binary::conversation::Conversation;
+use super::multiget_keys::Rest;
 use super::relay::Relay;
 use super::replies::ReplyQueue;
 use super::writes::Writes;

@@ -3,6 +3,7 @@
 //!
 //! Quiet gets in a row are what these clients have for a get of several keys, and travel as one.
 
+pub(super) mod conversation;
 pub(super) mod reply;
 mod request;
 
@@ -11,8 +12,8 @@ use std::sync::Once;
 
 use bytes::Bytes;
 use login::{Exchange, Verdict};
-use protocol::binary::{Command, Request, RequestDecoder, Status, Step, Tag, encode};
-use protocol::{FlushAll, Get, Key, Keys, Limits};
+use protocol::binary::{Command, Request, Status, Step, Tag, encode};
+use protocol::{FlushAll, Get, Key, Keys};
 use tracing::{info, warn};
 
 use super::dispatch::ReadOutcome;
@@ -24,53 +25,12 @@ use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
-use request::Spelling;
-
-/// Where a conversation in frames stands.
-#[derive(Debug)]
-pub(crate) struct Conversation {
-    decoder: RequestDecoder,
-    limits: Limits,
-    /// What a client that has yet to say who it is has said so far.
-    login: Option<Exchange>,
-    spelling: Spelling,
-}
-
-/// A reply that a client waits for, and what it has to repeat.
-#[derive(Debug)]
-pub(crate) struct Awaited {
-    pub client: ClientId,
-    pub seq: u32,
-    pub tag: Tag,
-    /// The key, where the reply [repeats it](Tag::wants_key).
-    pub key: Box<[u8]>,
-}
+use conversation::{Awaited, Conversation};
 
 /// What becomes of a client after a frame.
 enum After {
     GoOn,
     Close,
-}
-
-impl Conversation {
-    pub(super) fn new(limits: Limits, must_log_in: bool) -> Self {
-        // Nothing that a stranger sends is worth keeping.
-        let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
-        Self {
-            decoder: RequestDecoder::new(Limits {
-                value_len_bytes,
-                ..limits
-            }),
-            limits,
-            login: must_log_in.then(Exchange::default),
-            spelling: Spelling::default(),
-        }
-    }
-
-    /// Whether a client may ask this before it has logged in, if it has to.
-    fn admits(&self, tag: Tag) -> bool {
-        self.login.is_none() || tag.is_for_strangers()
-    }
 }
 
 impl Core {

@@ -4,16 +4,17 @@
 //! `ttl_ms` at most, and never after a write or delete of its key that came through this route was begun. What other
 //! routers write is seen when the TTL is over. By default only keys that are hot are kept.
 
+pub(crate) mod store;
+
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use moka::policy::EvictionPolicy;
 use moka::sync::Cache;
-use parking_lot::Mutex;
 
 use super::write_versions::{WriteVersion, WriteVersions};
 use super::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, WorkerContext};
@@ -22,6 +23,7 @@ use crate::route::config::check::Checker;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, ReplyFormat, RequestRef};
 use crate::{clock, hot_keys};
+use store::{Kept, Store};
 
 /// Unless the route says otherwise.
 const TTL: Duration = Duration::from_secs(1);
@@ -86,48 +88,6 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
             worker: Rc::clone(&builder.worker),
         })
     }))
-}
-
-/// A reply to a plain get.
-#[derive(Debug, Clone)]
-struct Kept {
-    reply: Bytes,
-    stamp: WriteVersion,
-    until: Instant,
-}
-
-/// What the workers share.
-struct Store {
-    cache: Cache<Arc<[u8]>, Kept>,
-    stamps: WriteVersions,
-    ttl: Duration,
-    least_share: f64,
-    max_bytes: u64,
-}
-
-/// The near caches of this process, to tell how full they are.
-#[derive(Debug, Default)]
-pub(crate) struct NearCaches(Mutex<Vec<Weak<Store>>>);
-
-impl NearCaches {
-    fn add(&self, store: &Arc<Store>) {
-        let mut stores = self.0.lock();
-        // Those of configurations that are no longer in use.
-        stores.retain(|store| store.strong_count() > 0);
-        stores.push(Arc::downgrade(store));
-    }
-
-    /// Bytes that are kept, and that may be.
-    pub(crate) fn bytes(&self) -> (u64, u64) {
-        let stores = self.0.lock();
-        let sizes = stores.iter().filter_map(Weak::upgrade).map(|store| {
-            store.cache.run_pending_tasks();
-            (store.cache.weighted_size(), store.max_bytes)
-        });
-        sizes.fold((0, 0), |(kept, may), (more, limit)| {
-            (kept + more, may.saturating_add(limit))
-        })
-    }
 }
 
 struct NearCacheRoute {

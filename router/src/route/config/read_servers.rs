@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::announced::SrvWeights;
 use super::check::Checker;
-use super::pools::{SecurityMechanism, TlsSettings};
+use super::pool_settings::{SecurityMechanism, TlsSettings};
 use crate::discovery::table::{Query, literal};
 use crate::pool::{Address, Destination, GetErrors, Listed, Source};
 use crate::route::Blueprint;

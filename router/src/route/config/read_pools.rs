@@ -1,0 +1,222 @@
+//! Reads pools: what is written of them and what they inherit.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+use super::amounts::Timeout;
+use super::check::{Checker, HANDLE};
+use super::pool::Pool;
+use super::pool_settings::{Domain, PoolSettings};
+use super::read;
+use super::read_servers::{Listing, PoolDefaults, Servers};
+use crate::health::eject::Ejecting;
+use crate::route::hash::settings::weights;
+use crate::route::{keep_prefix, server as server_route};
+use crate::source::DEFAULT_PREFIX;
+use crate::source::error::{ConfigError, unknown};
+
+/// What is written of a pool.
+type Fields = Map<String, Value>;
+
+impl<'v> Checker<'v> {
+    /// The pool of that name, or (as mcrouter has it) the one that is defined here.
+    pub(super) fn pool(&mut self, value: &Value) -> Result<Pool, ConfigError> {
+        if let Some(name) = value.as_str() {
+            return self.known_pool(name);
+        }
+        let name = value
+            .get("name")
+            .ok_or_else(|| ConfigError::here("a pool that is defined here needs a \"name\""))?;
+        let name: String = self.read(".name", name)?;
+        self.define_pool(&name, value.as_object().cloned())
+    }
+
+    /// The pool of that name, which is read now if a route among another's servers is the first to ask for it.
+    pub(super) fn known_pool(&mut self, name: &str) -> Result<Pool, ConfigError> {
+        let name = match self.pools.contains_key(name) {
+            true => name,
+            false => self.pool_as_written(name),
+        };
+        if let Some(pool) = self.pools.get(name) {
+            return Ok(pool.clone());
+        }
+        if !self.is_written(name) {
+            let known: Vec<&str> = self.pools.keys().map(String::as_str).collect();
+            return Err(ConfigError::here(unknown("pool", name, &known)));
+        }
+        let place = [".pools", &read::step(name)].concat();
+        self.defined(&place, |checker| {
+            checker.define_pool(name, checker.definition.pool(name))
+        })
+    }
+
+    fn is_written(&self, pool: &str) -> bool {
+        self.written_pools.is_some_and(|pools| pools.contains_key(pool))
+    }
+
+    /// The name of a pool as its definition has it. Blanks around a name mean nothing.
+    fn pool_as_written<'n>(&self, name: &'n str) -> &'n str
+    where
+        'v: 'n,
+    {
+        let Some(pools) = self.written_pools.filter(|pools| !pools.contains_key(name)) else {
+            return name;
+        };
+        let same = pools.keys().find(|written| written.trim() == name.trim());
+        same.map_or(name, String::as_str)
+    }
+
+    /// Reads what is written of a pool, after those that it inherits from.
+    fn define_pool(&mut self, name: &str, written: Option<Fields>) -> Result<Pool, ConfigError> {
+        let written = self.inherited(written, &mut vec![name.to_owned()])?;
+        let settings = self.settings(&Value::Object(written), &HANDLE)?;
+        let pool = self.read_pool(name, settings)?;
+        self.pools.insert(name.to_owned(), pool.clone());
+        Ok(pool)
+    }
+
+    /// What is written of a pool, and of those that it inherits from where it says nothing.
+    fn inherited(&self, written: Option<Fields>, heirs: &mut Vec<String>) -> Result<Fields, ConfigError> {
+        let Some(mut fields) = written else {
+            return Err(ConfigError::here(
+                "expected an object with \"servers\", or \"file:PATH\"",
+            ));
+        };
+        let Some(parent) = fields.shift_remove("inherit") else {
+            return Ok(fields);
+        };
+        let parent = parent.as_str().unwrap_or_default();
+        if !self.is_written(parent) {
+            let known = self.written_pools.into_iter().flat_map(|pools| pools.keys());
+            let known: Vec<&str> = known.map(String::as_str).collect();
+            return Err(self.error_in("inherit", unknown("pool", parent, &known)));
+        }
+        heirs.push(parent.to_owned());
+        if heirs[..heirs.len() - 1].iter().any(|heir| heir == parent) {
+            let why = format!(
+                "pools inherit from each other in a circle: {}",
+                heirs.join(" from ")
+            );
+            return Err(self.error_in("inherit", why));
+        }
+        for (key, value) in self.inherited(self.definition.pool(parent), heirs)? {
+            fields.entry(key).or_insert(value);
+        }
+        Ok(fields)
+    }
+
+    /// What is the same for all servers of a pool: what it says, or else the command line. Its distance decides about its timeout.
+    fn pool_defaults(&self, given: &PoolSettings) -> Result<PoolDefaults, ConfigError> {
+        let defaults = self.defaults;
+        let own = defaults.route_prefix.as_deref().unwrap_or(DEFAULT_PREFIX);
+        let place = given.region.as_ref().zip(given.cluster.as_ref());
+        let far = place.and_then(|(region, cluster)| defaults.distances.to(region, cluster, own));
+        let or = |given: Option<Timeout>, default| given.map_or(default, |timeout| timeout.0);
+        let connections = match (given.connections_per_server, given.additional_fanout) {
+            (Some(count), _) => count.0,
+            (None, Some(more)) => more.0 + 1,
+            (None, None) => defaults.connections,
+        };
+        let (tls, tls_if_written) = self.tls_of(given.tls.clone())?;
+        Ok(PoolDefaults {
+            tls,
+            tls_if_written,
+            server_timeout: far.unwrap_or(or(given.server_timeout, defaults.server_timeout)),
+            connect_timeout: or(given.connect_timeout, defaults.connect_timeout),
+            get_errors: given.get_errors.unwrap_or(defaults.get_errors),
+            connections,
+            port: given.port_override.map(NonZeroU16::get),
+        })
+    }
+
+    /// Whether the lists with a value for each server fit the servers that were `found`.
+    fn check_lists(&self, given: &PoolSettings, found: &Servers) -> Result<(), ConfigError> {
+        let count = found.all.len();
+        let of_each = [
+            ("weights", given.weights.as_ref().map(Vec::len), false),
+            ("tags", given.tags.as_ref().map(Vec::len), false),
+            (
+                "failure_domains",
+                given.failure_domains.as_ref().map(Vec::len),
+                true,
+            ),
+            ("hostnames", given.hostnames.as_ref().map(Vec::len), true),
+        ];
+        for (key, given, is_whole) in of_each {
+            let Some(given) = given else { continue };
+            if found.vary {
+                let why = "this list needs a fixed number of servers: remove it, or replace the names that stand for several servers";
+                return Err(self.error_in(key, why));
+            }
+            if is_whole && given != count {
+                return Err(self.error_in(
+                    key,
+                    format!("expected one value for each of the {count} servers, not {given} values"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn read_pool(&mut self, name: &str, given: PoolSettings) -> Result<Pool, ConfigError> {
+        if given
+            .protocol
+            .as_ref()
+            .is_some_and(|protocol| protocol != "ascii")
+        {
+            let why = "only the protocol \"ascii\" is supported";
+            self.leave_out(self.error_in("protocol", why))?;
+        }
+        let alike = self.pool_defaults(&given)?;
+        let found = self.read_servers(&given.servers, &alike)?;
+        self.check_lists(&given, &found)?;
+        let weights = given.weights.map(weights).transpose();
+        let domains = given.failure_domains.into_iter().flatten().map(Domain::named);
+        let domains = domains.chain(std::iter::repeat(None));
+        let announced = found.announced();
+        let (mut names, mut blueprints) = (Vec::new(), Vec::new());
+        let (mut servers, mut server_domains) = (Vec::new(), Vec::new());
+        for (listed, domain) in found.all.into_iter().zip(domains) {
+            let route = match listed {
+                Listing::Server(server) => {
+                    names.push(server.name.clone());
+                    servers.push(Arc::clone(&server));
+                    server_domains.push(domain.clone());
+                    server_route::blueprint(server, domain)
+                }
+                Listing::Route(route) => {
+                    names.push(names.len().to_string());
+                    route
+                }
+            };
+            blueprints.push(match given.keep_routing_prefix {
+                true => keep_prefix::blueprint(route),
+                false => route,
+            });
+        }
+        Ok(Pool {
+            name: name.to_owned(),
+            blueprints,
+            servers,
+            names,
+            weights: weights.map_err(|why| self.error_in("weights", why))?,
+            announced,
+            tags: given.tags,
+            hash: given.hash,
+            error_on_empty: given.error_on_empty.unwrap_or(true),
+            copies: given.additional_fanout.map_or(1, |more| more.0 + 1),
+            domains: server_domains,
+            serve_stale: given.serve_stale.and_then(|time| time.0),
+            eject: given.auto_eject_hosts.then_some(Ejecting {
+                failure_limit: given.server_failure_limit.unwrap_or(2).max(1),
+                rest: given.server_retry_timeout.map_or(REST, |rest| rest.0),
+            }),
+        })
+    }
+}
+
+/// How long an ejected server stays away, unless its pool says.
+const REST: Duration = Duration::from_secs(30);

@@ -1,0 +1,53 @@
+//! Has clients wait while servers take less than they send, and lets them go on. [`crowding`](super::crowding) counts for it.
+
+use super::core::Core;
+use super::crowding::{SILENT_PART, UNSENT_MAX_BYTES};
+use crate::route::walk::TASKS_MAX;
+use crate::wire::ids::ClientId;
+
+impl Core {
+    /// Has a client wait until servers have taken more.
+    #[cold]
+    pub(crate) fn hold_up(&mut self, id: ClientId) {
+        if let Some(client) = self.front.clients.get_mut(id)
+            && !client.is_held_up
+        {
+            client.is_held_up = true;
+            self.crowding.waiting.push(id);
+        }
+    }
+
+    /// Whether too many requests without replies are on their way for a client to send more of them.
+    pub(crate) fn has_much_silent(&self) -> bool {
+        let most = self.settings.upstream.max_inflight / SILENT_PART;
+        self.crowding.silent > most || self.calls.under_way() > most.min(TASKS_MAX / 2)
+    }
+
+    /// Has the clients go on that waited, when servers have taken half of it.
+    pub(super) fn end_crowding(&mut self) {
+        if !self.crowding.is_full && self.crowding.waiting.is_empty() {
+            return;
+        }
+        let ids: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
+        let takes = |id| {
+            let upstream = self.servers.get_mut(id);
+            upstream.is_none_or(|upstream| upstream.out().len() <= UNSENT_MAX_BYTES / 2)
+        };
+        if !ids.into_iter().all(takes) {
+            return;
+        }
+        self.crowding.is_full = false;
+        if !self.awaits_replies() {
+            self.crowding.silent = 0;
+        }
+        if self.has_much_silent() {
+            return;
+        }
+        for id in std::mem::take(&mut self.crowding.waiting) {
+            if let Some(client) = self.front.clients.get_mut(id) {
+                client.is_held_up = false;
+                self.front.mark(id);
+            }
+        }
+    }
+}
