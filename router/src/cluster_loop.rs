@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::transition::Ring;
 use service::admin::Token;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
@@ -26,7 +26,7 @@ use crate::coordination::reading::{News, Reading, SMALL_MAX};
 use crate::coordination::records::{ROOT, Unreadable, View, servers_of_others};
 use crate::coordination::store::{Revision, Store, StoreError, Swap, Swapped};
 use crate::invalidation::Invalidations;
-use crate::reload::Reloader;
+use crate::reload::{ChangeError, Reloader};
 use crate::stale_server_marks::announce;
 
 /// How often a session is renewed.
@@ -53,8 +53,10 @@ enum Obstacle {
     Store(#[from] StoreError),
     #[error("invalid record from the coordinator: {0}")]
     Unreadable(#[from] Unreadable),
-    #[error("{0}")]
-    Configuration(String),
+    #[error(transparent)]
+    Configuration(#[from] ChangeError),
+    #[error(transparent)]
+    Bug(#[from] JoinError),
     #[error("{server} belongs to the running cluster {cluster:?}, not to {own:?}: check --cluster")]
     Taken {
         server: String,
@@ -270,12 +272,9 @@ impl ClusterLoop {
                 }
                 std::thread::park_timeout(LOOK);
             }
-            Ok(true)
+            Ok::<_, ChangeError>(true)
         });
-        let is_over = followed
-            .await
-            .unwrap_or_else(|error| Err(error.to_string()))
-            .map_err(Obstacle::Configuration)?;
+        let is_over = followed.await??;
         self.trouble(None);
         self.member.heard(view);
         if is_over {

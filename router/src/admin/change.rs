@@ -15,11 +15,20 @@ use tracing::warn;
 use super::body::Posted;
 use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, blocking, describe};
 use crate::old_values::Safety;
-use crate::reload::{KeyMigration, Order};
+use crate::reload::{ChangeError, KeyMigration, Order};
 use crate::route::config::ServerList;
 
 /// How long whoever changes servers waits for an answer; one that has to wait for another change comes into force later.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
+
+impl From<ChangeError> for Refusal {
+    fn from(error: ChangeError) -> Self {
+        match error.is_temporary() {
+            true => Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+            false => bad(error),
+        }
+    }
+}
 
 /// How far a change of servers is, what it waits for, and what the last one left behind.
 pub(super) async fn progress(State(admin): State<Admin>) -> Response {
@@ -159,7 +168,7 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
     };
     if is_used() {
         let (reloader, server) = (Arc::clone(&admin.reloader), server.clone());
-        blocking(move || reloader.leave(&server)).await?.map_err(bad)?;
+        blocking(move || reloader.leave(&server)).await??;
     }
     while is_used() || *admin.shared.change.phase.lock() != Phase::Steady {
         tokio::time::sleep(LEAVE_LOOK).await;
@@ -221,9 +230,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let accepted = || Ok(answer(StatusCode::ACCEPTED, &told(&admin)));
     if change.servers.is_empty() && change.force {
         let reloader = Arc::clone(&admin.reloader);
-        blocking(move || reloader.force_waiting_change())
-            .await?
-            .map_err(bad)?;
+        blocking(move || reloader.force_waiting_change()).await??;
         return accepted();
     }
     if change.servers.is_empty() {
@@ -257,7 +264,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let Ok(applied) = tokio::time::timeout(CHANGE_PATIENCE, applied).await else {
         return accepted();
     };
-    let Some(epoch) = applied?.map_err(bad)? else {
+    let Some(epoch) = applied?? else {
         return accepted();
     };
     let reach = reach(&admin, &pool);

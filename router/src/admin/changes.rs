@@ -91,7 +91,7 @@ pub(super) async fn changes(State(admin): State<Admin>, body: Body) -> Answer {
         let problems = ordered.map_err(|error| later(error.to_string()))?;
         let reached = stage.wait_for(|stage| *stage >= Stage::Applied).await;
         reached.map_err(|_stopped| later("the router is stopping".to_owned()))?;
-        Ok(problems)
+        Ok::<_, Refusal>(problems)
     };
     let problems = tokio::time::timeout(PATIENCE, done).await.map_err(|_elapsed| {
         later("a server has not deleted its keys yet: send the changes again".to_owned())

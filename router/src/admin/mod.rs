@@ -250,7 +250,7 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
     let named = Op::named(&op);
     let op = named.ok_or_else(|| bad(unknown("operation", &op, &Op::ALL.map(Op::name))))?;
     let (reloader, wanted) = (Arc::clone(&admin.reloader), key.clone().into_bytes());
-    let servers = blocking(move || reloader.route(op, wanted)).await?;
+    let servers = blocking(move || reloader.workers.route(op, wanted)).await?;
     let nobody = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
     let told = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(nobody)?});
     Ok(answer(StatusCode::OK, &told))
@@ -369,7 +369,7 @@ fn order(State(admin): State<Admin>, body: &Posted, order: AdminState) -> Answer
         AdminState::Up => {}
     }
     tracing::warn!(server = named.server, ?order, "an operator's order");
-    admin.reloader.order(&named.server, order);
+    admin.reloader.workers.order(&named.server, order);
     Ok(answer(StatusCode::ACCEPTED, &json!({"server": named.server})))
 }
 

@@ -125,7 +125,7 @@ impl Reloader {
         let epoch = self.shared.config.load().epoch;
         let mut record = Record::wanting(epoch, self.is_cold(&order), order.cause);
         loop {
-            self.expect_no_end().map_err(ApplyError::Invalid)?;
+            self.expect_no_end()?;
             self.look(changing.as_ref(), &mut record);
             match record.next() {
                 Step::Become(fence) if fence.phase == Phase::Fence => {
@@ -138,8 +138,7 @@ impl Reloader {
                         Some(change.at(&fence)),
                         &config.definition,
                         SwitchMode::Independent,
-                    )
-                    .map_err(ApplyError::Invalid)?;
+                    )?;
                     record.go_by(fence);
                 }
                 Step::Become(next) => {
@@ -174,7 +173,7 @@ impl Reloader {
             record.plan.copied(ALL.to_owned(), record.ring.record.epoch);
         }
         // Claims on keys are requests, too.
-        record.is_confirmed = change.have_ended_claims() && self.are_left();
+        record.is_confirmed = change.have_ended_claims() && self.workers.are_left();
     }
 
     /// Goes on with the change of servers under way, if its next phase may begin.

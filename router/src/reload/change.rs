@@ -1,20 +1,19 @@
 //! A change of servers that is under way: what was before it, what it waits for; and how all threads go by its next phase.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::transition::{self, Phase, Ring};
 use tracing::info;
 
-use super::{Reloader, SwitchMode};
+use super::{ChangeError, Reloader, SwitchMode};
 use crate::clock;
 use crate::coordination::link::Event;
 use crate::coordination::records::Want;
 use crate::copy_keys::{self, Copied, Copying};
 use crate::route::config::{Config, Definition, PoolView};
 use crate::route::transition::{Moving, MovingCounters, Transitions};
-use crate::worker::Control;
 
 /// A pool whose servers change.
 pub(crate) struct PoolChange {
@@ -158,10 +157,10 @@ impl Reloader {
         next: Option<Change>,
         definition: &Definition,
         mode: SwitchMode,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChangeError> {
         let config = self
             .check(definition, &self.shared.ejected.load_full(), next.as_ref())
-            .map_err(|error| self.failed(&error.to_string()))?;
+            .map_err(|error| self.failed(error))?;
         self.adopt(&Arc::new(config), mode)?;
         let phase = next.as_ref().map_or(Phase::Steady, Change::phase);
         info!(phase = phase.name(), "change of servers");
@@ -176,16 +175,6 @@ impl Reloader {
         self.changing
             .try_lock()
             .is_some_and(|changing| changing.is_some())
-    }
-
-    /// Whether no request goes by an earlier configuration any more.
-    pub(super) fn are_left(&self) -> bool {
-        let (tell, told) = mpsc::channel();
-        for worker in &self.workers {
-            worker.send(Control::AreLeft(tell.clone()));
-        }
-        drop(tell);
-        told.iter().all(|left| left)
     }
 
     /// Copies what moves to its new owners, in the pools that are `meant`.

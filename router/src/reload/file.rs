@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use parking_lot::Mutex;
 
+use crate::source::error::ConfigError;
 use crate::source::{self, BuildContext, Source};
 use crate::tls::ReloadMode;
 
@@ -24,15 +25,19 @@ impl ConfigFile {
     }
 
     /// What it says now, if that is news or `mode` wants it in any case. What is wrong with it is news once.
-    pub(super) fn read(&self, mode: ReloadMode, outside: &BuildContext) -> Option<Result<Source, String>> {
+    pub(super) fn read(
+        &self,
+        mode: ReloadMode,
+        outside: &BuildContext,
+    ) -> Option<Result<Source, ConfigError>> {
         let mut seen = self.seen.lock();
         // The path is followed anew each time, so that a swapped symbolic link is seen.
         let text = match source::text(&self.path) {
             Ok(text) => text,
             // A file that is being replaced is gone for a moment.
-            Err(error) => {
-                let why = || Err(format!("{}: {error}", self.path.display()));
-                return seen.take().map(|_| why());
+            Err(message) => {
+                let path = self.path.display().to_string();
+                return seen.take().map(|_| Err(ConfigError { path, message }));
             }
         };
         let is_same = |files: &Files| {
@@ -46,6 +51,6 @@ impl ConfigFile {
         if let Ok(source) = &read {
             *seen = Some(source.files.clone());
         }
-        Some(read.map_err(|error| error.of_file(&self.path).to_string()))
+        Some(read.map_err(|error| error.of_file(&self.path)))
     }
 }

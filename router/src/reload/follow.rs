@@ -7,22 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use cluster::Weight;
 use cluster::transition::{Phase, Ring, Server};
 use tracing::warn;
 
 use super::change::{Change, PoolChange, hash, servers};
-use super::{Order, Reloader, SwitchMode};
+use super::{ChangeError, Order, Reloader, SwitchMode};
 use crate::clock;
 use crate::coordination::link::{Cluster, Event};
-use crate::coordination::participant::{Pool, is_everything_old};
-use crate::coordination::plan::{Cleaning, Items};
+use crate::coordination::participant::Pool;
 use crate::coordination::records::Want;
 use crate::discovery::table::{Member, Query};
-use crate::old_values::{Belongings, Deletion, Pace, Safety};
-use crate::pool::{Destination, Listed};
+use crate::old_values::Safety;
+use crate::pool::Listed;
 use crate::route::config::{Config, Definition, PoolView, ServerList};
-use crate::route::hash::ring::Ring as HashRing;
 use crate::route::transition::Moving;
 
 /// How often it is looked whether something is over.
@@ -67,7 +64,7 @@ impl Reloader {
         definition: Definition,
         order: &Order,
         file: Option<&Path>,
-    ) -> Result<(Definition, Wanted), String> {
+    ) -> Result<(Definition, Wanted), ChangeError> {
         let is_file = file.is_some();
         let mut submitted = Wanted::new();
         let Some(cluster) = &self.shared.cluster else {
@@ -80,12 +77,7 @@ impl Reloader {
         let rings = self.in_force(cluster);
         for (name, pool) in &pools(&config) {
             let Some(ring) = rings.get(name) else { continue };
-            if ring.hash != pool.hash {
-                let (its, ours) = (&ring.hash, &pool.hash);
-                return Err(self.failed(&format!(
-                    "pool {name}: its cluster places keys by {its}, not by {ours}"
-                )));
-            }
+            self.expect_same_hash(name, pool, ring)?;
             if let Some(list) = definition.servers(name).filter(|_| pool.is_discovered) {
                 // What it names now, all routers have to find first.
                 self.discovered.lock().lists.insert(name.clone(), list);
@@ -122,6 +114,17 @@ impl Reloader {
         let definition = self.with_agreed(definition);
         self.tell_pools_of(&definition);
         Ok((definition, submitted))
+    }
+
+    fn expect_same_hash(&self, name: &str, pool: &Pool, ring: &Ring) -> Result<(), ChangeError> {
+        match ring.hash == pool.hash {
+            true => Ok(()),
+            false => Err(self.failed(ChangeError::OtherHash {
+                pool: name.to_owned(),
+                agreed: ring.hash.clone(),
+                configured: pool.hash.clone(),
+            })),
+        }
     }
 
     /// What the cluster has decided of each pool.
@@ -227,7 +230,7 @@ impl Reloader {
     }
 
     /// Goes by these rings from now on.
-    pub(crate) fn follow(&self, rings: &BTreeMap<String, Ring>) -> Result<(), String> {
+    pub(crate) fn follow(&self, rings: &BTreeMap<String, Ring>) -> Result<(), ChangeError> {
         let mut changing = self.changing.lock();
         if !self.is_cut_off.load(Relaxed) && self.goes_by(rings) {
             // Only what is said of them is new.
@@ -238,11 +241,8 @@ impl Reloader {
         }
         let current = self.shared.config.load_full();
         for (name, pool) in pools(&current) {
-            if let Some(ring) = rings.get(&name).filter(|ring| ring.hash != pool.hash) {
-                let (its, ours) = (&ring.hash, &pool.hash);
-                return Err(self.failed(&format!(
-                    "pool {name}: its cluster places keys by {its}, not by {ours}"
-                )));
+            if let Some(ring) = rings.get(&name) {
+                self.expect_same_hash(&name, &pool, ring)?;
             }
         }
         let was_cut_off = self.is_cut_off.swap(false, Relaxed);
@@ -301,10 +301,10 @@ impl Reloader {
         rings: &BTreeMap<String, Ring>,
         before: &Definition,
         known: Option<&Change>,
-    ) -> Result<Change, String> {
+    ) -> Result<Change, ChangeError> {
         let old = self
             .check(before, &self.shared.ejected.load_full(), None)
-            .map_err(|error| self.failed(&error.to_string()))?;
+            .map_err(|error| self.failed(error))?;
         let pool = |(name, ring): (&String, &Ring)| {
             let known = known.and_then(|change| change.pools.get(name));
             let known = known.filter(|known| known.ring.old == ring.old && known.ring.new == ring.new);
@@ -372,7 +372,7 @@ impl Reloader {
     /// Whether all requests have ended that go by rings before those in force.
     pub(crate) fn has_followed(&self) -> bool {
         let changing = self.changing.lock();
-        changing.as_ref().is_none_or(Change::have_ended_claims) && self.are_left()
+        changing.as_ref().is_none_or(Change::have_ended_claims) && self.workers.are_left()
     }
 
     /// Has nobody asked as long as this router does not know whom the others ask.
@@ -385,7 +385,7 @@ impl Reloader {
         let definition = &self.shared.config.load_full().definition;
         match self.check(definition, &self.shared.ejected.load_full(), changing.as_ref()) {
             Ok(config) => drop(self.adopt(&Arc::new(config), SwitchMode::Barrier)),
-            Err(error) => drop(self.failed(&error.to_string())),
+            Err(error) => drop(self.failed(error)),
         }
     }
 
@@ -422,132 +422,6 @@ impl Reloader {
                 copying.stop();
             }
             std::thread::park_timeout(LOOK);
-        }
-    }
-
-    /// Has the servers of a pool forget what may have become old while this router went by the ring `was`, and the others by
-    /// newer ones: all keys that have another owner since. Waits for it.
-    pub(crate) fn forget(&self, pool: &str, was: &Ring) -> Result<(), String> {
-        let config = self.shared.config.load_full();
-        let definition = config.definition.clone().with_agreed(pool, &was.new);
-        let before = self
-            .check(&definition, &self.shared.ejected.load_full(), None)
-            .map_err(|error| error.to_string())?;
-        let view = |config: &Config| config.pools.iter().find(|view| view.pool.name == pool).cloned();
-        let Some((view, before)) = view(&config).zip(view(&before)) else {
-            return Ok(());
-        };
-        let rings = self
-            .shared
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster.rings.lock().clone());
-        let now = rings.as_ref().and_then(|rings| rings.get(pool));
-        let is_everything = now.is_none_or(|now| is_everything_old(was, now));
-        // In the middle of a change those that are leaving are still read.
-        let leaving = self
-            .changing
-            .lock()
-            .as_ref()
-            .map(|change| Arc::clone(&change.old));
-        let leaving = leaving
-            .iter()
-            .flat_map(|old| &old.pools)
-            .filter(|view| view.pool.name == pool);
-        let mut servers = view.pool.servers.clone();
-        for server in leaving.flat_map(|view| &view.pool.servers) {
-            if !servers.iter().any(|known| known.address == server.address) {
-                servers.push(Arc::clone(server));
-            }
-        }
-        for server in &servers {
-            let ring = before.ring().filter(|_| !is_everything).cloned();
-            let keys = Belongings::unknown_but(ring);
-            let (old_values, tls) = (&self.shared.old_values, &self.shared.settings.tls);
-            let cleaned = old_values.clean_for_all(Arc::clone(server), keys, Pace::Leisure, tls)?;
-            cleaned.done()?;
-        }
-        Ok(())
-    }
-
-    /// The rings by which a server may have got what it is to forget; `None` if it may have any key.
-    fn placed_by(&self, cleaning: &Cleaning) -> Option<Vec<Arc<HashRing>>> {
-        let records = Arc::clone(&self.shared.cluster.as_ref()?.view.lock());
-        let record = &records.rings.get(&cleaning.pool)?.record;
-        let lists = record.placed_by(&cleaning.address)?;
-        let ring = |list: &[Server]| {
-            let definition = self
-                .shared
-                .config
-                .load()
-                .definition
-                .clone()
-                .with_agreed(&cleaning.pool, list);
-            let config = self
-                .check(&definition, &self.shared.ejected.load_full(), None)
-                .ok()?;
-            let view = config.pools.iter().find(|view| view.pool.name == cleaning.pool);
-            view?.ring().cloned()
-        };
-        lists.into_iter().map(ring).collect()
-    }
-
-    /// Has a server forget what it should not have, for all routers; waits for it.
-    pub(crate) fn clean(&self, cleaning: &Cleaning) -> Result<(), String> {
-        let config = self.shared.config.load_full();
-        let (pool, address) = (&cleaning.pool, &cleaning.address);
-        let find = |config: &Config| -> Option<Arc<Destination>> {
-            let view = config.pools.iter().find(|view| view.pool.name == *pool)?;
-            let mut servers = view.pool.servers.iter();
-            servers
-                .find(|server| server.address.to_string() == *address)
-                .cloned()
-        };
-        let (server, owns) = match find(&config) {
-            Some(server) => {
-                let view = config.pools.iter().find(|view| view.pool.name == *pool);
-                (server, view.and_then(|view| view.ring().cloned()))
-            }
-            None => {
-                // One that is to come has the settings of the others.
-                let alone = Server {
-                    name: address.clone(),
-                    address: address.clone(),
-                    weight: Weight::ONE,
-                };
-                let definition = config.definition.clone().with_agreed(pool, &[alone]);
-                let config = self.check(&definition, &self.shared.ejected.load_full(), None);
-                let server = config.ok().as_ref().and_then(find);
-                (server.ok_or_else(|| format!("{address} is no server"))?, None)
-            }
-        };
-        let (old_values, tls) = (&self.shared.old_values, &self.shared.settings.tls);
-        match cleaning.of {
-            Items::Ours => {
-                let placed_by = self.placed_by(cleaning);
-                let keys = Belongings { owns, placed_by };
-                if !cleaning.is_awaited {
-                    return old_values.clean_for_all(server, keys, Pace::Leisure, tls)?.done();
-                }
-                // It can be neither listed nor emptied: without this, servers could never be changed again.
-                if let Deletion::Refused(why) = old_values.clean_for_all(server, keys, Pace::Hurry, tls)? {
-                    warn!("{why}: clients may read them when the server gets keys back");
-                }
-                Ok(())
-            }
-            Items::Unproven => {
-                if let Some(ring) = &owns {
-                    old_values.expect_its_own(&server, ring, tls)?;
-                }
-                // The cluster has had no other ring: what the server does not list is no older than the rest.
-                old_values
-                    .clean_for_all(server, Belongings::unknown_but(owns), Pace::Leisure, tls)
-                    .map(|_| ())
-            }
-            Items::Forfeit => old_values
-                .clean_for_all(server, Belongings::default(), Pace::Leisure, tls)?
-                .done(),
-            Items::Unknown => old_values.expect_empty(&server, tls),
         }
     }
 }

@@ -13,88 +13,47 @@
 
 mod alone;
 mod change;
+mod cluster_cleaning;
+mod error;
 mod file;
 mod follow;
+mod order;
+mod prepare;
+mod triggers;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use serde::Deserialize;
 use tracing::{error, info, warn};
 
 use crate::clock;
-use crate::coordination::participant::LEAVE_MAX;
 use crate::coordination::records::Delay;
-use crate::discovery::settle::Standing;
-use crate::discovery::table::Member;
-use crate::health::ServerState;
 use crate::health::eject::Ejected;
 use crate::invalidation::replayers::Replayers;
 use crate::old_values::{OldValues, Renames, Safety};
-use crate::pool::Address;
 use crate::route::config::check::ConfigError;
 use crate::route::config::defaults::Defaults;
 use crate::route::config::{Config, Definition};
 use crate::settings::Shared;
 use crate::source;
 use crate::tls::ReloadMode;
-use crate::upstream::connection::AdminState;
-use crate::wire::request::Op;
-use crate::worker::{Control, WorkerHandle, meeting};
+use crate::worker::WorkerHandle;
 use alone::Record;
 pub(crate) use change::Change;
+use error::ApplyError;
+pub(crate) use error::ChangeError;
 pub(crate) use file::ConfigFile;
 use follow::{Discovered, Wanted};
-
-/// How long a worker may take to confirm: it does so within a turn unless its thread gets no time at all.
-const CONFIRM_MAX: Duration = Duration::from_secs(10);
-/// How often workers are asked to meet, before a change is given up because one of them gets no time at all.
-const MEETINGS_MAX: usize = 20;
-/// How long they are left alone in between.
-const MEETING_PAUSE: Duration = Duration::from_millis(250);
+pub(crate) use order::{KeyMigration, Order};
+use workers::{SwitchMode, Workers};
 
 /// How often whoever waits for a change looks whether the router ends.
 const END_LOOK: Duration = Duration::from_millis(100);
-
-/// When a server is looked for again that is to join and does not answer.
-const ABSENT_REST: Duration = Duration::from_secs(1);
-
-/// What becomes of the keys that other servers own after a change.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-pub(crate) enum KeyMigration {
-    /// Their new servers get them from the old ones.
-    #[default]
-    #[serde(rename = "warm")]
-    Copy,
-    /// They are misses.
-    #[serde(rename = "cold")]
-    Drop,
-}
-
-/// What somebody wants of a change of servers, and who.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Order {
-    pub safety: Safety,
-    /// It is a server that wants to leave, and may return as soon as it is found anew.
-    pub is_for_now: bool,
-    pub how: KeyMigration,
-    pub cause: &'static str,
-}
-
-impl Order {
-    const fn by(cause: &'static str) -> Self {
-        Self {
-            safety: Safety::Checked,
-            is_for_now: false,
-            how: KeyMigration::Copy,
-            cause,
-        }
-    }
-}
 
 /// Other servers, which somebody wants and which cannot be used yet.
 struct Postponed {
@@ -104,43 +63,10 @@ struct Postponed {
     retry_at: Option<Instant>,
 }
 
-/// Why a configuration is not taken into use.
-enum ApplyError {
-    /// It is wrong, and this is why; that has been told.
-    Invalid(String),
-    /// It may be in a while, or if somebody says that it is meant.
-    Waits {
-        why: String,
-        /// When it is tried again, if nobody has to say so.
-        retry_at: Option<Instant>,
-    },
-}
-
-impl ApplyError {
-    fn not_yet(why: String) -> Self {
-        let retry_at = Some(clock::now() + ABSENT_REST);
-        Self::Waits { why, retry_at }
-    }
-
-    /// It looks like a mistake.
-    const fn alarming(why: String) -> Self {
-        Self::Waits { why, retry_at: None }
-    }
-}
-
-/// Whether workers may go by another configuration than others for a moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SwitchMode {
-    /// They meet, and hold up their clients for the slowest.
-    Barrier,
-    /// From one phase of a change to the next: they are made for that, and nobody waits.
-    Independent,
-}
-
 /// The one place where configurations change.
 pub(crate) struct Reloader {
     shared: Arc<Shared>,
-    workers: Vec<WorkerHandle>,
+    pub workers: Workers,
     /// None once the router ends: their thread ends with the last one who can tell them anything.
     replayers: Mutex<Option<Replayers>>,
     /// No change begins any more, and nobody waits for one.
@@ -176,7 +102,7 @@ impl Reloader {
         Self {
             is_cut_off: AtomicBool::new(shared.cluster.is_some()),
             shared,
-            workers,
+            workers: Workers::new(workers),
             replayers: Mutex::new(Some(replayers)),
             is_ending: AtomicBool::new(false),
             file,
@@ -202,9 +128,9 @@ impl Reloader {
         self.steady.notify_all();
     }
 
-    fn expect_no_end(&self) -> Result<(), String> {
+    fn expect_no_end(&self) -> Result<(), ChangeError> {
         match self.is_ending.load(Relaxed) {
-            true => Err("the router is ending".to_owned()),
+            true => Err(ChangeError::Ending),
             false => Ok(()),
         }
     }
@@ -229,23 +155,9 @@ impl Reloader {
         }
     }
 
-    /// Tells every worker what an operator wants of a server.
-    pub(crate) fn order(&self, server: &str, order: AdminState) {
-        for worker in &self.workers {
-            worker.send(Control::Server(server.to_owned(), order));
-        }
-    }
-
-    /// The names of the servers that a request may reach, first choice first; waits for a worker to say.
-    pub(crate) fn route(&self, op: Op, key: Vec<u8>) -> Option<Vec<String>> {
-        let (tell, told) = mpsc::channel();
-        self.workers.first()?.send(Control::Route(op, key, tell));
-        told.recv_timeout(CONFIRM_MAX).ok()
-    }
-
     /// Takes `definition` into use in every worker; the new epoch. Where it changes servers, the new ones are in use by then, and
     /// go on to be filled. Waits for the change before it. `None`: it has to wait, see [`Delay`].
-    pub(crate) fn apply(&self, definition: Definition, order: Order) -> Result<Option<u64>, String> {
+    pub(crate) fn apply(&self, definition: Definition, order: Order) -> Result<Option<u64>, ChangeError> {
         let wanted = self.apply_of(definition, None, order)?;
         let is_used = wanted.is_some_and(|wanted| self.agree(&wanted));
         Ok(is_used.then(|| self.shared.config.load().epoch))
@@ -295,7 +207,7 @@ impl Reloader {
         definition: Definition,
         file: Option<&Path>,
         order: Order,
-    ) -> Result<Option<Wanted>, String> {
+    ) -> Result<Option<Wanted>, ChangeError> {
         let now = clock::unix().as_secs();
         self.shared.status.lock().last_attempt_unix = now;
         let (definition, wanted) = self.submit(definition, &order, file)?;
@@ -318,7 +230,7 @@ impl Reloader {
         definition: impl Fn() -> Definition,
         file: Option<&Path>,
         how: KeyMigration,
-    ) -> Result<Arc<Config>, String> {
+    ) -> Result<Arc<Config>, ChangeError> {
         loop {
             self.expect_no_end()?;
             let checked = self.check(&definition(), &self.shared.ejected.load_full(), changing.as_ref());
@@ -335,10 +247,10 @@ impl Reloader {
         changing: &mut Option<Change>,
         config: &Arc<Config>,
         order: Order,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ChangeError> {
         match self.use_it(changing, config, order) {
             Ok(()) => self.drop_postponed(),
-            Err(ApplyError::Invalid(why)) => return Err(why),
+            Err(ApplyError::Failed(error)) => return Err(error),
             Err(ApplyError::Waits { why, retry_at }) => {
                 self.postpone(config.definition.clone(), order, why, retry_at);
                 return Ok(false);
@@ -383,7 +295,7 @@ impl Reloader {
     }
 
     /// Does what waits for somebody to say that it is meant.
-    pub(crate) fn force_waiting_change(&self) -> Result<(), String> {
+    pub(crate) fn force_waiting_change(&self) -> Result<(), ChangeError> {
         self.force_in_cluster();
         let Some(Postponed {
             definition, order, ..
@@ -394,93 +306,6 @@ impl Reloader {
         let safety = Safety::Forced;
         self.apply_of(definition, None, Order { safety, ..order })
             .map(drop)
-    }
-
-    /// Takes the configuration into use anew because what its names stand for has changed.
-    pub(crate) fn names_changed(&self) {
-        self.tell_pools();
-        let mut changing = self.changing.lock();
-        let definition = || self.shared.config.load().definition.clone();
-        // What is wrong has been told. It has been checked before: only too many or too few servers for a hash can be.
-        if let Ok(config) = self.in_turn(&mut changing, definition, None, KeyMigration::Copy)
-            && !config.has_the_servers_of(&self.shared.config.load())
-        {
-            let _ = self.use_or_postpone(&mut changing, &config, Order::by("discovery"));
-        }
-    }
-
-    /// Has a server leave its pools.
-    pub(crate) fn leave(&self, server: &str) -> Result<(), String> {
-        self.leaving
-            .lock()
-            .insert(server.to_owned(), clock::now() + LEAVE_MAX);
-        let mut changing = self.changing.lock();
-        while changing.is_some() {
-            self.expect_no_end()?;
-            self.wait_for_steady(&mut changing);
-        }
-        self.adopt_stable_lists();
-        drop(changing);
-        // Where it is listed, it is taken out of the list.
-        let definition = self
-            .shared
-            .config
-            .load()
-            .definition
-            .clone()
-            .without_server(server);
-        let order = Order {
-            is_for_now: true,
-            ..Order::by("POST /servers/leave")
-        };
-        self.apply(definition, order).map(drop)
-    }
-
-    /// Takes the servers into use that DNS and other sources name, as far as that is to be believed. Not while servers are being
-    /// changed: each phase goes by the same.
-    pub(crate) fn settle_names(&self) {
-        if self
-            .changing
-            .try_lock()
-            .is_some_and(|changing| changing.is_none())
-        {
-            self.adopt_stable_lists();
-        }
-    }
-
-    fn adopt_stable_lists(&self) {
-        let now = clock::now();
-        self.leaving.lock().retain(|_, until| now < *until);
-        let is_leaving = |name: &str| {
-            let is_drained =
-                self.shared.drained.lock().contains(name) && !self.withheld.lock().contains(name);
-            is_drained || self.leaving.lock().contains_key(name)
-        };
-        let standing = |member: &Member| match self.shared.registry.state(&member.name) {
-            _ if is_leaving(&member.name) => Standing::Leaves,
-            ServerState::New | ServerState::Up => Standing::Answers,
-            ServerState::Closed | ServerState::SoftTko | ServerState::HardTko => Standing::Silent,
-        };
-        self.shared
-            .names
-            .settle(standing, self.shared.settings.replace_after);
-    }
-
-    /// Takes the configuration into use anew because servers have left rings or come back.
-    pub(crate) fn ejected(&self, ejected: Ejected) {
-        let changing = self.changing.lock();
-        let ejected = Arc::new(ejected);
-        let old = self.shared.config.load_full();
-        match self.check(&old.definition, &ejected, changing.as_ref()) {
-            Ok(config) => {
-                // Why not has been told.
-                let _ = self.switch(&Arc::new(config), Safety::Checked);
-            }
-            Err(error) => {
-                self.failed(&error.to_string());
-            }
-        }
-        self.shared.ejected.store(ejected);
     }
 
     fn use_it(
@@ -531,79 +356,18 @@ impl Reloader {
     fn switch(&self, config: &Arc<Config>, safety: Safety) -> Result<(), ApplyError> {
         let old = self.shared.config.load_full();
         self.prepare(config, safety)?;
-        self.adopt(config, SwitchMode::Barrier)
-            .map_err(ApplyError::Invalid)?;
+        self.adopt(config, SwitchMode::Barrier)?;
         self.shared.old_values.changed(&old, config);
         Ok(())
     }
 
-    /// Has servers that are to own other keys forget what they had of these.
-    fn prepare(&self, config: &Config, safety: Safety) -> Result<(), ApplyError> {
-        let old = self.shared.config.load_full();
-        let renames = Renames::between(&old, config);
-        let old_values = &self.shared.old_values;
-        self.expect_nothing_pending(&renames, safety)?;
-        if let Some(loss) = renames
-            .applied(&old)
-            .alarming_loss(config)
-            .filter(|_| safety == Safety::Checked)
-        {
-            return Err(ApplyError::alarming(loss));
-        }
-        let absent = old_values
-            .prepare(&old, config, safety, &self.shared.settings.tls)
-            .map_err(|error| {
-                ApplyError::Invalid(
-                    self.failed(&format!("cannot delete old values from the servers: {error}")),
-                )
-            })?;
-        if safety == Safety::Checked && !absent.is_empty() {
-            let names = Vec::from_iter(absent).join(", ");
-            return Err(ApplyError::not_yet(format!(
-                "{names} does not answer: it joins the pool when it does. Until then its keys stay on the other servers"
-            )));
-        }
-        self.withhold(old_values.lost(config));
-        Ok(())
-    }
-
-    /// Whether no server has missed a delete that gets another address by `renames`: what is pending for it is kept under the
-    /// address that it has now.
-    fn expect_nothing_pending(&self, renames: &Renames, safety: Safety) -> Result<(), ApplyError> {
-        if renames.is_empty() {
-            return Ok(());
-        }
-        let is_behind = |address: &Address| {
-            let pending = self.shared.pending();
-            let mut pending = pending.iter().filter(|status| status.replica.address == *address);
-            pending.any(|status| status.depth > 0 || status.everything)
-        };
-        let behind: Vec<_> = renames.iter().filter(|(from, _)| is_behind(from)).collect();
-        let Some((from, to)) = behind.first() else {
-            return Ok(());
-        };
-        if safety == Safety::Forced {
-            let config = self.shared.config.load();
-            let servers = config
-                .servers()
-                .filter(|(_, server)| behind.iter().any(|(from, _)| **from == server.address));
-            self.shared
-                .old_values
-                .lose(servers.map(|(_, server)| Arc::clone(server)).collect());
-            return Ok(());
-        }
-        Err(ApplyError::not_yet(format!(
-            "{from} and {to} are the same server: the new name is used when the server has its pending deletes"
-        )))
-    }
-
-    fn adopt(&self, config: &Arc<Config>, mode: SwitchMode) -> Result<(), String> {
+    fn adopt(&self, config: &Arc<Config>, mode: SwitchMode) -> Result<(), ChangeError> {
         let old = self.shared.config.load_full();
         // First, so that new replicas are looked after when they are first asked.
         self.configure_replayers(config);
-        if !(0..MEETINGS_MAX).any(|_| self.have_workers_use(config, mode)) {
+        if !self.workers.switch(config, mode) {
             self.configure_replayers(&old);
-            return Err(self.failed("some threads do not answer"));
+            return Err(self.failed(ChangeError::ThreadsStuck));
         }
         self.shared.config.store(Arc::clone(config));
         self.shared.server_lists.publish(config);
@@ -623,84 +387,26 @@ impl Reloader {
         Ok(())
     }
 
-    /// Whether all workers use `config` now; if not, none does.
-    fn have_workers_use(&self, config: &Arc<Config>, mode: SwitchMode) -> bool {
-        let (tell, told) = mpsc::channel();
-        let seats = match mode {
-            SwitchMode::Barrier => meeting::seats(self.workers.len()),
-            SwitchMode::Independent => self.workers.iter().flat_map(|_| meeting::seats(1)).collect(),
-        };
-        for (worker, seat) in self.workers.iter().zip(seats) {
-            worker.send(Control::Configure(Arc::clone(config), seat, tell.clone()));
-        }
-        drop(tell);
-        let used = told.iter().all(|uses_it| uses_it);
-        if !used {
-            std::thread::park_timeout(MEETING_PAUSE);
-        }
-        used
-    }
-
-    /// Has nobody ask these servers anything, and those asked again that were withheld before.
-    fn withhold(&self, lost: BTreeSet<String>) {
-        let mut withheld = self.withheld.lock();
-        for server in withheld.extract_if(.., |server| !lost.contains(server)) {
-            self.shared.drained.lock().remove(&server);
-            self.order(&server, AdminState::Undrain);
-        }
-        for server in lost {
-            // What an operator has taken out of use stays so.
-            if self.shared.drained.lock().insert(server.clone()) {
-                warn!(
-                    server,
-                    "cannot reach a server: it gets no requests until it has been emptied"
-                );
-                self.order(&server, AdminState::Drain);
-                withheld.insert(server);
-            }
-        }
-    }
-
-    /// Whether there is anything to clean.
-    pub(crate) fn is_untidy(&self) -> bool {
-        self.shared.old_values.is_due() || !self.withheld.lock().is_empty()
-    }
-
-    /// Cleans servers that no change waits for, and those that nobody may ask before.
-    pub(crate) fn tidy(&self) {
-        // An error: it is tried again.
-        let config = self.shared.config.load_full();
-        let changes = self.changing.lock().is_some();
-        let _ = self
-            .shared
-            .old_values
-            .tidy(&config, changes, &self.shared.settings.tls);
-        let _one_at_a_time = self.changing.lock();
-        self.withhold(self.shared.old_values.lost(&self.shared.config.load_full()));
-    }
-
-    /// The names of the servers that nobody may ask until they have been emptied.
-    pub(crate) fn withheld(&self) -> BTreeSet<String> {
-        self.withheld.lock().clone()
-    }
-
     /// A configuration has this error, and is not used.
-    fn refused(&self, error: ConfigError, file: Option<&Path>) -> String {
+    fn refused(&self, error: ConfigError, file: Option<&Path>) -> ChangeError {
         match file {
-            Some(file) => self.failed(&error.of_file(file).to_string()),
-            None => self.failed(&error.to_string()),
+            Some(file) => self.failed(error.of_file(file)),
+            None => self.failed(error),
         }
     }
 
-    fn failed(&self, why: &str) -> String {
+    /// Shows the error in the log and in the status.
+    fn failed(&self, error: impl Into<ChangeError>) -> ChangeError {
+        let error = error.into();
+        let why = error.to_string();
         let mut status = self.shared.status.lock();
         status.failures += 1;
-        status.last_error = Some(why.to_owned());
+        status.last_error = Some(why.clone());
         error!(
             why,
             "the configuration has an error: the router keeps using the old one"
         );
-        why.to_owned()
+        error
     }
 
     /// Reads the file of users again; one that cannot be used changes nothing.
@@ -727,9 +433,9 @@ impl Reloader {
                     self.shared.status.lock().sources = sources;
                 }
             }
-            Some(Err(why)) => {
+            Some(Err(error)) => {
                 self.shared.status.lock().last_attempt_unix = clock::unix().as_secs();
-                self.failed(&why);
+                self.failed(error);
             }
         }
     }
