@@ -94,28 +94,7 @@ impl Background {
         }
         tokio::spawn(watch_names(Arc::clone(&self.reloader), self.name_changes));
         tokio::spawn(watch_health(Arc::clone(&self.reloader), Arc::clone(&self.shared)));
-        let reloader = &self.reloader;
-        tokio::spawn(every(SETTLE_TICK, reloader, |_| true, Reloader::settle_names));
-        tokio::spawn(every(
-            CHANGE_TICK,
-            reloader,
-            Reloader::is_changing,
-            Reloader::go_on,
-        ));
-        tokio::spawn(every(
-            TIDY_TICK,
-            reloader,
-            Reloader::has_postponed,
-            Reloader::try_again,
-        ));
-        tokio::spawn(every(TIDY_TICK, reloader, Reloader::is_untidy, Reloader::tidy));
-        if self.shared.cluster.is_none() {
-            tokio::spawn(compare_lists(Arc::clone(&self.shared)));
-        }
-        if let Some(pause) = self.config_poll {
-            let reread = |reloader: &Reloader| reloader.reread(ReloadMode::IfChanged);
-            tokio::spawn(every(pause.max(POLL_MIN), reloader, |_| true, reread));
-        }
+        start_timers(&self.reloader, &self.shared, self.config_poll);
         if self.signals == Signals::Obey {
             match SignalStreams::new() {
                 Ok(heard) => {
@@ -134,6 +113,31 @@ impl Background {
         if let Some(joined) = joined {
             let _panicked = joined.part.await;
         }
+    }
+}
+
+/// Starts what is looked after at regular times.
+fn start_timers(reloader: &Arc<Reloader>, shared: &Arc<Shared>, config_poll: Option<Duration>) {
+    tokio::spawn(every(SETTLE_TICK, reloader, |_| true, Reloader::settle_names));
+    tokio::spawn(every(
+        CHANGE_TICK,
+        reloader,
+        Reloader::is_changing,
+        Reloader::go_on,
+    ));
+    tokio::spawn(every(
+        TIDY_TICK,
+        reloader,
+        Reloader::has_postponed,
+        Reloader::try_again,
+    ));
+    tokio::spawn(every(TIDY_TICK, reloader, Reloader::is_untidy, Reloader::tidy));
+    if shared.cluster.is_none() {
+        tokio::spawn(compare_lists(Arc::clone(shared)));
+    }
+    if let Some(pause) = config_poll {
+        let reread = |reloader: &Reloader| reloader.reread(ReloadMode::IfChanged);
+        tokio::spawn(every(pause.max(POLL_MIN), reloader, |_| true, reread));
     }
 }
 

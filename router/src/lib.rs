@@ -9,6 +9,7 @@ mod args;
 mod clock;
 mod hot_keys;
 pub mod refill;
+mod stream;
 
 mod health;
 mod tls;

@@ -104,6 +104,16 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
+    pub(crate) fn new(workers: Vec<WorkerHandle>, drain_timeout: Duration) -> Self {
+        Self {
+            workers,
+            draining: Arc::default(),
+            drain_timeout,
+            drained_since: Arc::default(),
+            ended: watch::Sender::new(false),
+        }
+    }
+
     pub(crate) fn drain(&self) {
         if !self.draining.swap(true, Ordering::Relaxed) {
             info!("stopping: no new clients are accepted, and open requests are answered");

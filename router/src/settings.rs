@@ -77,48 +77,6 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(options: &Options, threads: usize, tls: Tls) -> Self {
-        let shown = [
-            ("num_proxies", threads.to_string()),
-            ("server_timeout_ms", millis(options.server_timeout)),
-            ("connect_timeout_ms", millis(options.connect_timeout)),
-            ("failures_until_tko", options.timeouts_until_tko.to_string()),
-            ("target_max_pending_requests", options.max_inflight.to_string()),
-            ("max_conns", options.conn_limit.to_string()),
-            ("max_value", options.max_item_size.to_string()),
-            ("max_inflight", options.max_inflight.to_string()),
-            ("default_route", options.route_prefix.clone().unwrap_or_default()),
-            ("config", shown_path(options.config.as_deref())),
-            (
-                "runtime_vars_file",
-                shown_path(options.runtime_vars_file.as_deref()),
-            ),
-            ("async_spool", shown_path(options.spool.as_deref())),
-            ("asynclog_disable", u8::from(options.spool.is_none()).to_string()),
-            ("reconfiguration_delay_ms", millis(options.config_poll)),
-            (
-                "disable_reload_configs",
-                u8::from(options.disable_reload_configs).to_string(),
-            ),
-            (
-                "within_cluster_timeout_ms",
-                millis(options.within_cluster_timeout),
-            ),
-            ("cross_cluster_timeout_ms", millis(options.cross_cluster_timeout)),
-            ("cross_region_timeout_ms", millis(options.cross_region_timeout)),
-            (
-                "send_invalid_route_to_default",
-                u8::from(options.send_invalid_route_to_default).to_string(),
-            ),
-            (
-                "big_value_split_threshold",
-                options.big_value_split_threshold.to_string(),
-            ),
-            ("big_value_batch_size", options.big_value_batch_size.to_string()),
-            (
-                "enable_flush_cmd",
-                u8::from(options.flush_policy() == FlushPolicy::Broadcast).to_string(),
-            ),
-        ];
         Self {
             limits: Limits {
                 value_len_bytes: options.max_item_size,
@@ -144,54 +102,7 @@ impl Settings {
             warm_for: options.warm_for,
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
-            defaults: Defaults {
-                server_timeout: options.server_timeout,
-                connect_timeout: options.connect_timeout,
-                timeouts_until_tko: options.timeouts_until_tko,
-                host_id: host_id(),
-                connections: options.connections_per_server,
-                names: Arc::default(),
-                ejected: Arc::default(),
-                is_cut_off: options.coordinator.is_some(),
-                transitions: Arc::default(),
-                secure: tls.clone(),
-                tls: ServerTls {
-                    name: options.tls_server_name.clone(),
-                    verify: if options.tls_insecure_skip_verify {
-                        Verification::Nothing
-                    } else {
-                        Verification::Identity
-                    },
-                    files: tls.server_files(),
-                },
-                route_prefix: options.route_prefix.clone(),
-                unknown_prefix: if options.send_invalid_route_to_default {
-                    UnknownPrefix::OfTheDefault
-                } else {
-                    UnknownPrefix::PartOfTheKey
-                },
-                distances: LocalityTimeouts {
-                    within_cluster: options.within_cluster_timeout,
-                    cross_cluster: options.cross_cluster_timeout,
-                    cross_region: options.cross_region_timeout,
-                },
-                leases: Arc::default(),
-                guards: Guards::new(
-                    options.protect_database,
-                    Some(options.serve_stale).filter(|time| !time.is_zero()),
-                ),
-                near_caches: Arc::default(),
-                round_trips: RoundTrips::default(),
-                get_errors: options.get_errors,
-                lenient: options.lenient_config,
-                only_gets: options.allow_only_gets,
-                log_requests: options.enable_logging_route,
-                positions: options.database.as_ref().map(|_| Arc::default()),
-                big_values: (options.big_value_split_threshold > 0).then(|| BigValues {
-                    threshold: options.big_value_split_threshold.max(THRESHOLD_MIN),
-                    batch: options.big_value_batch_size.max(1),
-                }),
-            },
+            defaults: defaults(options, &tls),
             outside: BuildContext {
                 params: crate::source::params(
                     &host_id(),
@@ -203,12 +114,108 @@ impl Settings {
             },
             tls,
             started: clock::now(),
-            options: shown
-                .into_iter()
-                .map(|(name, value)| (name.to_owned(), value))
-                .collect(),
+            options: shown_options(options, threads),
         }
     }
+}
+
+/// What the command line says of all pools and routes.
+fn defaults(options: &Options, tls: &Tls) -> Defaults {
+    Defaults {
+        server_timeout: options.server_timeout,
+        connect_timeout: options.connect_timeout,
+        timeouts_until_tko: options.timeouts_until_tko,
+        host_id: host_id(),
+        connections: options.connections_per_server,
+        names: Arc::default(),
+        ejected: Arc::default(),
+        is_cut_off: options.coordinator.is_some(),
+        transitions: Arc::default(),
+        secure: tls.clone(),
+        tls: ServerTls {
+            name: options.tls_server_name.clone(),
+            verify: if options.tls_insecure_skip_verify {
+                Verification::Nothing
+            } else {
+                Verification::Identity
+            },
+            files: tls.server_files(),
+        },
+        route_prefix: options.route_prefix.clone(),
+        unknown_prefix: if options.send_invalid_route_to_default {
+            UnknownPrefix::OfTheDefault
+        } else {
+            UnknownPrefix::PartOfTheKey
+        },
+        distances: LocalityTimeouts {
+            within_cluster: options.within_cluster_timeout,
+            cross_cluster: options.cross_cluster_timeout,
+            cross_region: options.cross_region_timeout,
+        },
+        leases: Arc::default(),
+        guards: Guards::new(
+            options.protect_database,
+            Some(options.serve_stale).filter(|time| !time.is_zero()),
+        ),
+        near_caches: Arc::default(),
+        round_trips: RoundTrips::default(),
+        get_errors: options.get_errors,
+        lenient: options.lenient_config,
+        only_gets: options.allow_only_gets,
+        log_requests: options.enable_logging_route,
+        positions: options.database.as_ref().map(|_| Arc::default()),
+        big_values: (options.big_value_split_threshold > 0).then(|| BigValues {
+            threshold: options.big_value_split_threshold.max(THRESHOLD_MIN),
+            batch: options.big_value_batch_size.max(1),
+        }),
+    }
+}
+
+/// The options by mcrouter's names.
+fn shown_options(options: &Options, threads: usize) -> Vec<(String, String)> {
+    let shown = [
+        ("num_proxies", threads.to_string()),
+        ("server_timeout_ms", millis(options.server_timeout)),
+        ("connect_timeout_ms", millis(options.connect_timeout)),
+        ("failures_until_tko", options.timeouts_until_tko.to_string()),
+        ("target_max_pending_requests", options.max_inflight.to_string()),
+        ("max_conns", options.conn_limit.to_string()),
+        ("max_value", options.max_item_size.to_string()),
+        ("max_inflight", options.max_inflight.to_string()),
+        ("default_route", options.route_prefix.clone().unwrap_or_default()),
+        ("config", shown_path(options.config.as_deref())),
+        (
+            "runtime_vars_file",
+            shown_path(options.runtime_vars_file.as_deref()),
+        ),
+        ("async_spool", shown_path(options.spool.as_deref())),
+        ("asynclog_disable", u8::from(options.spool.is_none()).to_string()),
+        ("reconfiguration_delay_ms", millis(options.config_poll)),
+        (
+            "disable_reload_configs",
+            u8::from(options.disable_reload_configs).to_string(),
+        ),
+        (
+            "within_cluster_timeout_ms",
+            millis(options.within_cluster_timeout),
+        ),
+        ("cross_cluster_timeout_ms", millis(options.cross_cluster_timeout)),
+        ("cross_region_timeout_ms", millis(options.cross_region_timeout)),
+        (
+            "send_invalid_route_to_default",
+            u8::from(options.send_invalid_route_to_default).to_string(),
+        ),
+        (
+            "big_value_split_threshold",
+            options.big_value_split_threshold.to_string(),
+        ),
+        ("big_value_batch_size", options.big_value_batch_size.to_string()),
+        (
+            "enable_flush_cmd",
+            u8::from(options.flush_policy() == FlushPolicy::Broadcast).to_string(),
+        ),
+    ];
+    shown.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
 fn millis(time: Duration) -> String {

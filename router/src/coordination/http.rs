@@ -9,11 +9,11 @@ use http_body_util::BodyExt as _;
 use hyper::client::conn::http1;
 use hyper::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::store::StoreError;
+use crate::stream::Stream;
 use crate::tls::{ServerFiles, ServerTls, Tls};
 
 /// How long a server may take to answer, or to open a connection.
@@ -36,9 +36,6 @@ pub(crate) struct Secured {
     pub tls: Tls,
     pub files: ServerFiles,
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A question, and how much of an answer is waited for.
 #[derive(Debug, Clone, Copy)]

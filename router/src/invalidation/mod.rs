@@ -16,6 +16,8 @@
 //! The core ([`pending`], [`read_lease`], [`stale_flags`], [`record`]) knows no socket, file, clock or thread.
 
 pub(crate) mod ack;
+mod backlog;
+mod marks;
 pub(crate) mod pending;
 pub(crate) mod read_lease;
 pub(crate) mod record;
@@ -27,7 +29,7 @@ pub(crate) mod writer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
@@ -38,6 +40,7 @@ use tracing::{info, warn};
 use crate::clock;
 use crate::pool::{Address, Destination};
 use ack::{Ack, AckOutcome};
+pub(crate) use backlog::Replica;
 use pending::{EVERYTHING, Pending, ReplayBatch};
 use replayers::ReplicatedPool;
 use spool::Recovered;
@@ -47,9 +50,6 @@ use writer::JournalEntry;
 fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
-
-/// A server that has been behind for so long is marked for other routers, even if no client waits for that.
-const MARKED_AFTER_SECONDS: u64 = 3;
 
 /// How invalidations are kept and replayed.
 #[derive(Debug, Clone)]
@@ -74,70 +74,6 @@ pub(crate) enum Marks {
     InMemory,
     /// Until the server has caught up, whatever becomes of this process.
     Durable,
-}
-
-/// A server that may miss something: known by its address, whatever it is called and in however many pools.
-#[derive(Debug)]
-pub(crate) struct Replica {
-    pub address: Address,
-    number: usize,
-    /// Something is pending for it, here or at another router. Shared with its connections: all that a request looks at while
-    /// that is not so.
-    pub is_behind: Arc<AtomicBool>,
-    has_pending: AtomicBool,
-    /// Another router has marked it.
-    is_closed: AtomicBool,
-    /// Other routers say by [`stale_flags`] whether it may be read.
-    asks_others: AtomicBool,
-    /// In microseconds of [`clock::micros`]; `u64::MAX` where nobody else has a say.
-    readable_until: AtomicU64,
-    /// Another router has flagged it stale.
-    pub flagged_stale: AtomicBool,
-    /// Times it was readable though most of the pool's servers could not be asked for stale flags.
-    pub without_quorum: AtomicU64,
-    /// Times an operator has discarded what was pending for it, by any router.
-    pub discarded: AtomicU64,
-    /// Wakes its replayer.
-    pub wake: Notify,
-    /// Held by who replays.
-    replaying: tokio::sync::Mutex<()>,
-}
-
-impl Replica {
-    /// G2: whether it may be read now.
-    pub(crate) fn is_readable(&self) -> bool {
-        if self.is_behind.load(Ordering::Acquire) {
-            return false;
-        }
-        let until = self.readable_until.load(Ordering::Acquire);
-        until == u64::MAX || clock::micros() < until
-    }
-
-    pub(crate) fn has_pending(&self) -> bool {
-        self.has_pending.load(Ordering::Acquire)
-    }
-
-    fn set(&self, flag: &AtomicBool, to: bool) {
-        flag.store(to, Ordering::Release);
-        self.is_behind
-            .store(self.has_pending() || self.is_stale(), Ordering::Release);
-    }
-
-    /// Whether another router has something pending for it, as far as this one knows.
-    pub(crate) fn is_stale(&self) -> bool {
-        self.is_closed.load(Ordering::Acquire)
-    }
-
-    /// From now on it is read only while other routers have nothing against it.
-    fn ask_others(&self) {
-        if !self.asks_others.swap(true, Ordering::AcqRel) {
-            self.read_until(0);
-        }
-    }
-
-    pub(crate) fn read_until(&self, micros: u64) {
-        self.readable_until.store(micros, Ordering::Release);
-    }
 }
 
 /// A server and what is pending for it.
@@ -580,109 +516,6 @@ impl Invalidations {
     }
 }
 
-/// What routers tell each other by marks; servers by their addresses.
-impl Invalidations {
-    /// The servers to be marked: those that somebody waits for, and those that are away for longer. One write that timed out is
-    /// deleted before the others had heard of it.
-    pub(crate) fn to_be_announced(&self) -> BTreeSet<String> {
-        let mut state = self.state.lock();
-        let now = clock::unix().as_secs();
-        let for_all = state.waiting.iter().any(|waiting| waiting.replica.is_none());
-        let awaited: BTreeSet<usize> = state
-            .waiting
-            .iter()
-            .filter_map(|waiting| waiting.replica)
-            .collect();
-        for (number, held) in state.held.iter_mut().enumerate() {
-            let somebody_waits = for_all || awaited.contains(&number);
-            let since = held.pending.oldest_unix();
-            held.is_told |= since.is_some_and(|since| somebody_waits || since + MARKED_AFTER_SECONDS < now);
-        }
-        let told = state.held.iter().filter(|held| held.is_told);
-        told.map(|held| held.replica.address.to_string()).collect()
-    }
-
-    /// Whether anything is pending.
-    pub(crate) fn are_pending(&self) -> bool {
-        self.state.lock().bytes > 0
-    }
-
-    /// All other routers know that these are marked, and of no other mark.
-    pub(crate) fn announced(&self, servers: &BTreeSet<String>) {
-        let ready = {
-            let mut state = self.state.lock();
-            for held in &mut state.held {
-                held.announced =
-                    !held.pending.is_clear() && servers.contains(&held.replica.address.to_string());
-            }
-            state.release()
-        };
-        settle(ready);
-    }
-
-    /// Other routers have marked these, and no others, and do not mark more without this one before `until`: they are not read.
-    /// Those among them that were until now.
-    pub(crate) fn heed(&self, closed: BTreeSet<String>, until: Option<Instant>) -> Vec<String> {
-        let mut state = self.state.lock();
-        let mut news = Vec::new();
-        for held in &state.held {
-            let address = held.replica.address.to_string();
-            let is_closed = closed.contains(&address);
-            if is_closed && !held.replica.is_stale() {
-                news.push(address);
-            }
-            held.replica.set(&held.replica.is_closed, is_closed);
-        }
-        (state.closed, state.closed_until) = (Some(closed), until);
-        news
-    }
-
-    /// Others may have marked any server by now: none is read before more is known.
-    pub(crate) fn doubt_what_is_outdated(&self) {
-        let mut state = self.state.lock();
-        if state
-            .closed_until
-            .take_if(|until| *until <= clock::now())
-            .is_some()
-        {
-            state.closed = None;
-            for held in &state.held {
-                held.replica.set(&held.replica.is_closed, true);
-            }
-        }
-    }
-
-    /// What others have marked cannot be known: what is not known to be marked is read.
-    pub(crate) fn heed_what_is_known(&self) {
-        if self.state.lock().closed.is_none() {
-            self.heed(BTreeSet::new(), None);
-        }
-    }
-
-    /// Nobody knows any more what was pending for a server.
-    pub(crate) fn forfeit(&self, server: &str) {
-        let replica = {
-            let mut state = self.state.lock();
-            let number = state.number(&Address::written(server));
-            Arc::clone(&state.held[number].replica)
-        };
-        self.enqueue(&replica, EVERYTHING, None);
-    }
-
-    /// Tells those who have waited for so long that their invalidations are not kept.
-    pub(crate) fn give_up_waiting(&self, patience: Duration) {
-        let now = clock::now();
-        let late = {
-            let mut state = self.state.lock();
-            let late = state
-                .waiting
-                .extract_if(.., |waiting| now >= waiting.since + patience);
-            late.map(|waiting| (waiting.ack, AckOutcome::Refused)).collect()
-        };
-        settle(late);
-    }
-}
-
 impl State {
     fn wait(&mut self, ack: Ack, replica: Option<usize>, batch: u64) {
         let since = clock::now();
@@ -702,20 +535,7 @@ impl State {
         let closed = self.closed.as_ref();
         let is_closed = closed.is_none_or(|closed| closed.contains(&address.to_string()));
         self.held.push(ReplicaEntry {
-            replica: Arc::new(Replica {
-                address: address.clone(),
-                number,
-                is_behind: Arc::new(AtomicBool::new(is_closed)),
-                has_pending: AtomicBool::new(false),
-                is_closed: AtomicBool::new(is_closed),
-                asks_others: AtomicBool::new(false),
-                readable_until: AtomicU64::new(u64::MAX),
-                flagged_stale: AtomicBool::new(false),
-                without_quorum: AtomicU64::new(0),
-                discarded: AtomicU64::new(0),
-                wake: Notify::new(),
-                replaying: tokio::sync::Mutex::default(),
-            }),
+            replica: Arc::new(Replica::new(address.clone(), number, is_closed)),
             pending: Pending::default(),
             is_told: false,
             announced: false,

@@ -89,30 +89,38 @@ pub(crate) fn start(
     Ok((invalidations, thread))
 }
 
+/// Waits for something to write, and opens the files for it. Nothing when the router ends.
+fn next_batch(
+    invalidations: &Invalidations,
+    spool: &Spool,
+    files: &mut AHashMap<usize, Segments>,
+) -> Option<(u64, Vec<JournalEntry>)> {
+    let mut state = invalidations.state.lock();
+    while state.journal.is_empty() && !state.stop {
+        invalidations.work.wait(&mut state);
+    }
+    if state.journal.is_empty() {
+        return None;
+    }
+    let batch = state.batch;
+    state.batch += 1;
+    let journal = std::mem::take(&mut state.journal);
+    for entry in &journal {
+        let (JournalEntry::Enqueued { replica, .. } | JournalEntry::Replayed { replica, .. }) = entry else {
+            continue;
+        };
+        let held = &state.held[*replica].replica;
+        files
+            .entry(*replica)
+            .or_insert_with(|| spool.segments(&held.address.to_string()));
+    }
+    Some((batch, journal))
+}
+
 fn write(invalidations: &Invalidations, spool: &Spool, files: &mut AHashMap<usize, Segments>) {
     loop {
-        let (batch, journal) = {
-            let mut state = invalidations.state.lock();
-            while state.journal.is_empty() && !state.stop {
-                invalidations.work.wait(&mut state);
-            }
-            if state.journal.is_empty() {
-                return;
-            }
-            let batch = state.batch;
-            state.batch += 1;
-            let journal = std::mem::take(&mut state.journal);
-            for entry in &journal {
-                let (JournalEntry::Enqueued { replica, .. } | JournalEntry::Replayed { replica, .. }) = entry
-                else {
-                    continue;
-                };
-                let held = &state.held[*replica].replica;
-                files
-                    .entry(*replica)
-                    .or_insert_with(|| spool.segments(&held.address.to_string()));
-            }
-            (batch, journal)
+        let Some((batch, journal)) = next_batch(invalidations, spool, files) else {
+            return;
         };
         let mut failed: Vec<(usize, Vec<u64>)> = Vec::new();
         let mut why = None;

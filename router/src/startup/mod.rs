@@ -16,7 +16,6 @@ use arc_swap::ArcSwap;
 use login::Users;
 use parking_lot::Mutex;
 use service::admin::{Access, Token};
-use tokio::sync::watch;
 use tracing::info;
 
 use crate::args::{Coordinator, Options, SyncPolicy};
@@ -82,13 +81,8 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 /// Starts everything; clients are accepted when this returns.
 pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, StartError> {
     sockets::raise_file_limit(&mut options);
-    for note in &options.notes {
-        info!("{note}");
-    }
-    let threads = match options.threads {
-        0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-        threads => threads,
-    };
+    options.notes.iter().for_each(|note| info!("{note}"));
+    let threads = workers::count(&options);
     let nodes = embedded_nodes(&options)?;
     let settings = Arc::new(Settings::new(&options, threads, Tls::of(&options)?));
     let database = Database::new(&options, settings.defaults.positions.clone())?;
@@ -144,27 +138,16 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     debtors.push(paying);
     let vital = Vital::default();
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &vital)?;
-    let stop = Stop {
-        workers: handles.clone(),
-        draining: Arc::default(),
-        drain_timeout: options.drain_timeout,
-        drained_since: Arc::default(),
-        ended: watch::Sender::new(false),
-    };
+    let stop = Stop::new(handles.clone(), options.drain_timeout);
     vital.end_with(&stop);
     let file = origin.file.map(|file| ConfigFile::new(file, origin.files));
+    let reloader = Reloader::new(Arc::clone(&shared), handles, replayers, file, change);
     let background = Background {
         joining,
         admin,
         access,
         name_changes,
-        reloader: Arc::new(Reloader::new(
-            Arc::clone(&shared),
-            handles,
-            replayers,
-            file,
-            change,
-        )),
+        reloader: Arc::new(reloader),
         shared,
         stop: stop.clone(),
         signals,

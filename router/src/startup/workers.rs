@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use tokio::runtime::Builder;
 
 use super::error::StartError;
+use crate::args::Options;
 use crate::route::config::Config;
 use crate::running::Vital;
 use crate::settings::Shared;
@@ -69,5 +70,13 @@ fn worker_thread(
         Ok(Ok(worker_handle)) => Ok((thread, worker_handle)),
         Ok(Err(error)) => Err(StartError::Thread(error)),
         Err(_) => Err(StartError::Thread(io::Error::other("the worker ended at once"))),
+    }
+}
+
+/// One for each core, unless the command line says otherwise.
+pub(super) fn count(options: &Options) -> usize {
+    match options.threads {
+        0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        threads => threads,
     }
 }

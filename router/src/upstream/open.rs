@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::net::socket::Socket;
 use crate::pool::{Address, Destination};
+use crate::stream::Stream;
 use crate::tls::Tls;
 
 /// How long nothing may be sent over a connection.
@@ -33,10 +33,6 @@ pub(super) async fn open(destination: Arc<Destination>, tls: Tls) -> io::Result<
         Address::Unix(path) => Socket::Unix(UnixStream::connect(path).await?),
     })
 }
-
-/// Any kind of stream.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A connection for who asks and waits, apart from the clients' traffic.
 pub(crate) type Connection = client::Connection<Box<dyn Stream>>;

@@ -14,8 +14,8 @@ use tokio::net::UnixStream;
 
 use crate::database::connect::tcp;
 use crate::database::url::{DatabaseUrl, Encryption};
+use crate::stream::Stream;
 use crate::tls::{ServerTls, Tls, Verification};
-use crate::upstream::open::Stream;
 
 /// How long the server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

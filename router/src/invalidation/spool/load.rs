@@ -36,7 +36,8 @@ fn number_of(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_suffix(".debt")?.parse().ok()
 }
 
-pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)>, SpoolError> {
+/// The files of one server, oldest first.
+fn numbered_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, SpoolError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).map_err(at(folder))? {
         let path = entry.map_err(at(folder))?.path();
@@ -45,12 +46,17 @@ pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)
         }
     }
     files.sort_unstable();
+    Ok(files)
+}
+
+pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)>, SpoolError> {
+    let files = numbered_files(folder)?;
     let last = files.len().saturating_sub(1);
     let mut recovered = Recovered::default();
     let mut known = None;
     let mut full = Vec::new();
     let mut replayed = 0;
-    for (index, (number, path)) in files.iter().enumerate() {
+    for (index, (_, path)) in files.iter().enumerate() {
         let mut bytes = Vec::new();
         File::open(path)
             .and_then(|mut file| file.read_to_end(&mut bytes))
@@ -90,7 +96,6 @@ pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)
                 }
             }
         }
-        let _ = number;
         full.push((highest, path.clone()));
     }
     let Some(server) = known else {

@@ -45,13 +45,13 @@ fn picked<T: Clone>(all: &[T], places: &[usize]) -> Vec<T> {
 }
 
 impl<'v> Checker<'v> {
-    /// The route to a pool's servers by hash; with buckets, by the hash of the one that stands for the key.
-    pub(crate) fn place(
-        &mut self,
+    /// How a pool is hashed: as its route says, or else as it says itself.
+    fn hash_of(
+        &self,
         pool: &Pool,
         hash: Option<HashSettings>,
         buckets: Option<Arc<Buckets>>,
-    ) -> Built {
+    ) -> Result<HashSettings, ConfigError> {
         let mut settings = hash.or_else(|| pool.hash.clone()).unwrap_or_default();
         if !settings.named && pool.weights.is_some() {
             settings.kind = HashKind::WeightedCh3;
@@ -71,6 +71,17 @@ impl<'v> Checker<'v> {
             }
             settings.buckets = buckets;
         }
+        Ok(settings)
+    }
+
+    /// The route to a pool's servers by hash; with buckets, by the hash of the one that stands for the key.
+    pub(crate) fn place(
+        &mut self,
+        pool: &Pool,
+        hash: Option<HashSettings>,
+        buckets: Option<Arc<Buckets>>,
+    ) -> Built {
+        let mut settings = self.hash_of(pool, hash, buckets)?;
         if pool.names.is_empty() {
             return Ok(if pool.error_on_empty {
                 error::blueprint(&format!("pool {} has no servers", pool.name))
