@@ -14,12 +14,12 @@ use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 use crate::clock;
-use crate::invalidation::Invalidations;
 use crate::net::run_all::run_all;
-use crate::pool::Destination;
+use crate::pending_deletes::Invalidations;
 use crate::route::hash::ring::Ring;
 use crate::route::task::{join_all, unix};
 use crate::route::transition::Moving;
+use crate::server::Destination;
 use crate::server_lists::other_routers::is_record;
 use crate::tls::Tls;
 use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};

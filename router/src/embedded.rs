@@ -12,12 +12,12 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::args::{Options, log};
+use crate::config_file::twemproxy;
 use crate::coordination::etcd::Login;
 use crate::database::{Database, sample};
 use crate::net::inherited;
 use crate::route::config::{Config, PoolView};
 use crate::running::{Running, Signals};
-use crate::source::twemproxy;
 use crate::startup;
 
 /// A running router. Dropping it stops it; [`Handle::shutdown`] lets it answer what it was asked first.
@@ -147,7 +147,7 @@ fn tell(options: &Options) -> Option<Result<String, String>> {
                 ..options.clone()
             })
         };
-        return Some(read(old).and_then(|old| Ok(crate::compare::compare(&old, &read(new)?))));
+        return Some(read(old).and_then(|old| Ok(crate::config_diff::compare(&old, &read(new)?))));
     }
     if let Some([op, key]) = options.explain.as_deref() {
         return Some(
@@ -155,7 +155,7 @@ fn tell(options: &Options) -> Option<Result<String, String>> {
         );
     }
     if let Some([client, key]) = options.like.as_deref() {
-        return Some(crate::like::like(options, client, key));
+        return Some(crate::verify_placement::like(options, client, key));
     }
     if let Some([file, pool @ ..]) = options.convert.as_deref() {
         let converted = twemproxy::convert_file(file, pool.first().map(String::as_str));

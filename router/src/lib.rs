@@ -17,7 +17,7 @@ mod tls;
 mod coordination;
 mod net;
 
-mod pool;
+mod server;
 mod takeover;
 
 mod discovery;
@@ -27,17 +27,17 @@ mod counters;
 
 mod upstream;
 
-mod invalidation;
+mod pending_deletes;
 
 mod database;
 
 mod stale_server_marks;
 
-mod source;
+mod config_file;
 
 mod route;
 
-mod compare;
+mod config_diff;
 mod config_history;
 mod schema;
 
@@ -53,9 +53,7 @@ mod stats;
 mod metrics;
 mod worker;
 
-mod reload;
-
-mod cluster_loop;
+mod control;
 
 mod admin;
 mod running;
@@ -64,7 +62,7 @@ mod background;
 
 mod startup;
 
-mod like;
+mod verify_placement;
 
 pub mod embedded;
 

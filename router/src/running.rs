@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::clock;
-use crate::invalidation::Invalidations;
+use crate::pending_deletes::Invalidations;
 use crate::worker::{Control, WorkerHandle};
 
 /// Whether the process's signals are this router's.

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 
 use crate::args::{FlushPolicy, OnPartition, Options};
 use crate::clock;
+use crate::config_file::BuildContext;
 use crate::coordination::link::Cluster;
 use crate::coordination::records::Delay;
 use crate::counters::Registry;
@@ -22,18 +23,17 @@ use crate::database::Database;
 use crate::discovery::Resolver;
 use crate::discovery::round_trips::RoundTrips;
 use crate::health::eject::Ejected;
-use crate::invalidation::{Invalidations, PendingStatus};
 use crate::net::timer::TimerThread;
 use crate::old_values::OldValues;
+use crate::pending_deletes::{Invalidations, PendingStatus};
 use crate::route::big_value::sizes::{BigValues, THRESHOLD_MIN};
 use crate::route::config::Config;
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
-use crate::route::failover::strays::Strays;
+use crate::route::failover::gutter_writes::Strays;
 use crate::route::lease::guard::Guards;
 use crate::route::transition::MovingCounters;
 use crate::server_lists::ServerLists;
-use crate::source::BuildContext;
 use crate::tls::{ServerTls, Tls, Verification};
 use crate::upstream::connection;
 
@@ -104,7 +104,7 @@ impl Settings {
             warm_rate: options.warm_rate,
             defaults: defaults(options, &tls),
             outside: BuildContext {
-                params: crate::source::params(
+                params: crate::config_file::params(
                     &host_id(),
                     threads,
                     options.route_prefix.as_deref(),

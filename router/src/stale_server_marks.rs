@@ -12,10 +12,10 @@ use tracing::{info, warn};
 use crate::args::OnPartition;
 use crate::clock;
 use crate::coordination::marks::{MarkConfig, Marks};
-use crate::coordination::participant::{MARGIN, SESSION_TTL};
 use crate::coordination::records::View;
+use crate::coordination::store::{MARGIN, SESSION_TTL};
 use crate::coordination::store::{SessionId, Store, StoreError, Swap};
-use crate::invalidation::Invalidations;
+use crate::pending_deletes::Invalidations;
 
 /// How often the session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);

@@ -14,8 +14,8 @@ use tracing::warn;
 
 use super::body::Posted;
 use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, blocking, describe};
+use crate::control::{ChangeError, KeyMigration, Order};
 use crate::old_values::Safety;
-use crate::reload::{ChangeError, KeyMigration, Order};
 use crate::route::config::ServerList;
 
 /// How long whoever changes servers waits for an answer; one that has to wait for another change comes into force later.

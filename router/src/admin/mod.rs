@@ -21,12 +21,12 @@ use serde_json::{Value, json};
 use service::exposition::Exposition;
 
 use crate::clock;
+use crate::config_file::error::unknown;
+use crate::control::Reloader;
 use crate::counters::DestinationCounters;
 use crate::metrics;
-use crate::reload::Reloader;
 use crate::route::config::PoolView;
 use crate::settings::Shared;
-use crate::source::error::unknown;
 use crate::tls::ReloadMode;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;

@@ -9,9 +9,26 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::participant::Pool;
 use super::reading::SMALL_MAX;
 use super::records::{Router, View, Want};
+
+/// A pool as this router is configured.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Pool {
+    pub hash: String,
+    pub servers: Vec<Server>,
+    /// They were found, not listed: they count when most routers find the same.
+    pub is_discovered: bool,
+}
+
+impl Pool {
+    /// What was found, if that is how its servers are known.
+    pub(crate) fn found(&self) -> Option<String> {
+        let servers = serde_json::to_vec(&self.servers).expect("servers have nothing that JSON has not");
+        self.is_discovered
+            .then(|| format!("{:08x}", crc32fast::hash(&servers)))
+    }
+}
 
 /// What becomes known in this router.
 #[derive(Debug)]

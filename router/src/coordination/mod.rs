@@ -2,7 +2,7 @@
 //! Clients' requests never ask it.
 //!
 //! [`store`] says what is needed of a store, [`own`], [`peer`] and [`etcd`] are the three there are. [`records`] is what routers
-//! write there, [`member`] what each of them does about it, and [`plan`] how the servers of a pool change.
+//! write there. What each of them does about it is in `control`.
 
 pub(crate) mod store;
 
@@ -16,16 +16,9 @@ pub(crate) mod etcd;
 pub(crate) mod peer;
 
 pub(crate) mod marks;
-pub(crate) mod plan;
 pub(crate) mod reading;
-
-pub(crate) mod participant;
 
 pub(crate) mod link;
 
-#[cfg(test)]
-mod fleet;
-#[cfg(test)]
-mod simulation;
 #[cfg(test)]
 mod tests;

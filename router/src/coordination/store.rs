@@ -6,6 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+/// A router whose session is not renewed for so long has none.
+pub(crate) const SESSION_TTL: Duration = Duration::from_secs(6);
+/// Requests that began before a session's end by our clock are over by its end at the store: so long before it no more begin.
+pub(crate) const MARGIN: Duration = Duration::from_secs(2);
+
 /// Grows with every change of the store. 0 is before all of them.
 pub(crate) type Revision = u64;
 

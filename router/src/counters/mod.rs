@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::health::ServerState;
 use crate::health::eject::Seen;
 use crate::hot_keys::{self, HotKey, HotKeys, TopKeys};
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};

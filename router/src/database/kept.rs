@@ -7,7 +7,7 @@ use ahash::AHashMap;
 use tracing::error;
 
 use super::outbox::KeptKeys;
-use crate::invalidation::spool::key_set::KeySet;
+use crate::pending_deletes::spool::key_set::KeySet;
 
 /// Limit for the keys in the file.
 const KEYS_MAX: usize = 1_000_000;

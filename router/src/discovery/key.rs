@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::table::{Answer, Member};
 use crate::coordination::etcd::Etcd;
 use crate::coordination::store::Revision;
-use crate::pool::{Address, NamedAddress};
+use crate::server::{Address, NamedAddress};
 
 pub(super) struct Keys {
     etcd: Option<Arc<Etcd>>,

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::table::{Answer, Member};
 use crate::coordination::http::{Question, Secured, Servers};
-use crate::pool::Source;
+use crate::server::Source;
 use crate::tls::{ServerFiles, Tls};
 
 /// Where a pod finds what it needs to ask.

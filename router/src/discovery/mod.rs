@@ -1,13 +1,13 @@
 //! Names that stand for servers: asked of DNS, Kubernetes, etcd and by gossip on a thread of its own, never on a worker's; asked again when
 //! their time is up. What they stand for is a [`Table`], and a table that has changed is taken into use as a changed
-//! configuration is. Where a host is counts at once, which servers there are when it has [`settle`]d.
+//! configuration is. Where a host is counts at once, which servers there are when it has [`membership_damping`]d.
 
 mod dns;
 mod key;
 mod kubernetes;
 pub(crate) mod members;
+pub(crate) mod membership_damping;
 pub(crate) mod round_trips;
-pub(crate) mod settle;
 pub(crate) mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,13 +25,13 @@ use tracing::{info, warn};
 
 use crate::clock;
 use crate::coordination::etcd::Etcd;
-use crate::pool::Source;
+use crate::server::Source;
 use crate::tls::Tls;
 use dns::{StubResolver, SystemFiles};
 use key::Keys;
 use kubernetes::Kubernetes;
 use members::{Clusters, Gossip};
-use settle::{Settling, Standing};
+use membership_damping::{Settling, Standing};
 use table::{Answer, Member, Query, Table};
 
 /// The bounds of a record's time: not to be asked for all the time, and not to be missed for ever.
@@ -210,7 +210,7 @@ impl Resolver {
         (counts[0], counts[1])
     }
 
-    /// Goes on from these servers where `source` names them: they are in use.
+    /// Goes on from these servers where `config_file` names them: they are in use.
     pub(crate) fn hold(&self, source: Source, servers: impl Iterator<Item = Member>) {
         let standings = self.0.standings.lock();
         self.0.edit_table(&standings, |table| {
@@ -503,7 +503,7 @@ mod tests {
 
     use super::{Answer, Member, Query, Resolver, Sources};
     use crate::clock;
-    use crate::pool::Source;
+    use crate::server::Source;
 
     #[test]
     fn answers_that_come_together_are_all_kept() {

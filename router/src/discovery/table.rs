@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::pool::Source;
+use crate::server::Source;
 
 /// Servers that one name may stand for; what is more is left out.
 pub(crate) const MEMBERS_MAX: usize = 1024;
@@ -167,7 +167,7 @@ pub(crate) fn literal(host: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::{Answer, Member, Query, Table};
-    use crate::pool::Source;
+    use crate::server::Source;
 
     #[test]
     fn a_shuffled_answer_is_no_news() {

@@ -6,7 +6,7 @@ use service::exposition::Exposition;
 use service::metrics;
 
 use crate::clock;
-use crate::invalidation::PendingStatus;
+use crate::pending_deletes::PendingStatus;
 use crate::settings::Shared;
 
 pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::pool::Address;
 use crate::route::config::Config;
+use crate::server::Address;
 
 /// How the newer of two configurations writes the addresses that only the older one has.
 #[derive(Debug, Default, PartialEq, Eq)]

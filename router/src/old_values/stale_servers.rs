@@ -17,9 +17,9 @@ use std::time::Instant;
 
 use super::own_keys::OwnKeys;
 use super::renamed_servers::Renames;
-use crate::pool::{Address, Destination};
 use crate::route::config::Config;
 use crate::route::hash::ring::Ring;
+use crate::server::{Address, Destination};
 use crate::server_lists::other_routers::is_record;
 
 /// So many rings are remembered of a server, until it is taken to have owned any key.
@@ -409,9 +409,9 @@ pub(crate) enum Ended {
 mod tests {
     use super::{Ended, LEFT_MAX, Needs, StaleServers};
     use crate::clock;
-    use crate::pool::Destination;
     use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
+    use crate::server::Destination;
 
     /// `pool: servers` of each pool, hashed by rendezvous.
     fn config(pools: &str) -> Config {
@@ -438,7 +438,7 @@ mod tests {
             text.join(", "),
             routes.join(", ")
         );
-        Config::check(crate::source::parse(&text).unwrap(), &Defaults::default(), 1).unwrap()
+        Config::check(crate::config_file::parse(&text).unwrap(), &Defaults::default(), 1).unwrap()
     }
 
     /// What each of these configurations needs before it takes the place of the one before it: `name` for a server that is

@@ -20,8 +20,8 @@ use super::{
     Answer, Around, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
 };
-use crate::pool::GetErrors;
 use crate::route::config::check::Checker;
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, ReplyFormat};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Handle;
 use super::step::{RouteContext, Step};
 use super::task::WorkerContext;
-use crate::pool::{Destination, GetErrors};
+use crate::server::{Destination, GetErrors};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::RequestRef;

@@ -71,9 +71,9 @@ use std::sync::Arc;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
 
-use crate::invalidation::Invalidations;
-use crate::pool::Destination;
+use crate::pending_deletes::Invalidations;
 use crate::route::config::check::{Checker, Children, ConfigError, HANDLE};
+use crate::server::Destination;
 use crate::wire::ids::ServerId;
 use crate::wire::reply::Reply;
 use all::Pick;

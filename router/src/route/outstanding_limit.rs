@@ -9,9 +9,9 @@ use std::task::Poll;
 
 use super::task::TaskWaker;
 use super::{Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
-use crate::pool::GetErrors;
 use crate::route::config::amounts::Count;
 use crate::route::config::check::Checker;
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};

@@ -11,7 +11,7 @@ use super::dialect::Lane;
 use super::{
     Answer, Blueprint, Explanation, FailureDomain, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::wire::ids::ServerId;
 use crate::wire::request::{OwnedRequest, RequestRef};
 

@@ -19,12 +19,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 
-use super::failover::strays::Strays;
+use super::failover::gutter_writes::Strays;
 use super::{Answer, Handle, Route};
 use crate::clock::{self, Micros};
 use crate::counters::{Registry, WorkerCounters};
 use crate::hot_keys::HotKeys;
-use crate::invalidation::Replica;
+use crate::pending_deletes::Replica;
 use crate::wire::ids::{ClientId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;

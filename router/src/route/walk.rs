@@ -27,7 +27,7 @@ use super::Handle;
 use super::step::{Beside, Detached, RouteContext, Step, Tried};
 use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
 use crate::arena::Arena;
-use crate::pool::GetErrors;
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, TaskTag, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};

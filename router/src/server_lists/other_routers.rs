@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use cluster::spooky64;
 
 use super::version;
-use crate::pool::Destination;
 use crate::route::config::{Config, PoolView};
+use crate::server::Destination;
 use crate::tls::Tls;
 use crate::upstream::key_list::open;
 

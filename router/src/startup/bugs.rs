@@ -16,7 +16,7 @@ use crate::route::task::TaskContext;
 use crate::route::{Answer, Blueprint, Explanation, Handle};
 use crate::running::{Running, Signals};
 use crate::wire::request::{OwnedRequest, RequestRef};
-use crate::worker::{Control, meeting};
+use crate::worker::{Control, config_barrier};
 
 /// Panics as soon as it sees the key.
 const AT_ONCE: &str = "bug-at-once";
@@ -88,7 +88,7 @@ impl Router {
         let mut config = config.expect("a good configuration");
         config.root = root(config.root);
         let (tell, told) = mpsc::channel();
-        let seat = meeting::seats(1).pop().expect("a seat");
+        let seat = config_barrier::seats(1).pop().expect("a seat");
         self.0.stop.workers[0].send(Control::Configure(Arc::new(config), seat, tell));
         assert_eq!(told.recv(), Ok(true));
     }

@@ -9,14 +9,14 @@ use service::admin::{Access, Token};
 use super::error::StartError;
 use crate::args::{Coordinator, Options};
 use crate::clock;
-use crate::cluster_loop::{Joining, Keeper};
+use crate::control::cluster_loop::{Joining, Keeper};
+use crate::control::participant::ClusterConfig;
 use crate::coordination::etcd::{Etcd, Login};
 use crate::coordination::http::Secured;
 use crate::coordination::link::Cluster;
-use crate::coordination::participant::ClusterConfig;
 use crate::discovery::members::Gossip;
 use crate::discovery::{Resolver, Sources};
-use crate::invalidation::Invalidations;
+use crate::pending_deletes::Invalidations;
 use crate::settings::Settings;
 use crate::tls::{ServerFiles, Tls};
 

@@ -9,12 +9,12 @@ use tracing::error;
 use super::error::StartError;
 use crate::args::Options;
 use crate::clock;
+use crate::config_file;
 use crate::config_history::ConfigHistory;
 use crate::discovery::Resolver;
 use crate::route::config::check::ConfigError;
 use crate::route::config::{self, Config};
 use crate::settings::{ConfigStatus, Settings};
-use crate::source;
 use crate::tls::Tls;
 
 /// What the configuration is read from, and what there is to watch.
@@ -37,7 +37,7 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
         let Some(path) = config_file(options) else {
             // mcrouter takes a file's text in the place of its name too: there is nothing to watch then.
             let here = std::path::Path::new("--config");
-            let source = source::read(here, said.into_owned(), &settings.outside)
+            let source = config_file::read(here, said.into_owned(), &settings.outside)
                 .map_err(|error| error.of_file(here))?;
             return Ok(ConfigOrigin {
                 source: source.value,
@@ -45,11 +45,12 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
                 files: None,
             });
         };
-        let text = source::text(&path).map_err(|message| ConfigError {
+        let text = config_file::text(&path).map_err(|message| ConfigError {
             path: path.display().to_string(),
             message,
         })?;
-        let source = source::read(&path, text, &settings.outside).map_err(|error| error.of_file(&path))?;
+        let source =
+            config_file::read(&path, text, &settings.outside).map_err(|error| error.of_file(&path))?;
         return Ok(ConfigOrigin {
             source: source.value,
             file: Some(path),
@@ -153,7 +154,7 @@ pub(super) fn find(
         origin: file.map_or_else(|| "command line".to_owned(), |file| file.display().to_string()),
         last_attempt_unix: now,
         last_success_unix: now,
-        sources: source::digests(origin.files.as_deref().unwrap_or_default()),
+        sources: config_file::digests(origin.files.as_deref().unwrap_or_default()),
         failures: u64::from(refused.is_some()),
         last_error: refused,
     };

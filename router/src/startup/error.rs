@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use service::admin::{TokenError, client};
 
+use crate::config_file::error::ConfigError;
 use crate::database::DatabaseError;
-use crate::invalidation::spool::SpoolError;
-use crate::source::error::ConfigError;
+use crate::pending_deletes::spool::SpoolError;
 use crate::tls::TlsError;
 
 #[derive(Debug, thiserror::Error)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use crate::args::FlushPolicy;
 use crate::clock;
+use crate::config_file::md5_of;
 use crate::counters::histogram::Totals;
 use crate::counters::{ConnectionCounters, DestinationCounters, WORKER_COUNTERS, WorkerCounters};
 use crate::health::ServerState;
 use crate::route::config::Config;
 use crate::settings::Shared;
-use crate::source::md5_of;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};

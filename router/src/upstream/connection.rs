@@ -32,7 +32,7 @@ use crate::health::ServerState;
 use crate::health::tko::{self, Change, Health, Outcome};
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::tls::Tls;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{MultigetId, ReplyTo, Watcher};

@@ -54,7 +54,7 @@ impl Upstream {
     pub(super) fn reconnect_and_repeat(&mut self, now: Micros) -> bool {
         let mut all = std::mem::take(&mut self.unanswered);
         all.extend_from_slice(&self.out);
-        let is_whole = super::late::count(&all) == Some(self.flight.len());
+        let is_whole = super::timeouts::count(&all) == Some(self.flight.len());
         if !is_whole || !self.flight.tags().all(|asked| asked.op.is_get()) {
             return false;
         }

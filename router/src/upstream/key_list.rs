@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::open::{Connection, connection};
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::tls::Tls;
 
 /// How long a server may be silent. It lists keys while it serves clients.

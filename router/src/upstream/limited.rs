@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use crate::pool::Destination;
+use crate::server::Destination;
 
 /// What a server may lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

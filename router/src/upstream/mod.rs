@@ -4,11 +4,11 @@ mod closing;
 pub(crate) mod connection;
 mod idle;
 pub(crate) mod key_list;
-mod late;
 pub(crate) mod limited;
 pub(crate) mod open;
 pub(crate) mod proxy;
 mod receive;
+mod timeouts;
 
 pub(crate) use connection::Upstream;
 pub(crate) use receive::Received;

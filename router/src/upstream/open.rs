@@ -10,7 +10,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::net::socket::Socket;
-use crate::pool::{Address, Destination};
+use crate::server::{Address, Destination};
 use crate::stream::Stream;
 use crate::tls::Tls;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::open::connection;
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::tls::Tls;
 
 /// What a server is.

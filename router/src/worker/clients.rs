@@ -19,7 +19,7 @@ use crate::net::socket::{Read, Socket};
 use crate::wire::ids::ClientId;
 use crate::worker::sessions::dispatch::ReadOutcome;
 use crate::worker::sessions::session::Speaks;
-use crate::worker::sessions::{Client, fan_out};
+use crate::worker::sessions::{Client, multiget_send};
 
 /// A client that takes less memory is not suspected of taking it from others.
 const HOLDS_MUCH_BYTES: usize = 64 * 1024;
@@ -267,7 +267,7 @@ impl Core {
             self.part_with(id);
         } else if client.paused && client.may_go_on() {
             if client.rest.is_some() {
-                return fan_out::go_on(self, id);
+                return multiget_send::go_on(self, id);
             }
             self.go_on_reading(id);
         }

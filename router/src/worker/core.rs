@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 
 use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
-use super::trees::Trees;
+use super::retired_routes::Trees;
 use crate::arena::Arena;
 use crate::clock::Micros;
-use crate::invalidation::ack::AckQueue;
 use crate::net::ready::{Readiness, SocketWaker, Token};
+use crate::pending_deletes::ack::AckQueue;
 use crate::route::config::Config;
 use crate::route::task::{Mailbox, WorkerContext};
 use crate::route::walk::{self, Calls};
@@ -131,7 +131,7 @@ impl Core {
         let mut known: ahash::AHashMap<_, _> = in_use
             .map(|(id, upstream)| ((Arc::clone(&upstream.destination), upstream.lane), id))
             .collect();
-        let mut connect = |destination: &Arc<crate::pool::Destination>, lane: usize| {
+        let mut connect = |destination: &Arc<crate::server::Destination>, lane: usize| {
             let id = *known.entry((Arc::clone(destination), lane)).or_insert_with(|| {
                 let counters = shared.registry.destination((*number, lane), destination);
                 servers.insert_with(|id| {
@@ -327,7 +327,7 @@ impl Core {
     }
 
     /// A server that does not answer over one connection is not asked over the others either.
-    fn share(&mut self, dead: &[Arc<crate::pool::Destination>]) {
+    fn share(&mut self, dead: &[Arc<crate::server::Destination>]) {
         if dead.is_empty() {
             return;
         }

@@ -6,15 +6,15 @@
 
 mod backpressure;
 mod batch_delay;
-mod carrier;
 mod clients;
+pub(crate) mod config_barrier;
 mod core;
 pub(crate) mod crowding;
 pub(crate) mod listener;
-pub(crate) mod meeting;
 mod panics;
+mod request_sink;
+mod retired_routes;
 pub(crate) mod sessions;
-mod trees;
 
 use std::future::Future;
 use std::io;
@@ -39,10 +39,10 @@ use crate::settings::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use crate::worker::sessions::admin_gets;
+use config_barrier::Seat;
 pub(crate) use core::Core;
 use core::nearer;
 use listener::Listeners;
-use meeting::Seat;
 
 /// Room for one read.
 const SCRATCH_BYTES: usize = 64 * 1024;

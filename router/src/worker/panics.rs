@@ -11,7 +11,7 @@ use tracing::error;
 use super::core::Core;
 use crate::route::walk::Carrier as _;
 use crate::wire::ids::{ClientId, MultigetId, ServerId};
-use crate::worker::sessions::fan_out;
+use crate::worker::sessions::multiget_send;
 
 /// A piece of work has panicked. What it left half done has been put in order.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +36,7 @@ impl Core {
         self.serving = None;
         self.calls().forget_walk();
         if let Some(batch) = self.batch.take() {
-            fan_out::abandon(self, batch);
+            multiget_send::abandon(self, batch);
         }
         if let Some(id) = self.writing.take() {
             self.give_up_connection(id);

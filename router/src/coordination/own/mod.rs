@@ -2,7 +2,7 @@
 
 mod file;
 pub(crate) mod served;
-pub(in crate::coordination) mod table;
+pub(crate) mod table;
 
 use std::path::Path;
 use std::time::Duration;

@@ -13,13 +13,13 @@ use super::definition::Definition;
 pub(crate) use super::pool::Pool;
 pub(crate) use super::read::Children;
 use super::read::{self, Context, Part, Reader};
+pub(crate) use crate::config_file::error::{ConfigError, REMARKS, unknown};
+use crate::config_file::runtime_vars;
 use crate::discovery::table::Query;
-use crate::invalidation::replayers::ReplicatedPool;
+use crate::pending_deletes::replayers::ReplicatedPool;
 use crate::route::hash::ring::Ring;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FOREIGN, HANDLES, children_of};
-pub(crate) use crate::source::error::{ConfigError, REMARKS, unknown};
-use crate::source::runtime_vars;
 
 /// Checks a configuration from the top: pools first, then the route, handle by handle.
 pub(crate) struct Checker<'v> {

@@ -4,8 +4,8 @@ use serde::Deserialize;
 
 use super::Config;
 use super::defaults::Defaults;
+use crate::config_file::twemproxy::{HASH, convert};
 use crate::route::explain;
-use crate::source::twemproxy::{HASH, convert};
 use crate::wire::request::Op;
 
 #[test]

@@ -8,12 +8,12 @@ use crate::database::positions::Positions;
 use crate::discovery::round_trips::RoundTrips;
 use crate::discovery::table::Table;
 use crate::health::eject::Ejected;
-use crate::pool::GetErrors;
 use crate::route::big_value::sizes::BigValues;
 use crate::route::failover::lease::Leases;
 use crate::route::lease::guard::Guards;
 use crate::route::near_cache::store::NearCaches;
 use crate::route::transition::moving::Transitions;
+use crate::server::GetErrors;
 use crate::tls::{ServerTls, Tls};
 
 /// What settings fall back to.

@@ -10,7 +10,7 @@ use cluster::Weight;
 use cluster::transition::Server;
 use serde_json::{Map, Value, json};
 
-use crate::pool::{Listed, Source};
+use crate::server::{Listed, Source};
 
 /// Settings of a pool that have one value for each server, and that a new list of servers leaves as they are.
 const LABELS: [&str; 3] = ["tags", "failure_domains", "hostnames"];

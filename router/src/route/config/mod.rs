@@ -25,13 +25,13 @@ use tracing::warn;
 
 use crate::args::Options;
 use crate::clock;
+use crate::config_file::DEFAULT_PREFIX;
 use crate::discovery::Resolver;
 use crate::discovery::table::Query;
-use crate::invalidation::replayers::{Recipients, ReplicatedPool};
-use crate::pool::{Address, Destination};
+use crate::pending_deletes::replayers::{Recipients, ReplicatedPool};
 use crate::route::hash::ring::Ring;
 use crate::route::{Blueprint, big_value, cut_off, lease, logging, operation, read_after, root};
-use crate::source::DEFAULT_PREFIX;
+use crate::server::{Address, Destination};
 use check::{Checker, ConfigError};
 use defaults::Defaults;
 pub(crate) use definition::{Definition, ServerList};
@@ -381,6 +381,6 @@ pub(crate) fn from_servers(options: &Options, servers: &[String]) -> Value {
 #[cfg(test)]
 mod converted;
 #[cfg(test)]
-mod odd;
-#[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod unusual_settings;

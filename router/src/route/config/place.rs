@@ -6,13 +6,13 @@ use cluster::HashKind;
 
 use super::check::Checker;
 use super::pool::Pool;
+use crate::config_file::error::ConfigError;
 use crate::route::hash;
 use crate::route::hash::bucket::Buckets;
 use crate::route::hash::placing::Placing;
 use crate::route::hash::ring::Ring;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Built, error, null, transition};
-use crate::source::error::ConfigError;
 
 impl Pool {
     /// Only the servers at `places`, and `settings` for these.

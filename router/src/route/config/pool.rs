@@ -6,14 +6,14 @@ use std::time::Duration;
 use cluster::{Topology, Weight};
 
 use super::announced::SrvWeights;
+use crate::config_file::error::ConfigError;
 use crate::health::eject::Ejecting;
-use crate::invalidation::replayers::ReplicatedPool;
-use crate::pool::Destination;
+use crate::pending_deletes::replayers::ReplicatedPool;
 use crate::route::hash::placing::Placing;
 use crate::route::hash::ring::Ring;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FailureDomain};
-use crate::source::error::ConfigError;
+use crate::server::Destination;
 
 /// A pool, checked.
 #[derive(Clone)]

@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::amounts::{Count, TimeOrOff, Timeout};
 use crate::args::CONNECTIONS_MAX;
-use crate::pool::GetErrors;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FailureDomain};
+use crate::server::GetErrors;
 
 /// A named list of servers with their settings. With `inherit`, the pool uses the settings of another pool where it
 /// has none.

@@ -17,8 +17,8 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::{Number, Value};
 
 use super::pool::Pool;
+use crate::config_file::error::{ConfigError, REMARKS, unknown};
 use crate::route::Blueprint;
-use crate::source::error::{ConfigError, REMARKS, unknown};
 
 /// Settings that are more than data.
 #[derive(Debug, Clone, Copy)]

@@ -12,11 +12,11 @@ use super::pool::Pool;
 use super::pool_settings::{Domain, PoolSettings};
 use super::read;
 use super::read_servers::{Listing, PoolDefaults, Servers};
+use crate::config_file::DEFAULT_PREFIX;
+use crate::config_file::error::{ConfigError, unknown};
 use crate::health::eject::Ejecting;
 use crate::route::hash::settings::weights;
 use crate::route::{keep_prefix, server as server_route};
-use crate::source::DEFAULT_PREFIX;
-use crate::source::error::{ConfigError, unknown};
 
 /// What is written of a pool.
 type Fields = Map<String, Value>;

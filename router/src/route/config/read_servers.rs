@@ -9,10 +9,10 @@ use serde_json::Value;
 use super::announced::SrvWeights;
 use super::check::Checker;
 use super::pool_settings::{SecurityMechanism, TlsSettings};
+use crate::config_file::error::ConfigError;
 use crate::discovery::table::{Query, literal};
-use crate::pool::{Address, Destination, GetErrors, Listed, Source};
 use crate::route::Blueprint;
-use crate::source::error::ConfigError;
+use crate::server::{Address, Destination, GetErrors, Listed, Source};
 use crate::tls::{ServerTls, Verification};
 
 /// What is the same for all servers of a pool.

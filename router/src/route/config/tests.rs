@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::Config;
 use super::defaults::Defaults;
-use crate::source::parse;
+use crate::config_file::parse;
 
 /// Reads and checks: the names of the pools, or the complaint.
 fn check(text: &str) -> Result<String, String> {

@@ -21,7 +21,7 @@ use client::Version;
 
 use super::task::WorkerContext;
 use super::{Explanation, Handle, Route, RouteContext, Step, TaskContext};
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::upstream::limited::{self, Lack};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::ServerId;

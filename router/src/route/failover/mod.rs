@@ -2,14 +2,14 @@
 //! order, how many children and how many requests: `errors`, `policy`, `limit`.
 //!
 //! What is written to another child than the first is a stray: it is deleted there before the next write of the first one is
-//! answered, so that no later failover finds it. See [`strays`].
+//! answered, so that no later failover finds it. See [`gutter_writes`].
 
 mod errors;
 mod exptime;
+pub(crate) mod gutter_writes;
 pub(crate) mod lease;
 mod limit;
 mod policy;
-pub(crate) mod strays;
 
 use std::borrow::Cow;
 use std::cell::Cell;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use cluster::{ch3_bucket, hashed_part};
 use serde::de::Error;
 
+use crate::config_file::error::ConfigError;
 use crate::route::config::amounts::Count;
-use crate::source::error::ConfigError;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Bucketizing {
@@ -139,7 +139,7 @@ mod tests {
         ] {
             let config =
                 format!(r#"{{{POOLS}, "route": {{"type": "PoolRoute", "pool": "AB", {settings}}}}}"#);
-            let source = crate::source::parse(&config).expect("JSON");
+            let source = crate::config_file::parse(&config).expect("JSON");
             let error = crate::route::config::Config::check(source, &Default::default(), 1)
                 .err()
                 .expect("odd");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::{HashKind, PlacementError, Topology, Weight};
 
 use super::{HashSettings, Placing};
-use crate::pool::{Address, Destination};
+use crate::server::{Address, Destination};
 
 /// Who owns the keys of a pool: its servers without those that are out of the ring.
 #[derive(Debug, Clone)]
@@ -101,7 +101,7 @@ mod tests {
     use cluster::{HashKind, Server};
 
     use super::{HashSettings, Ring};
-    use crate::pool::Address;
+    use crate::server::Address;
 
     fn ring(hash: &str, servers: &[&str]) -> Ring {
         let kind: HashKind = hash.parse().unwrap();

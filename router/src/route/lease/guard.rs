@@ -13,8 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::last_values::LastValues;
 use super::settings::MissLimit;
 use crate::args::ProtectDatabase;
-use crate::pool::GetErrors;
 use crate::route::task::RemoteWaker;
+use crate::server::GetErrors;
 use crate::wire::ids::ClientId;
 
 /// The limits of this process, by the places of their routes in the configuration. What they have learned outlives a change of the

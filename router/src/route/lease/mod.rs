@@ -35,9 +35,9 @@ use super::{
     WorkerContext,
 };
 use crate::clock::{self, Micros};
-use crate::pool::GetErrors;
 use crate::refill::Outcome;
 use crate::route::config::check::{Checker, Pool};
+use crate::server::GetErrors;
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::pool::GetErrors;
 use crate::refill::Settings;
 use crate::route::Blueprint;
 use crate::route::config::amounts::{TimeOrOff, Timeout};
+use crate::server::GetErrors;
 
 /// From these shares of a thread's requests on, a key is popular, or very popular.
 const POPULAR: f64 = 0.0;

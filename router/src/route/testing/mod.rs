@@ -16,9 +16,9 @@ use super::{Builder, Explanation, Handle};
 use crate::arena::Arena;
 use crate::counters::{DestinationCounters, Registry};
 use crate::net::ready::{Readiness, SocketWaker, Token};
-use crate::pool::{Address, Destination};
 use crate::route::config::Config;
 use crate::route::config::defaults::Defaults;
+use crate::server::{Address, Destination};
 use crate::upstream::Upstream;
 use crate::upstream::connection::Limits;
 use crate::wire::ids::ReplyTo;
@@ -42,7 +42,7 @@ impl Recording {
 
     /// The same, started with other flags.
     pub(crate) fn with(config: &str, defaults: &Defaults) -> Self {
-        let source = crate::source::parse(config).expect("JSON");
+        let source = crate::config_file::parse(config).expect("JSON");
         let config = Config::check(source, defaults, 1).expect("a good configuration");
         let ready = Arc::new(Readiness::default());
         let mut servers = Arena::new();
@@ -79,7 +79,7 @@ impl Recording {
         let worker = Rc::clone(&calls.worker);
         let mut builder = Builder {
             connect: &mut connect,
-            invalidations: crate::invalidation::Invalidations::for_tests(),
+            invalidations: crate::pending_deletes::Invalidations::for_tests(),
             worker: Rc::clone(&worker),
             named: ahash::AHashMap::new(),
         };

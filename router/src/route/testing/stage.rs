@@ -6,9 +6,9 @@ use std::rc::Rc;
 use protocol::{Response, responses};
 
 use super::Recording;
-use crate::pool::GetErrors;
 use crate::route::task::PendingWrite;
 use crate::route::walk::{Asker, Calls, Carrier, deliver, run_tasks};
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::ReplyTo;
 use crate::wire::ids::{ClientId, ServerId, TaskId};

@@ -11,9 +11,9 @@ use cluster::transition::{LEASE, Phase};
 use parking_lot::Mutex;
 
 use crate::clock;
-use crate::pool::Destination;
 use crate::route::config::pool::PoolView;
 use crate::route::hash::ring::Ring;
+use crate::server::Destination;
 
 /// Keys remembered that an old owner could not be told to forget. Beyond that, writes that miss it are errors, as they are
 /// while nothing changes.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub(crate) use client::ReplyKind as Kind;
 use protocol::encode::response as lines;
 
-use crate::pool::GetErrors;
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 

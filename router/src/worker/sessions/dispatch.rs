@@ -9,7 +9,7 @@ use protocol::{AdminVerb, Delete, Key, ProtocolError, Request, Step};
 
 use super::flight::is_large;
 use super::session::Speaks;
-use super::{admin_gets, fan_out, local, merged_stats, relay};
+use super::{admin_gets, local, merged_stats, multiget_send, relay};
 use crate::route::walk;
 use crate::wire::ids::ClientId;
 use crate::wire::ids::ReplyTo;
@@ -134,7 +134,7 @@ impl Core {
             return self.single(id, &single, raw);
         }
         match request {
-            Request::Get(get) => fan_out::multiget(self, id, get, raw.len()),
+            Request::Get(get) => multiget_send::multiget(self, id, get, raw.len()),
             Request::FlushAll(flush) => self.flush_all(id, flush),
             Request::Stats(group) if group.is_empty() || merged_stats::is_of_servers(group) => {
                 let to = self.place(id);

@@ -164,7 +164,7 @@ pub(super) fn listed(stats: Vec<(String, String)>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::{general, merged};
-    use crate::pool::GetErrors;
+    use crate::server::GetErrors;
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, Reply};
 

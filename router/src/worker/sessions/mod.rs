@@ -7,13 +7,13 @@ pub(crate) mod admin_gets;
 mod binary;
 pub(crate) mod dispatch;
 mod every_server;
-pub(crate) mod fan_out;
 mod flight;
-mod greeting;
 pub(crate) mod local;
 mod merged_stats;
-pub(crate) mod multiget;
 pub(crate) mod multiget_keys;
+pub(crate) mod multiget_reply;
+pub(crate) mod multiget_send;
+mod protocol_detection;
 pub(crate) mod relay;
 pub(crate) mod replies;
 pub(crate) mod session;
@@ -21,15 +21,15 @@ mod writes;
 
 use std::sync::Arc;
 
-pub(crate) use multiget::Multiget;
+pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
 use crate::arena::Arena;
 use crate::counters::WorkerCounters;
-use crate::invalidation::Invalidations;
-use crate::invalidation::ack::{Ack, AckQueue, Waiter};
-use crate::pool::GetErrors;
+use crate::pending_deletes::Invalidations;
+use crate::pending_deletes::ack::{Ack, AckQueue, Waiter};
 use crate::route::walk::Asker;
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};

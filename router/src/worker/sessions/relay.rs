@@ -13,7 +13,7 @@ use protocol::{Admin, AdminVerb};
 use tokio::sync::mpsc;
 
 use crate::health::ServerState;
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::tls::Tls;
 use crate::upstream::open::connection;
 use crate::wire::ids::ClientId;

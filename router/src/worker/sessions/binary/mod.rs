@@ -17,8 +17,8 @@ use protocol::{FlushAll, Get, Key, Keys};
 use tracing::{info, warn};
 
 use super::dispatch::ReadOutcome;
-use super::fan_out::{self, Opened};
 use super::flight::is_large;
+use super::multiget_send::{self, Opened};
 use super::{Client, admin_gets, every_server, local, merged_stats};
 use crate::route::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
@@ -156,14 +156,14 @@ impl Core {
         let (opened, room) = match gets {
             Some(gets) => gets,
             None => (
-                fan_out::open(self, id, Op::Gets, cost)?,
-                fan_out::portion_keys(fan_out::usual_value(self, id)),
+                multiget_send::open(self, id, Op::Gets, cost)?,
+                multiget_send::portion_keys(multiget_send::usual_value(self, id)),
             ),
         };
         if let Some(gather) = self.front.gathers.get_mut(opened.id) {
             gather.tags.push(tag);
         }
-        fan_out::ask(self, opened, get);
+        multiget_send::ask(self, opened, get);
         if room <= 1 {
             self.end_quiet_gets(Some((opened, 0)));
             return None;
@@ -173,7 +173,7 @@ impl Core {
 
     fn end_quiet_gets(&mut self, gets: Option<(Opened, usize)>) {
         if let Some((opened, _)) = gets {
-            fan_out::close(self, opened.id);
+            multiget_send::close(self, opened.id);
         }
     }
 

@@ -6,7 +6,7 @@ use protocol::meta::SetMode;
 use protocol::{Response, ResponseDecoder, ResponseStep};
 
 use super::Awaited;
-use crate::pool::GetErrors;
+use crate::server::GetErrors;
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::worker::sessions::Multiget;
 
@@ -157,7 +157,7 @@ mod tests {
     use protocol::binary::Tag;
 
     use super::write;
-    use crate::pool::GetErrors;
+    use crate::server::GetErrors;
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, ReplyRef};
 

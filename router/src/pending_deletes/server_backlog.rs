@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 use crate::clock;
-use crate::pool::Address;
+use crate::server::Address;
 
 /// A server that may miss something: known by its address, whatever it is called and in however many pools.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use super::read_lease::ReadLease;
 use super::replayer::{ReplayContext, Replayer};
 use super::{Invalidations, Replica};
-use crate::pool::{Address, Destination};
+use crate::server::{Address, Destination};
 
 /// A replicated pool of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,16 +13,16 @@
 //!  has, is_readable            ▼ │ take, settle, announce
 //!                             replayers: one per server that is behind, which also flag replicas stale for other routers
 //! ```
-//! The core ([`pending`], [`read_lease`], [`stale_flags`], [`record`]) knows no socket, file, clock or thread.
+//! The core ([`delete_backlog`], [`read_lease`], [`stale_flags`], [`record`]) knows no socket, file, clock or thread.
 
 pub(crate) mod ack;
-mod backlog;
+pub(crate) mod delete_backlog;
 mod marks;
-pub(crate) mod pending;
 pub(crate) mod read_lease;
 pub(crate) mod record;
 pub(crate) mod replayer;
 pub(crate) mod replayers;
+mod server_backlog;
 pub(crate) mod spool;
 pub(crate) mod stale_flags;
 pub(crate) mod writer;
@@ -38,11 +38,11 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::clock;
-use crate::pool::{Address, Destination};
+use crate::server::{Address, Destination};
 use ack::{Ack, AckOutcome};
-pub(crate) use backlog::Replica;
-use pending::{EVERYTHING, Pending, ReplayBatch};
+use delete_backlog::{EVERYTHING, Pending, ReplayBatch};
 use replayers::ReplicatedPool;
+pub(crate) use server_backlog::Replica;
 use spool::Recovered;
 use writer::JournalEntry;
 
@@ -618,13 +618,13 @@ mod tests {
     use std::time::Duration;
 
     use super::ack::{Ack, AckQueue, Waiter};
-    use super::pending::ReplayBatch;
+    use super::delete_backlog::ReplayBatch;
     use super::record::Record;
     use super::replayers::ReplicatedPool;
     use super::{Invalidations, Limits, Marks, Replica, writer};
     use crate::args::SyncPolicy;
     use crate::clock;
-    use crate::pool::{Address, Destination};
+    use crate::server::{Address, Destination};
     use crate::wire::ids::ReplyTo;
 
     fn start(folder: &Path) -> (Arc<Invalidations>, JoinHandle<()>) {

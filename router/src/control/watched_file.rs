@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use parking_lot::Mutex;
 
-use crate::source::error::ConfigError;
-use crate::source::{self, BuildContext, Source};
+use crate::config_file::error::ConfigError;
+use crate::config_file::{self, BuildContext, Source};
 use crate::tls::ReloadMode;
 
 /// Files and their texts.
@@ -32,7 +32,7 @@ impl ConfigFile {
     ) -> Option<Result<Source, ConfigError>> {
         let mut seen = self.seen.lock();
         // The path is followed anew each time, so that a swapped symbolic link is seen.
-        let text = match source::text(&self.path) {
+        let text = match config_file::text(&self.path) {
             Ok(text) => text,
             // A file that is being replaced is gone for a moment.
             Err(message) => {
@@ -47,7 +47,7 @@ impl ConfigFile {
             return None;
         }
         *seen = Some(vec![(self.path.clone(), text.clone())]);
-        let read = source::read(&self.path, text, outside);
+        let read = config_file::read(&self.path, text, outside);
         if let Ok(source) = &read {
             *seen = Some(source.files.clone());
         }

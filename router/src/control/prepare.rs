@@ -8,8 +8,8 @@ use tracing::warn;
 
 use super::{ApplyError, ChangeError, Reloader};
 use crate::old_values::{Renames, Safety};
-use crate::pool::Address;
 use crate::route::config::Config;
+use crate::server::Address;
 use crate::upstream::connection::AdminState;
 
 impl Reloader {

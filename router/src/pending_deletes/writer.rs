@@ -15,7 +15,7 @@ use super::record::Record;
 use super::spool::{Segments, Spool, SpoolError};
 use super::{Invalidations, Limits, State, settle};
 use crate::clock;
-use crate::pool::Address;
+use crate::server::Address;
 
 /// Something to be written.
 #[derive(Debug)]

@@ -13,20 +13,21 @@ use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
+use super::participant::{Action, ClusterConfig, Participant};
+use super::plan::Cleaning;
+use super::{ChangeError, Reloader};
 use crate::args::OnPartition;
 use crate::clock;
 use crate::coordination::etcd::Etcd;
 use crate::coordination::link::{Cluster, Event};
 use crate::coordination::marks;
 use crate::coordination::own::{Own, served};
-use crate::coordination::participant::{Action, ClusterConfig, MARGIN, Participant, SESSION_TTL};
 use crate::coordination::peer::Peer;
-use crate::coordination::plan::Cleaning;
 use crate::coordination::reading::{News, Reading, SMALL_MAX};
 use crate::coordination::records::{ROOT, Unreadable, View, servers_of_others};
+use crate::coordination::store::{MARGIN, SESSION_TTL};
 use crate::coordination::store::{Revision, Store, StoreError, Swap, Swapped};
-use crate::invalidation::Invalidations;
-use crate::reload::{ChangeError, Reloader};
+use crate::pending_deletes::Invalidations;
 use crate::stale_server_marks::announce;
 
 /// How often a session is renewed.

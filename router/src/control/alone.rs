@@ -1,4 +1,4 @@
-//! Changing the servers of a router that agrees with no other. It follows the same [plan](crate::coordination::plan) as a
+//! Changing the servers of a router that agrees with no other. It follows the same [plan](crate::control::plan) as a
 //! cluster, and keeps the record of the change in memory.
 //!
 //! Its pools change together, as they are of one configuration. So the record has one entry before the change and one after it,
@@ -12,9 +12,9 @@ use cluster::transition::{Phase, Ring, Server};
 use tracing::warn;
 
 use super::change::Change;
+use super::plan::{Plan, Situation, Step};
 use super::{ApplyError, END_LOOK, Order, Reloader, SwitchMode};
 use crate::clock;
-use crate::coordination::plan::{Plan, Situation, Step};
 use crate::coordination::records::{Seen, Want};
 use crate::route::config::Config;
 

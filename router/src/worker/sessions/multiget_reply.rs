@@ -6,7 +6,7 @@
 
 use protocol::binary::Tag;
 
-use crate::pool::GetErrors;
+use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, ClientId, Watcher};
 use crate::wire::reply::{Kind, ReplyRef};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::ack::AckOutcome;
-use super::pending::EVERYTHING;
+use super::delete_backlog::EVERYTHING;
 use super::{Invalidations, settle};
 use crate::clock;
-use crate::pool::Address;
+use crate::server::Address;
 
 /// A server that has been behind for so long is marked for other routers, even if no client waits for that.
 const MARKED_AFTER_SECONDS: u64 = 3;

@@ -8,12 +8,12 @@ use client::{ParsedReply, ValueAt};
 
 use super::core::Core;
 use super::panics::Panicked;
-use crate::invalidation::Invalidations;
-use crate::invalidation::ack::{Ack, AckOutcome, Waiter};
-use crate::pool::GetErrors;
+use crate::pending_deletes::Invalidations;
+use crate::pending_deletes::ack::{Ack, AckOutcome, Waiter};
 use crate::route::step::Tried;
 use crate::route::task::PendingWrite;
 use crate::route::walk::{self, Asker, Calls, Carrier};
+use crate::server::GetErrors;
 use crate::settings::Shared;
 use crate::upstream::{Asked, Entry, Received, Upstream};
 use crate::wire::failure::UpstreamError;

@@ -1,26 +1,37 @@
-//! Changing the configuration while requests are under way: from the file, from a signal, from the admin side.
+//! The control plane: the only place where the configuration and the servers of a running router change.
 //!
-//! A configuration is checked before any worker hears of it. A bad one changes nothing but the status, which says why. One
-//! with other servers comes into force in the phases of [`cluster::transition`], so that it costs no hits.
+//! The file, the admin API, discovery and ejection only say what they want. A configuration is checked before any worker gets it. A
+//! bad one changes nothing but the status, which says why. One with other servers comes into force in the phases of
+//! [`cluster::transition`], so that it costs no hits.
 //!
 //! ```text
-//!                     ┌─ a router alone ──────▶ alone ────────────────┐
-//! something changed ──┤                                               ├──▶ enter: all threads go by it
-//!                     └─ with a coordinator ──▶ membership ─▶ follow ─┘
+//! watched_file ─┐           ┌─ a router alone ─────▶ alone ───────────────────────┐
+//! admin API ────┼─▶ apply ──┤                          ▲ next step?               ├─▶ change ─▶ workers
+//! triggers ─────┘           │                         plan                        │
+//!                           │                          ▼                          │
+//!                           └─ with a coordinator ─▶ participant ─▶ cluster_loop ─▶ follow
 //! ```
-//! Both follow [`coordination::plan`](crate::coordination::plan). They differ in who confirms a phase: the threads of this router,
-//! or all routers. And only a router alone knows which keys it has put where, so only it can spare what others have put there.
+//! Both ways follow [`plan`]. They differ in who confirms a phase: the threads of this router, or all routers. And only a router
+//! alone knows which keys it has put where, so only it can spare what others have put there.
 
 mod alone;
 mod change;
 mod cluster_cleaning;
+pub(crate) mod cluster_loop;
 mod error;
-mod file;
 mod follow;
 mod order;
+pub(crate) mod participant;
+mod plan;
 mod prepare;
 mod triggers;
+mod watched_file;
 mod workers;
+
+#[cfg(test)]
+mod many_routers;
+#[cfg(test)]
+mod simulation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -32,24 +43,24 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing::{error, info, warn};
 
 use crate::clock;
+use crate::config_file;
 use crate::coordination::records::Delay;
 use crate::health::eject::Ejected;
-use crate::invalidation::replayers::Replayers;
 use crate::old_values::{OldValues, Renames, Safety};
+use crate::pending_deletes::replayers::Replayers;
 use crate::route::config::check::ConfigError;
 use crate::route::config::defaults::Defaults;
 use crate::route::config::{Config, Definition};
 use crate::settings::Shared;
-use crate::source;
 use crate::tls::ReloadMode;
 use crate::worker::WorkerHandle;
 use alone::Record;
 pub(crate) use change::Change;
 use error::ApplyError;
 pub(crate) use error::ChangeError;
-pub(crate) use file::ConfigFile;
 use follow::{Discovered, Wanted};
 pub(crate) use order::{KeyMigration, Order};
+pub(crate) use watched_file::ConfigFile;
 use workers::{SwitchMode, Workers};
 
 /// How often whoever waits for a change looks whether the router ends.
@@ -426,7 +437,7 @@ impl Reloader {
         match file.read(mode, &self.shared.settings.outside) {
             None => {}
             Some(Ok(source)) => {
-                let sources = source::digests(&source.files);
+                let sources = config_file::digests(&source.files);
                 // Already told where it failed.
                 let used = self.apply_of(source.value.into(), Some(&file.path), Order::by("file"));
                 if used.is_ok() {

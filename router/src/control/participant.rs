@@ -11,18 +11,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use cluster::transition::{FORMAT_OF_SEVERAL, Phase, Ring, Server};
+use cluster::transition::{FORMAT_OF_SEVERAL, Phase, Ring};
 use serde::Serialize;
 
 use super::plan::{Cleaning, Plan, Situation, Step};
-use super::records::{KNOWS, Router, Seen, View, Want};
-use super::store::{Revision, SessionId, Swap};
 use crate::args::OnPartition;
+use crate::coordination::link::Pool;
+use crate::coordination::records::{KNOWS, Router, Seen, View, Want};
+use crate::coordination::store::{Revision, SESSION_TTL, SessionId, Swap};
 
-/// A router whose session is not renewed for so long has none.
-pub(crate) const SESSION_TTL: Duration = Duration::from_secs(6);
-/// Requests that began before a session's end by our clock are over by its end at the store: so long before it no more begin.
-pub(crate) const MARGIN: Duration = Duration::from_secs(2);
 /// When a change is tried again that was withdrawn because not all routers confirmed it in time.
 const FENCE_REST: Duration = Duration::from_secs(5);
 /// So many pools change their servers at the same time.
@@ -70,24 +67,6 @@ pub(crate) struct ClusterConfig {
     pub on_partition: OnPartition,
     /// After so long without a session a router that goes on without one is taken to be gone.
     pub lost_router_after: Duration,
-}
-
-/// A pool as this router is configured.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Pool {
-    pub hash: String,
-    pub servers: Vec<Server>,
-    /// They were found, not listed: they count when most routers find the same.
-    pub is_discovered: bool,
-}
-
-impl Pool {
-    /// What was found, if that is how its servers are known.
-    fn found(&self) -> Option<String> {
-        let servers = serde_json::to_vec(&self.servers).expect("servers have nothing that JSON has not");
-        self.is_discovered
-            .then(|| format!("{:08x}", crc32fast::hash(&servers)))
-    }
 }
 
 #[derive(Debug)]

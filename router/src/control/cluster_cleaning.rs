@@ -7,12 +7,12 @@ use cluster::transition::{Ring, Server};
 use tracing::warn;
 
 use super::Reloader;
-use crate::coordination::participant::is_everything_old;
-use crate::coordination::plan::{Cleaning, Items};
+use super::participant::is_everything_old;
+use super::plan::{Cleaning, Items};
 use crate::old_values::{Belongings, Deletion, Pace};
-use crate::pool::Destination;
 use crate::route::config::Config;
 use crate::route::hash::ring::Ring as HashRing;
+use crate::server::Destination;
 
 impl Reloader {
     /// Has the servers of a pool forget what may have become old while this router went by the ring `was`, and the others by

@@ -13,14 +13,15 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::own::table::Table;
-use super::participant::{Action, ClusterConfig, Participant, Pool};
+use super::participant::{Action, ClusterConfig, Participant};
 use super::plan::{Cleaning, Items};
-use super::reading::{News, Reading};
-use super::records::{Seen, View, Want};
-use super::store::{SessionId, Swap, Swapped};
 use crate::args::OnPartition;
 use crate::clock;
+use crate::coordination::link::Pool;
+use crate::coordination::own::table::Table;
+use crate::coordination::reading::{News, Reading};
+use crate::coordination::records::{Seen, View, Want};
+use crate::coordination::store::{SessionId, Swap, Swapped};
 
 const PREFIX: &str = "/hearth/simulation/";
 /// Pools, each with its own servers and keys.
@@ -336,7 +337,7 @@ impl World {
             Action::OpenSession => {
                 let session = SessionId(self.rng.random());
                 self.store
-                    .open_session(session, super::participant::SESSION_TTL, self.now);
+                    .open_session(session, crate::coordination::store::SESSION_TTL, self.now);
                 router.renewed = self.now;
                 router.member.opened(session, self.now + router.ahead);
             }

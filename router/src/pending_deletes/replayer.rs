@@ -13,13 +13,13 @@ use protocol::{Exptime, FlushAll, Get, Key, Keys, Request, Response, Store, Stor
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info};
 
-use super::pending::{EVERYTHING, ReplayBatch};
+use super::delete_backlog::{EVERYTHING, ReplayBatch};
 use super::read_lease::ReadLease;
 use super::{Invalidations, Replica, micros, stale_flags};
 use crate::clock;
 use crate::counters::Registry;
 use crate::health::tko;
-use crate::pool::Destination;
+use crate::server::Destination;
 use crate::tls::Tls;
 use crate::upstream::open::{self, Connection};
 use crate::upstream::proxy::{self, ServerKind};

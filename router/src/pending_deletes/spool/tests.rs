@@ -2,7 +2,7 @@
 
 use super::{Spool, SpoolError};
 use crate::args::SyncPolicy;
-use crate::invalidation::record::Record;
+use crate::pending_deletes::record::Record;
 use std::io::Write as _;
 use std::path::Path;
 

@@ -89,7 +89,7 @@ pub(in super::super) const LAZY: &[(&str, &[&str], RunLazy)] = &[
             return Ok(known.clone());
         }
         let read = (expander.import)(&path)
-            .and_then(|text| crate::source::parse(&text).map_err(|error| error.to_string()));
+            .and_then(|text| crate::config_file::parse(&text).map_err(|error| error.to_string()));
         let value = match (read, default) {
             (Ok(value), _) => expander.value(value, &Scope::default())?,
             (Err(_), Some(default)) => expander.value(default, scope)?,

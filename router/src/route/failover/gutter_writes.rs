@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tracing::error;
 
-use crate::invalidation::spool::key_set::{FoundKeys, KeySet};
+use crate::pending_deletes::spool::key_set::{FoundKeys, KeySet};
 use crate::wire::request::Op;
 
 /// Keys remembered, at about 100 bytes each. What is written elsewhere beyond that is deleted there at once.
@@ -122,7 +122,7 @@ impl Strays {
 #[cfg(test)]
 mod tests {
     use super::{STRAYS_MAX, Strays};
-    use crate::invalidation::spool::key_set::KeySet;
+    use crate::pending_deletes::spool::key_set::KeySet;
     use crate::wire::request::Op;
 
     #[test]

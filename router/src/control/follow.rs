@@ -13,14 +13,14 @@ use tracing::warn;
 use super::change::{Change, PoolChange, hash, servers};
 use super::{ChangeError, Order, Reloader, SwitchMode};
 use crate::clock;
+use crate::coordination::link::Pool;
 use crate::coordination::link::{Cluster, Event};
-use crate::coordination::participant::Pool;
 use crate::coordination::records::Want;
 use crate::discovery::table::{Member, Query};
 use crate::old_values::Safety;
-use crate::pool::Listed;
 use crate::route::config::{Config, Definition, PoolView, ServerList};
 use crate::route::transition::Moving;
+use crate::server::Listed;
 
 /// How often it is looked whether something is over.
 const LOOK: Duration = Duration::from_millis(2);

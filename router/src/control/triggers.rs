@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use super::participant::LEAVE_MAX;
 use super::{ChangeError, KeyMigration, Order, Reloader};
 use crate::clock;
-use crate::coordination::participant::LEAVE_MAX;
-use crate::discovery::settle::Standing;
+use crate::discovery::membership_damping::Standing;
 use crate::discovery::table::Member;
 use crate::health::ServerState;
 use crate::health::eject::Ejected;

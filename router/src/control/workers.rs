@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::route::config::Config;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
-use crate::worker::{Control, WorkerHandle, meeting};
+use crate::worker::{Control, WorkerHandle, config_barrier};
 
 /// How long a worker may take to confirm: it does so within a turn unless its thread gets no time at all.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
@@ -54,8 +54,8 @@ impl Workers {
     fn try_switch(&self, config: &Arc<Config>, mode: SwitchMode) -> bool {
         let (tell, told) = mpsc::channel();
         let seats = match mode {
-            SwitchMode::Barrier => meeting::seats(self.0.len()),
-            SwitchMode::Independent => self.0.iter().flat_map(|_| meeting::seats(1)).collect(),
+            SwitchMode::Barrier => config_barrier::seats(self.0.len()),
+            SwitchMode::Independent => self.0.iter().flat_map(|_| config_barrier::seats(1)).collect(),
         };
         for (worker, seat) in self.0.iter().zip(seats) {
             worker.send(Control::Configure(Arc::clone(config), seat, tell.clone()));

@@ -9,8 +9,8 @@ use protocol::{Get, Key, Keys, Request};
 use tokio::net::lookup_host;
 
 use crate::args::Options;
-use crate::pool::{Address, Destination};
 use crate::route::explain;
+use crate::server::{Address, Destination};
 use crate::startup::configuration;
 use crate::tls::Tls;
 use crate::upstream::open::connection;

@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, Ring, Server};
 
-use super::records::{Seen, View, Want};
-use super::store::Revision;
+use crate::coordination::records::{Seen, View, Want};
+use crate::coordination::store::Revision;
 
 /// A change that was withdrawn so often goes on without copies: that waits for no request.
 const FENCES_MAX: u32 = 3;
