@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::admin::{self, Admin};
 use crate::args::OnPartition;
 use crate::clock;
-use crate::control::Reloader;
+use crate::control::ControlPlane;
 use crate::control::cluster_loop::{Joined, Joining};
 use crate::health::eject::Ejector;
 use crate::running::{Signals, Stop};
@@ -31,7 +31,7 @@ pub(crate) struct Background {
     /// Changes of what names stand for, since the first configuration was checked.
     pub name_changes: watch::Receiver<u64>,
     pub shared: Arc<Shared>,
-    pub reloader: Arc<Reloader>,
+    pub control: Arc<ControlPlane>,
     /// With what it joins its cluster, if it is of one.
     pub joining: Option<Joining>,
     pub stop: Stop,
@@ -59,7 +59,7 @@ impl Background {
         let mut ended = self.stop.ended.subscribe();
         let joined = self
             .joining
-            .map(|joining| joining.join(&self.reloader, ended.clone()));
+            .map(|joining| joining.join(&self.control, ended.clone()));
         let (store, joined) = match joined {
             Some(mut joined) => (joined.store.take(), Some(joined)),
             None => (None, None),
@@ -80,7 +80,7 @@ impl Background {
             let stop = self.stop.clone();
             let admin = Admin {
                 shared: Arc::clone(&self.shared),
-                reloader: Arc::clone(&self.reloader),
+                control: Arc::clone(&self.control),
                 draining: Arc::clone(&self.stop.draining),
                 leave: Arc::new(move || stop.leave()),
             };
@@ -92,24 +92,24 @@ impl Background {
                 }
             });
         }
-        tokio::spawn(watch_names(Arc::clone(&self.reloader), self.name_changes));
-        tokio::spawn(watch_health(Arc::clone(&self.reloader), Arc::clone(&self.shared)));
-        start_timers(&self.reloader, &self.shared, self.config_poll);
+        tokio::spawn(watch_names(Arc::clone(&self.control), self.name_changes));
+        tokio::spawn(watch_health(Arc::clone(&self.control), Arc::clone(&self.shared)));
+        start_timers(&self.control, &self.shared, self.config_poll);
         if self.signals == Signals::Obey {
             match SignalStreams::new() {
                 Ok(heard) => {
-                    tokio::spawn(obey_signals(heard, self.stop.clone(), Arc::clone(&self.reloader)));
+                    tokio::spawn(obey_signals(heard, self.stop.clone(), Arc::clone(&self.control)));
                 }
                 Err(error) => warn!(%error, "cannot receive signals"),
             }
         }
         if let Some(joined) = &joined {
-            meet_the_others(joined, &self.shared, &self.reloader).await;
+            meet_the_others(joined, &self.shared, &self.control).await;
         }
         drop(hears);
         // An error means that the other side is gone: an end as well.
         let _ = ended.wait_for(|ended| *ended).await;
-        self.reloader.end();
+        self.control.end();
         if let Some(joined) = joined {
             let _panicked = joined.part.await;
         }
@@ -117,27 +117,37 @@ impl Background {
 }
 
 /// Starts what is looked after at regular times.
-fn start_timers(reloader: &Arc<Reloader>, shared: &Arc<Shared>, config_poll: Option<Duration>) {
-    tokio::spawn(every(SETTLE_TICK, reloader, |_| true, Reloader::settle_names));
+fn start_timers(control: &Arc<ControlPlane>, shared: &Arc<Shared>, config_poll: Option<Duration>) {
+    tokio::spawn(every(
+        SETTLE_TICK,
+        control,
+        |_| true,
+        ControlPlane::adopt_discovered,
+    ));
     tokio::spawn(every(
         CHANGE_TICK,
-        reloader,
-        Reloader::is_changing,
-        Reloader::go_on,
+        control,
+        ControlPlane::is_changing,
+        ControlPlane::go_on,
     ));
     tokio::spawn(every(
         TIDY_TICK,
-        reloader,
-        Reloader::has_postponed,
-        Reloader::try_again,
+        control,
+        ControlPlane::has_postponed,
+        ControlPlane::try_again,
     ));
-    tokio::spawn(every(TIDY_TICK, reloader, Reloader::is_untidy, Reloader::tidy));
+    tokio::spawn(every(
+        TIDY_TICK,
+        control,
+        ControlPlane::is_untidy,
+        ControlPlane::tidy,
+    ));
     if shared.cluster.is_none() {
         tokio::spawn(compare_lists(Arc::clone(shared)));
     }
     if let Some(pause) = config_poll {
-        let reread = |reloader: &Reloader| reloader.reread(ReloadMode::IfChanged);
-        tokio::spawn(every(pause.max(POLL_MIN), reloader, |_| true, reread));
+        let reread = |control: &ControlPlane| control.reread(ReloadMode::IfChanged);
+        tokio::spawn(every(pause.max(POLL_MIN), control, |_| true, reread));
     }
 }
 
@@ -145,20 +155,20 @@ fn start_timers(reloader: &Arc<Reloader>, shared: &Arc<Shared>, config_poll: Opt
 const MEET_MAX: Duration = Duration::from_secs(5);
 
 /// Waits until the router goes by its cluster's servers. One that is to serve in any case does so by its own list then.
-async fn meet_the_others(joined: &Joined, shared: &Shared, reloader: &Arc<Reloader>) {
+async fn meet_the_others(joined: &Joined, shared: &Shared, control: &Arc<ControlPlane>) {
     let mut in_touch = joined.in_touch.clone();
     let met = tokio::time::timeout(MEET_MAX, in_touch.wait_for(Option::is_some)).await;
     if met.is_err() && shared.settings.on_partition == OnPartition::Serve {
         warn!("cannot reach the coordinator: using this router's own list of servers until it answers");
-        let reloader = Arc::clone(reloader);
-        let _ = tokio::task::spawn_blocking(move || reloader.cut_off(false)).await;
+        let control = Arc::clone(control);
+        let _ = tokio::task::spawn_blocking(move || control.cut_off(false)).await;
     }
 }
 
-async fn watch_names(reloader: Arc<Reloader>, mut changes: watch::Receiver<u64>) {
+async fn watch_names(control: Arc<ControlPlane>, mut changes: watch::Receiver<u64>) {
     while changes.changed().await.is_ok() {
-        let reloader = Arc::clone(&reloader);
-        let _ = tokio::task::spawn_blocking(move || reloader.names_changed()).await;
+        let control = Arc::clone(&control);
+        let _ = tokio::task::spawn_blocking(move || control.names_changed()).await;
     }
 }
 
@@ -174,19 +184,19 @@ const POLL_MIN: Duration = Duration::from_millis(10);
 /// Does `work`, which may take its time, whenever it `is_due` by then.
 fn every(
     pause: Duration,
-    reloader: &Arc<Reloader>,
-    is_due: impl Fn(&Reloader) -> bool + Send + 'static,
-    work: impl Fn(&Reloader) + Copy + Send + 'static,
+    control: &Arc<ControlPlane>,
+    is_due: impl Fn(&ControlPlane) -> bool + Send + 'static,
+    work: impl Fn(&ControlPlane) + Copy + Send + 'static,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let reloader = Arc::clone(reloader);
+    let control = Arc::clone(control);
     async move {
         let mut tick = tokio::time::interval(pause);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
-            if is_due(&reloader) {
-                let reloader = Arc::clone(&reloader);
-                let _ = tokio::task::spawn_blocking(move || work(&reloader)).await;
+            if is_due(&control) {
+                let control = Arc::clone(&control);
+                let _ = tokio::task::spawn_blocking(move || work(&control)).await;
             }
         }
     }
@@ -218,7 +228,7 @@ async fn compare_lists(shared: Arc<Shared>) {
 /// How often servers of pools that eject are looked at.
 const HEALTH_TICK: Duration = Duration::from_millis(100);
 
-async fn watch_health(reloader: Arc<Reloader>, shared: Arc<Shared>) {
+async fn watch_health(control: Arc<ControlPlane>, shared: Arc<Shared>) {
     let mut ejector = Ejector::default();
     let mut tick = tokio::time::interval(HEALTH_TICK);
     loop {
@@ -232,7 +242,7 @@ async fn watch_health(reloader: Arc<Reloader>, shared: Arc<Shared>) {
         for (pool, terms) in ejecting {
             pools.insert(pool.name.as_str());
             let names = pool.servers.iter().map(|server| server.name.as_str());
-            let withheld = reloader.withheld();
+            let withheld = control.withheld();
             let seen = |name| match shared.registry.seen(name) {
                 // Nobody asks it, so nobody would see it fail.
                 seen if withheld.contains(name) => seen.failing(terms),
@@ -259,8 +269,8 @@ async fn watch_health(reloader: Arc<Reloader>, shared: Arc<Shared>) {
                 );
             }
         }
-        let reloader = Arc::clone(&reloader);
-        let _ = tokio::task::spawn_blocking(move || reloader.ejected(out)).await;
+        let control = Arc::clone(&control);
+        let _ = tokio::task::spawn_blocking(move || control.ejected(out)).await;
     }
 }
 
@@ -281,7 +291,7 @@ impl SignalStreams {
     }
 }
 
-async fn obey_signals(heard: SignalStreams, stop: Stop, reloader: Arc<Reloader>) {
+async fn obey_signals(heard: SignalStreams, stop: Stop, control: Arc<ControlPlane>) {
     let SignalStreams {
         mut terminate,
         mut interrupt,
@@ -292,11 +302,11 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, reloader: Arc<Reloader>)
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             _ = hang_up.recv() => {
-                let reloader = Arc::clone(&reloader);
+                let control = Arc::clone(&control);
                 // Not waited for: it may have to wait for a change of servers, and other signals may not.
                 tokio::task::spawn_blocking(move || {
-                    reloader.reread_users();
-                    reloader.reread(ReloadMode::Always);
+                    control.reread_users();
+                    control.reread(ReloadMode::Always);
                 });
             }
         }

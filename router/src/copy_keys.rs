@@ -16,10 +16,10 @@ use tracing::{info, warn};
 use crate::clock;
 use crate::net::run_all::run_all;
 use crate::pending_deletes::Invalidations;
-use crate::route::hash::ring::Ring;
+use crate::route::hash::ring::KeyRing;
 use crate::route::task::{join_all, unix};
 use crate::route::transition::Moving;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::server_lists::other_routers::is_record;
 use crate::tls::Tls;
 use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};
@@ -122,8 +122,8 @@ enum Outcome {
 /// A pool whose keys are copied to where `after` has them.
 pub(crate) struct Copied {
     pub moving: Arc<Moving>,
-    pub after: Arc<Ring>,
-    pub targets: Vec<Arc<Destination>>,
+    pub after: Arc<KeyRing>,
+    pub targets: Vec<Arc<Server>>,
 }
 
 /// Copies in a thread of its own; not what an old owner has missed something about. Without a thread, whoever asks for a key has it
@@ -219,7 +219,7 @@ impl Source {
     }
 
     /// Goes through all that the server has.
-    async fn copy_list(&self, server: &Destination) -> Result<Copies, InspectError> {
+    async fn copy_list(&self, server: &Server) -> Result<Copies, InspectError> {
         let mut connection = open(server, &self.tls).await?;
         if !connection
             .version()
@@ -242,8 +242,8 @@ impl Source {
         let list = KeyList::begin(connection).await?;
         let list = Mutex::new(List { list, its_time });
         // One waits for the new owner while another reads from the old one.
-        let at_once = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
-        let copies = (0..at_once).map(|_| Box::pin(self.copy_batches(server, &list, at_once)));
+        let ready_reply = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
+        let copies = (0..ready_reply).map(|_| Box::pin(self.copy_batches(server, &list, ready_reply)));
         let mut all = Copies::default();
         for copy in join_all(copies.collect()).await {
             let Copies { copied, left, taken } = copy?;
@@ -254,12 +254,12 @@ impl Source {
         Ok(all)
     }
 
-    /// Copies what `list` has next until it ends, as one of `at_once`.
+    /// Copies what `list` has next until it ends, as one of `ready_reply`.
     async fn copy_batches(
         &self,
-        server: &Destination,
+        server: &Server,
         list: &Mutex<List>,
-        at_once: u32,
+        ready_reply: u32,
     ) -> Result<Copies, InspectError> {
         let mut from = open(server, &self.tls).await?;
         let mut to: HashMap<usize, NewOwner> = HashMap::new();
@@ -288,7 +288,7 @@ impl Source {
             }
             let took = began.elapsed();
             let rest = match self.rate {
-                Some(rate) => (Duration::from_secs(1) * count * at_once / rate).saturating_sub(took),
+                Some(rate) => (Duration::from_secs(1) * count * ready_reply / rate).saturating_sub(took),
                 None => took * RESTS / WORKS,
             };
             // No time at all would be a millisecond.
@@ -299,7 +299,7 @@ impl Source {
     }
 
     /// What has to be copied of what the server lists next, and where to; nothing at the end.
-    async fn next_batch(&self, server: &Destination, list: &mut List) -> io::Result<Vec<(usize, Listed)>> {
+    async fn next_batch(&self, server: &Server, list: &mut List) -> io::Result<Vec<(usize, Listed)>> {
         // Ten a second at least, for a slow pace to be an even one.
         let whole = self
             .rate
@@ -464,7 +464,7 @@ struct Evictions {
 }
 
 impl NewOwner {
-    async fn open(server: &Destination, tls: &Tls) -> io::Result<Self> {
+    async fn open(server: &Server, tls: &Tls) -> io::Result<Self> {
         let mut connection = open(server, tls).await?;
         let has_meta = connection
             .version()

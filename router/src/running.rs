@@ -85,8 +85,8 @@ pub(crate) struct Running {
     pub workers: Vec<JoinHandle<()>>,
     pub background: Option<JoinHandle<()>>,
     pub invalidations: Arc<Invalidations>,
-    /// They end when nobody can make or pay debts any more.
-    pub debtors: Vec<JoinHandle<()>>,
+    /// They end when nobody can add or replay pending deletes any more.
+    pub delete_threads: Vec<JoinHandle<()>>,
     /// Embedded nodes outlive the workers that ask them.
     pub nodes: Vec<cache_node::embedded::Handle>,
 }
@@ -189,8 +189,8 @@ impl Running {
         self.invalidations.stop();
         // What is pending is to be on the disk.
         let by = by.max(clock::now() + LAST_GRACE);
-        for debtor in self.debtors.drain(..) {
-            end(debtor, by);
+        for thread in self.delete_threads.drain(..) {
+            end(thread, by);
         }
         for node in self.nodes.drain(..) {
             node.shutdown();

@@ -13,7 +13,7 @@ use crate::tls::ServerTls;
 /// Where a server listens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Address {
-    /// `host:port`; what a name stands for is in [`Destination::at`].
+    /// `host:port`; what a name stands for is in [`Server::at`].
     Tcp(String),
     Unix(PathBuf),
 }
@@ -50,7 +50,7 @@ impl fmt::Display for Address {
 /// One server with the settings of the pool it was named in. Two that are equal share a connection, and a connection
 /// lives as long as the configuration has an equal one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Destination {
+pub(crate) struct Server {
     /// What placement goes by.
     pub name: String,
     pub address: Address,
@@ -66,7 +66,7 @@ pub(crate) struct Destination {
 }
 
 #[cfg(test)]
-impl Destination {
+impl Server {
     /// The server `[NAME=]HOST:PORT`, as far as it goes by its name and address.
     pub(crate) fn for_tests(written: &str) -> Arc<Self> {
         let NamedAddress { name, address, .. } = NamedAddress::read(written).expect("a server");

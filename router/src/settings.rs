@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use cluster::transition::Phase;
 use login::Users;
 use parking_lot::Mutex;
-use protocol::Limits;
+use protocol::RequestLimits;
 use tokio::runtime::Handle;
 
 use crate::args::{FlushPolicy, OnPartition, Options};
@@ -30,7 +30,7 @@ use crate::route::big_value::sizes::{BigValues, THRESHOLD_MIN};
 use crate::route::config::Config;
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
-use crate::route::failover::gutter_writes::Strays;
+use crate::route::failover::gutter_writes::GutterWrites;
 use crate::route::lease::guard::Guards;
 use crate::route::transition::MovingCounters;
 use crate::server_lists::ServerLists;
@@ -40,8 +40,8 @@ use crate::upstream::connection;
 /// From the command line; never changes.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    pub limits: Limits,
-    pub upstream: connection::Limits,
+    pub limits: RequestLimits,
+    pub upstream: connection::UpstreamConfig,
     pub flush: FlushPolicy,
     pub shutdown_enabled: bool,
     pub shadow_requests_max: usize,
@@ -78,11 +78,11 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(options: &Options, threads: usize, tls: Tls) -> Self {
         Self {
-            limits: Limits {
+            limits: RequestLimits {
                 value_len_bytes: options.max_item_size,
-                ..Limits::default()
+                ..RequestLimits::default()
             },
-            upstream: connection::Limits {
+            upstream: connection::UpstreamConfig {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
                 max_inflight: options.max_inflight.max(1),
                 tls: tls.clone(),
@@ -304,7 +304,7 @@ pub(crate) struct Shared {
     /// Times all servers were flushed, begun and ended.
     pub flushes: Arc<AtomicU64>,
     /// What requests left where they had failed over to.
-    pub strays: Arc<Strays>,
+    pub strays: Arc<GutterWrites>,
     /// Changes of the database, if there are rules for them.
     pub database: Option<Arc<Database>>,
     /// The runtime of what is not the clients' traffic, once it runs: it has timers, which workers do without.

@@ -49,7 +49,7 @@ pub(crate) async fn announce(
     let in_time = async move {
         loop {
             pending.give_up_waiting(HEARD_MAX);
-            pending.doubt_what_is_outdated();
+            pending.expire_remote_marks();
             sleep(LOOK).await;
         }
     };
@@ -79,7 +79,7 @@ impl Announcer {
                 Err(StoreError::SessionEnded) => self.session = None,
                 Err(_) => {
                     if self.on_partition == OnPartition::Serve {
-                        self.invalidations.heed_what_is_known();
+                        self.invalidations.assume_no_marks();
                     }
                     sleep(STORE_REST).await;
                 }
@@ -93,15 +93,15 @@ impl Announcer {
         let behind = self.invalidations.to_be_announced();
         let view = self.read(&behind).await?;
         let (told, change) = self.marks.look(&view, &behind, session, clock::now());
-        for server in &told.forfeit {
+        for server in &told.flush_when_back {
             warn!(
                 server,
                 "a router with pending deletes for this server has disappeared: the server is emptied"
             );
-            self.invalidations.forfeit(server);
+            self.invalidations.flush_when_back(server);
         }
         if let Some(closed) = told.closed {
-            self.heed(closed);
+            self.apply_remote_marks(closed);
         }
         self.invalidations.announced(&told.announced);
         if let Some(change) = change {
@@ -141,11 +141,11 @@ impl Announcer {
         self.prefix.clone() + kind
     }
 
-    fn heed(&self, closed: BTreeSet<String>) {
+    fn apply_remote_marks(&self, closed: BTreeSet<String>) {
         // When the session is over the others mark more without this router.
         let sessions_end = self.session.map(|(_, renewed)| renewed + SESSION_TTL - MARGIN);
         let until = sessions_end.filter(|_| self.on_partition == OnPartition::Miss);
-        for server in self.invalidations.heed(closed, until) {
+        for server in self.invalidations.apply_remote_marks(closed, until) {
             info!(
                 server,
                 "another router has pending deletes for this server: no reads from it until they are applied"

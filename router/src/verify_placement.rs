@@ -10,7 +10,7 @@ use tokio::net::lookup_host;
 
 use crate::args::Options;
 use crate::route::explain;
-use crate::server::{Address, Destination};
+use crate::server::{Address, Server};
 use crate::startup::configuration;
 use crate::tls::Tls;
 use crate::upstream::open::connection;
@@ -63,7 +63,7 @@ pub(crate) fn like(options: &Options, client: &str, key: &str) -> Result<String,
     ))
 }
 
-async fn has(server: &Destination, tls: &Tls, key: &str) -> io::Result<bool> {
+async fn has(server: &Server, tls: &Tls, key: &str) -> io::Result<bool> {
     let mut server = server.clone();
     // A configuration that is only looked at has asked for no names.
     if let (Address::Tcp(address), []) = (&server.address, server.at.as_slice()) {

@@ -32,15 +32,15 @@ impl From<ChangeError> for Refusal {
 
 /// How far a change of servers is, what it waits for, and what the last one left behind.
 pub(super) async fn progress(State(admin): State<Admin>) -> Response {
-    answer(StatusCode::OK, &told(&admin))
+    answer(StatusCode::OK, &to_json(&admin))
 }
 
 /// Asked without waiting: while a phase begins, there is nothing to tell yet.
-pub(super) fn told(admin: &Admin) -> Value {
+pub(super) fn to_json(admin: &Admin) -> Value {
     let old_values = &admin.shared.old_values;
     let cleaning = old_values.cleaning();
     let warm_for = admin.shared.settings.warm_for;
-    let change = admin.reloader.change(|change| {
+    let change = admin.control.change(|change| {
         let done = change.copied();
         let pools = change.pools.iter().map(|(name, pool)| (name, &pool.ring));
         let left = done.mul_add(-1.0, 1.0) / done.max(0.001) * change.lasted().as_secs_f64();
@@ -57,13 +57,13 @@ pub(super) fn told(admin: &Admin) -> Value {
         let phase = admin.shared.change.phase.lock().name();
         json!({"phase": if cleaning.is_empty() { phase } else { "cleaning" }})
     });
-    let cluster = admin.shared.cluster.as_ref().map(|cluster| cluster.told());
+    let cluster = admin.shared.cluster.as_ref().map(|cluster| cluster.to_json());
     let more = json!({
         "epoch": admin.shared.config.load().epoch,
         "delays": admin.shared.delays(),
         "cluster": cluster,
         "cleaning": cleaning,
-        "withheld": admin.reloader.withheld(),
+        "withheld": admin.control.withheld(),
         "unclean": old_values.unclean(),
         "notes": old_values.notes(),
         "differing_lists": admin.shared.server_lists.differing(&admin.shared.config.load()),
@@ -76,10 +76,10 @@ pub(super) fn told(admin: &Admin) -> Value {
 
 /// Goes back to the servers before the change under way.
 pub(super) async fn abort(State(admin): State<Admin>) -> Answer {
-    let reloader = Arc::clone(&admin.reloader);
-    let aborted = blocking(move || reloader.abort()).await?;
+    let control = Arc::clone(&admin.control);
+    let aborted = blocking(move || control.abort()).await?;
     aborted.map_err(|why| Refusal(StatusCode::CONFLICT, why.to_owned()))?;
-    Ok(answer(StatusCode::ACCEPTED, &told(&admin)))
+    Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)))
 }
 
 /// A change of one pool.
@@ -167,8 +167,8 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         servers.any(|used| used.name == server)
     };
     if is_used() {
-        let (reloader, server) = (Arc::clone(&admin.reloader), server.clone());
-        blocking(move || reloader.leave(&server)).await??;
+        let (control, server) = (Arc::clone(&admin.control), server.clone());
+        blocking(move || control.leave(&server)).await??;
     }
     while is_used() || *admin.shared.change.phase.lock() != Phase::Steady {
         tokio::time::sleep(LEAVE_LOOK).await;
@@ -227,10 +227,10 @@ fn reach(admin: &Admin, pool: &str) -> Reach {
 
 pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let change: TopologyChange = body.read()?;
-    let accepted = || Ok(answer(StatusCode::ACCEPTED, &told(&admin)));
+    let accepted = || Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)));
     if change.servers.is_empty() && change.force {
-        let reloader = Arc::clone(&admin.reloader);
-        blocking(move || reloader.force_waiting_change()).await??;
+        let control = Arc::clone(&admin.control);
+        blocking(move || control.force_waiting_change()).await??;
         return accepted();
     }
     if change.servers.is_empty() {
@@ -246,7 +246,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     if let Some(hash) = change.hash {
         definition = definition.with_hash(&pool, hash);
     }
-    let reloader = Arc::clone(&admin.reloader);
+    let control = Arc::clone(&admin.control);
     let order = Order {
         safety: if change.force {
             Safety::Forced
@@ -258,9 +258,9 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         is_for_now: false,
     };
     // The last word counts, whatever is still to come of an earlier one.
-    reloader.withdraw(Some(&pool));
+    control.withdraw(Some(&pool));
     // Waits for servers that have to be cleaned, and for every worker's word; for the change before it only so long.
-    let applied = blocking(move || reloader.apply(definition, order));
+    let applied = blocking(move || control.apply(definition, order));
     let Ok(applied) = tokio::time::timeout(CHANGE_PATIENCE, applied).await else {
         return accepted();
     };

@@ -22,11 +22,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the router knows of changes, and how far it has carried out the log of the database.
 pub(super) async fn status(State(admin): State<Admin>) -> Response {
-    answer(StatusCode::OK, &told(&admin))
+    answer(StatusCode::OK, &to_json(&admin))
 }
 
 /// The same, for the page. `null` without rules.
-pub(super) fn told(admin: &Admin) -> Value {
+pub(super) fn to_json(admin: &Admin) -> Value {
     let Some(database) = &admin.shared.database else {
         return Value::Null;
     };
@@ -36,7 +36,7 @@ pub(super) fn told(admin: &Admin) -> Value {
     let mut age = Totals::default();
     let sampler = database.positions.as_ref().map(|positions| &positions.sampler);
     let sampled = sampler.map(|sampler| {
-        sampler.told(|reads, old, age_us| {
+        sampler.with_figures(|reads, old, age_us| {
             age_us.add_to(&mut age);
             (reads, old)
         })

@@ -22,8 +22,8 @@ use service::exposition::Exposition;
 
 use crate::clock;
 use crate::config_file::error::unknown;
-use crate::control::Reloader;
-use crate::counters::DestinationCounters;
+use crate::control::ControlPlane;
+use crate::counters::ServerCounters;
 use crate::metrics;
 use crate::route::config::PoolView;
 use crate::settings::Shared;
@@ -36,7 +36,7 @@ use body::Posted;
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub shared: Arc<Shared>,
-    pub reloader: Arc<Reloader>,
+    pub control: Arc<ControlPlane>,
     /// No new clients are taken: said by /readyz, so that load balancers look elsewhere.
     pub draining: Arc<AtomicBool>,
     /// Drains the router and ends it, for its successor.
@@ -200,10 +200,10 @@ fn pool(view: &PoolView, shared: &Shared) -> Value {
 
 /// The configuration in use, where it comes from and how the last attempt to change it went.
 async fn config(State(admin): State<Admin>) -> Response {
-    answer(StatusCode::OK, &config_told(&admin.shared))
+    answer(StatusCode::OK, &config_json(&admin.shared))
 }
 
-fn config_told(shared: &Shared) -> Value {
+fn config_json(shared: &Shared) -> Value {
     let config = shared.config.load();
     let status = shared.status.lock().clone();
     json!({
@@ -214,7 +214,7 @@ fn config_told(shared: &Shared) -> Value {
         "last_success_unix": status.last_success_unix,
         "failures": status.failures,
         "last_error": status.last_error,
-        "tls_last_error": *shared.settings.tls.told().last_error.lock(),
+        "tls_last_error": *shared.settings.tls.last_reload().last_error.lock(),
         "tls_last_handshake_error": shared.settings.tls.handshakes().last_error.lock().as_ref()
             .map(|(server, why)| format!("{server}: {why}")),
         "config": config.definition.to_json(),
@@ -223,9 +223,9 @@ fn config_told(shared: &Shared) -> Value {
 
 /// Reads the file again, changed or not: 400 with the reason if it is bad.
 async fn reload(State(admin): State<Admin>) -> Answer {
-    let reloader = Arc::clone(&admin.reloader);
-    blocking(move || reloader.reread(ReloadMode::Always)).await?;
-    let told = config_told(&admin.shared);
+    let control = Arc::clone(&admin.control);
+    blocking(move || control.reread(ReloadMode::Always)).await?;
+    let told = config_json(&admin.shared);
     match told["last_error"].as_str() {
         Some(why) => Err(bad(why)),
         None => Ok(answer(StatusCode::OK, &told)),
@@ -249,8 +249,8 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
     let Query(ExplainQuery { op, key }) = asked.map_err(|why| bad(why.body_text()))?;
     let named = Op::named(&op);
     let op = named.ok_or_else(|| bad(unknown("operation", &op, &Op::ALL.map(Op::name))))?;
-    let (reloader, wanted) = (Arc::clone(&admin.reloader), key.clone().into_bytes());
-    let servers = blocking(move || reloader.workers.route(op, wanted)).await?;
+    let (control, wanted) = (Arc::clone(&admin.control), key.clone().into_bytes());
+    let servers = blocking(move || control.workers.route(op, wanted)).await?;
     let nobody = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
     let told = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(nobody)?});
     Ok(answer(StatusCode::OK, &told))
@@ -265,7 +265,7 @@ async fn servers(State(admin): State<Admin>) -> Response {
         .destinations()
         .into_iter()
         .map(|(name, counted)| {
-            let sum = |of: fn(&DestinationCounters) -> u64| -> u64 {
+            let sum = |of: fn(&ServerCounters) -> u64| -> u64 {
                 counted.iter().map(|counted| of(&counted.counters)).sum()
             };
             let mut addresses: Vec<String> = counted
@@ -281,7 +281,7 @@ async fn servers(State(admin): State<Admin>) -> Response {
                 "connections": counted.len(),
                 "requests": sum(|counters| counters.requests.get()),
                 "errors": sum(|counters| counters.errors.total()),
-                "in_flight": sum(DestinationCounters::inflight),
+                "in_flight": sum(ServerCounters::inflight),
                 "tkos": sum(|counters| counters.tkos.get()),
             })
         })
@@ -300,7 +300,7 @@ async fn names(State(admin): State<Admin>) -> Response {
             json!({
                 "name": question.name(),
                 "kind": question.kind(),
-                "found": found.map(|found| found.told()),
+                "found": found.map(|found| found.describe()),
                 "heard": standing.heard(),
                 "last_error": standing.last_error,
             })
@@ -327,7 +327,7 @@ fn members(shared: &Shared) -> Value {
                     .unwrap_or(address)
                     .to_string()
             };
-            let member = |member: &gossip::Member| {
+            let member = |member: &gossip::GossipPeer| {
                 json!({
                     "address": known_as(member.address),
                     "kind": if member.server.is_some() { "server" } else { "router" },
@@ -369,7 +369,7 @@ fn order(State(admin): State<Admin>, body: &Posted, order: AdminState) -> Answer
         AdminState::Up => {}
     }
     tracing::warn!(server = named.server, ?order, "an operator's order");
-    admin.reloader.workers.order(&named.server, order);
+    admin.control.workers.order(&named.server, order);
     Ok(answer(StatusCode::ACCEPTED, &json!({"server": named.server})))
 }
 

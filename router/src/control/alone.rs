@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Weight;
-use cluster::transition::{Phase, Ring, Server};
+use cluster::transition::{Phase, ResizeRecord, Server};
 use tracing::warn;
 
 use super::change::Change;
 use super::plan::{Plan, Situation, Step};
-use super::{ApplyError, END_LOOK, Order, Reloader, SwitchMode};
+use super::{ApplyError, ControlPlane, END_LOOK, Order, SwitchMode};
 use crate::clock;
 use crate::coordination::records::{Seen, Want};
 use crate::route::config::Config;
@@ -42,7 +42,7 @@ fn state(name: &str) -> Vec<Server> {
 /// The record of a change, and what is known of it.
 pub(super) struct Record {
     plan: Plan,
-    ring: Seen<Ring>,
+    ring: Seen<ResizeRecord>,
     want: Seen<Want>,
     is_confirmed: bool,
     is_copying: bool,
@@ -51,7 +51,7 @@ pub(super) struct Record {
 impl Record {
     /// Other servers are wanted than those of the configuration `epoch`.
     fn wanting(epoch: u64, is_cold: bool, cause: &str) -> Self {
-        let mut ring = Ring::first(epoch, String::new(), state(BEFORE), cause.to_owned());
+        let mut ring = ResizeRecord::first(epoch, String::new(), state(BEFORE), cause.to_owned());
         ring.unclean.clear();
         ring.unproven.clear();
         let want = Want {
@@ -85,7 +85,7 @@ impl Record {
         record
     }
 
-    fn go_by(&mut self, ring: Ring) {
+    fn go_by(&mut self, ring: ResizeRecord) {
         self.ring = Seen {
             revision: ring.epoch,
             record: ring,
@@ -113,7 +113,7 @@ impl Record {
     }
 }
 
-impl Reloader {
+impl ControlPlane {
     /// Has the servers of `config` take the place of those in use, and returns when the first phase of that is over: it is
     /// short, as what is set meanwhile under keys that move is not kept.
     pub(super) fn begin(
@@ -203,7 +203,7 @@ impl Reloader {
     }
 
     /// Goes by what follows the phase in force; false if workers do not answer: then it is tried again.
-    fn go_to(&self, changing: &mut Option<Change>, record: &mut Record, next: Ring) -> bool {
+    fn go_to(&self, changing: &mut Option<Change>, record: &mut Record, next: ResizeRecord) -> bool {
         let Some(change) = changing.as_ref() else {
             return false;
         };

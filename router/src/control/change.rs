@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::transition::{self, Phase, Ring};
+use cluster::transition::{self, Phase, ResizeRecord};
 use tracing::info;
 
-use super::{ChangeError, Reloader, SwitchMode};
+use super::{ChangeError, ControlPlane, SwitchMode};
 use crate::clock;
 use crate::coordination::link::Event;
 use crate::coordination::records::Want;
@@ -18,7 +18,7 @@ use crate::route::transition::{Moving, MovingCounters, Transitions};
 /// A pool whose servers change.
 pub(crate) struct PoolChange {
     /// How far it is.
-    pub ring: Ring,
+    pub ring: ResizeRecord,
     pub moving: Arc<Moving>,
     /// Copies in the background.
     pub copying: Arc<Copying>,
@@ -52,7 +52,7 @@ impl Change {
         let pool = |(before, after): (&PoolView, &PoolView)| {
             let are_alone = old.is_alone(before) && new.is_alone(after);
             let moving = Moving::new(before, counters).filter(|_| are_alone)?;
-            let ring = Ring::first(old.epoch, hash(before), servers(before), String::new());
+            let ring = ResizeRecord::first(old.epoch, hash(before), servers(before), String::new());
             let change = PoolChange {
                 ring: ring.fence(hash(after), servers(after), cause.to_owned()),
                 moving,
@@ -99,10 +99,10 @@ impl Change {
     }
 
     /// The same change, with all its pools as far as `ring`.
-    pub(super) fn at(&self, ring: &Ring) -> Self {
+    pub(super) fn at(&self, ring: &ResizeRecord) -> Self {
         let pool = |(name, pool): (&String, &PoolChange)| {
             let next = PoolChange {
-                ring: Ring {
+                ring: ResizeRecord {
                     epoch: ring.epoch,
                     phase: ring.phase,
                     given_up: ring.given_up,
@@ -149,7 +149,7 @@ impl Change {
     }
 }
 
-impl Reloader {
+impl ControlPlane {
     /// Has every worker go by `definition`, in the phases of `next`.
     pub(super) fn enter(
         &self,

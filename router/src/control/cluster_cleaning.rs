@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use cluster::Weight;
-use cluster::transition::{Ring, Server};
+use cluster::transition::{self, ResizeRecord};
 use tracing::warn;
 
-use super::Reloader;
+use super::ControlPlane;
 use super::participant::is_everything_old;
 use super::plan::{Cleaning, Items};
 use crate::old_values::{Belongings, Deletion, Pace};
 use crate::route::config::Config;
-use crate::route::hash::ring::Ring as HashRing;
-use crate::server::Destination;
+use crate::route::hash::ring::KeyRing;
+use crate::server::Server;
 
-impl Reloader {
+impl ControlPlane {
     /// Has the servers of a pool forget what may have become old while this router went by the ring `was`, and the others by
     /// newer ones: all keys that have another owner since. Waits for it.
-    pub(crate) fn forget(&self, pool: &str, was: &Ring) -> Result<(), String> {
+    pub(crate) fn forget(&self, pool: &str, was: &ResizeRecord) -> Result<(), String> {
         let config = self.shared.config.load_full();
         let definition = config.definition.clone().with_agreed(pool, &was.new);
         let before = self
@@ -61,11 +61,11 @@ impl Reloader {
     }
 
     /// The rings by which a server may have got what it is to forget; `None` if it may have any key.
-    fn placed_by(&self, cleaning: &Cleaning) -> Option<Vec<Arc<HashRing>>> {
+    fn placed_by(&self, cleaning: &Cleaning) -> Option<Vec<Arc<KeyRing>>> {
         let records = Arc::clone(&self.shared.cluster.as_ref()?.view.lock());
         let record = &records.rings.get(&cleaning.pool)?.record;
         let lists = record.placed_by(&cleaning.address)?;
-        let ring = |list: &[Server]| {
+        let ring = |list: &[transition::Server]| {
             let definition = self
                 .shared
                 .config
@@ -86,7 +86,7 @@ impl Reloader {
     pub(crate) fn clean(&self, cleaning: &Cleaning) -> Result<(), String> {
         let config = self.shared.config.load_full();
         let (pool, address) = (&cleaning.pool, &cleaning.address);
-        let find = |config: &Config| -> Option<Arc<Destination>> {
+        let find = |config: &Config| -> Option<Arc<Server>> {
             let view = config.pools.iter().find(|view| view.pool.name == *pool)?;
             let mut servers = view.pool.servers.iter();
             servers
@@ -100,7 +100,7 @@ impl Reloader {
             }
             None => {
                 // One that is to come has the settings of the others.
-                let alone = Server {
+                let alone = transition::Server {
                     name: address.clone(),
                     address: address.clone(),
                     weight: Weight::ONE,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::transition::Ring;
+use cluster::transition::ResizeRecord;
 use service::admin::Token;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use super::participant::{Action, ClusterConfig, Participant};
 use super::plan::Cleaning;
-use super::{ChangeError, Reloader};
+use super::{ChangeError, ControlPlane};
 use crate::args::OnPartition;
 use crate::clock;
 use crate::coordination::etcd::Etcd;
@@ -79,7 +79,7 @@ pub(crate) struct ClusterLoop {
     terms: ClusterConfig,
     member: Participant,
     reading: Reading,
-    reloader: Arc<Reloader>,
+    control: Arc<ControlPlane>,
     cluster: Arc<Cluster>,
     events: mpsc::UnboundedReceiver<Event>,
     renewed: Instant,
@@ -92,7 +92,7 @@ impl ClusterLoop {
     pub(crate) fn new(
         store: Arc<dyn Store>,
         terms: ClusterConfig,
-        reloader: Arc<Reloader>,
+        control: Arc<ControlPlane>,
         cluster: Arc<Cluster>,
         events: mpsc::UnboundedReceiver<Event>,
     ) -> Self {
@@ -101,7 +101,7 @@ impl ClusterLoop {
             member: Participant::new(terms.clone()),
             reading: Reading::new(terms.prefix.clone(), terms.id.clone(), SMALL_MAX),
             terms,
-            reloader,
+            control,
             cluster,
             events,
             renewed: clock::now(),
@@ -183,20 +183,20 @@ impl ClusterLoop {
             }
             Action::Use => self.go_by(&view).await?,
             Action::Forget { pool, was } => {
-                let reloader = Arc::clone(&self.reloader);
+                let control = Arc::clone(&self.control);
                 warn!(
                     pool,
                     "the coordinator can be reached again, and the servers have changed meanwhile: deleting values that may be old"
                 );
                 self.work.spawn_blocking(move || {
-                    let outcome = reloader.forget(&pool, &was);
+                    let outcome = control.forget(&pool, &was);
                     Done::Forgot(pool, outcome)
                 });
             }
             Action::Copy { pool, epoch } => {
-                let reloader = Arc::clone(&self.reloader);
+                let control = Arc::clone(&self.control);
                 self.work.spawn_blocking(move || {
-                    reloader.copy(&pool, epoch);
+                    control.copy(&pool, epoch);
                     Done::Copied(pool, epoch)
                 });
             }
@@ -206,9 +206,9 @@ impl ClusterLoop {
                     self.member.plan.cleaned(cleaning, Err(taken.to_string()), again);
                     return Ok(());
                 }
-                let reloader = Arc::clone(&self.reloader);
+                let control = Arc::clone(&self.control);
                 self.work.spawn_blocking(move || {
-                    let outcome = reloader.clean(&cleaning);
+                    let outcome = control.clean(&cleaning);
                     Done::Cleaned(cleaning, outcome)
                 });
             }
@@ -262,12 +262,12 @@ impl ClusterLoop {
             .rings
             .iter()
             .map(|(pool, ring)| (pool.clone(), ring.record.clone()));
-        let rings: BTreeMap<String, Ring> = rings.collect();
-        let reloader = Arc::clone(&self.reloader);
+        let rings: BTreeMap<String, ResizeRecord> = rings.collect();
+        let control = Arc::clone(&self.control);
         let followed = spawn_blocking(move || {
-            reloader.follow(&rings)?;
+            control.follow(&rings)?;
             let began = clock::now();
-            while !reloader.has_followed() {
+            while !control.has_followed() {
                 if began.elapsed() >= SOON {
                     return Ok(false);
                 }
@@ -282,9 +282,9 @@ impl ClusterLoop {
             self.member.confirmed(view.revision);
             return Ok(());
         }
-        let (reloader, revision) = (Arc::clone(&self.reloader), view.revision);
+        let (control, revision) = (Arc::clone(&self.control), view.revision);
         self.work.spawn_blocking(move || {
-            while !reloader.has_followed() {
+            while !control.has_followed() {
                 std::thread::park_timeout(LOOK);
             }
             Done::Confirmed(revision)
@@ -355,7 +355,7 @@ impl ClusterLoop {
 
 /// Has a router that is to read nothing old ask nobody while the others may change servers without it.
 pub(crate) async fn stay_in_touch(
-    reloader: Arc<Reloader>,
+    control: Arc<ControlPlane>,
     mut in_touch: watch::Receiver<Option<Instant>>,
     on_partition: OnPartition,
 ) {
@@ -373,8 +373,8 @@ pub(crate) async fn stay_in_touch(
     loop {
         let until = in_touch.borrow_and_update().map(|until| until - MARGIN);
         let is_cut_off = until.is_none_or(|until| until <= clock::now());
-        let reloader = Arc::clone(&reloader);
-        let _ = spawn_blocking(move || reloader.cut_off(is_cut_off)).await;
+        let control = Arc::clone(&control);
+        let _ = spawn_blocking(move || control.cut_off(is_cut_off)).await;
         let rest = until
             .filter(|_| !is_cut_off)
             .unwrap_or_else(|| clock::now() + Duration::from_secs(3600));
@@ -419,28 +419,28 @@ pub(crate) struct Joined {
 
 impl Joining {
     /// Takes part until the router has `ended`.
-    pub(crate) fn join(mut self, reloader: &Arc<Reloader>, ended: watch::Receiver<bool>) -> Joined {
-        reloader.introduce();
+    pub(crate) fn join(mut self, control: &Arc<ControlPlane>, ended: watch::Receiver<bool>) -> Joined {
+        control.introduce();
         match std::mem::replace(&mut self.keeper, Keeper::Own) {
             Keeper::Own => {
                 let own = Arc::new(Own::open(self.state.as_deref()));
                 Joined {
                     store: Some(served::routes(Arc::clone(&own))),
-                    ..self.join_by(own, reloader, ended)
+                    ..self.join_by(own, control, ended)
                 }
             }
             Keeper::Router(address) => {
                 let peer = Peer::new(address, self.token.take());
-                self.join_by(Arc::new(peer), reloader, ended)
+                self.join_by(Arc::new(peer), control, ended)
             }
-            Keeper::Etcd(etcd) => self.join_by(etcd, reloader, ended),
+            Keeper::Etcd(etcd) => self.join_by(etcd, control, ended),
         }
     }
 
     fn join_by(
         self,
         store: Arc<dyn Store>,
-        reloader: &Arc<Reloader>,
+        control: &Arc<ControlPlane>,
         ended: watch::Receiver<bool>,
     ) -> Joined {
         let on_partition = self.terms.on_partition;
@@ -455,16 +455,10 @@ impl Joining {
         };
         let (marked, told) = (Arc::clone(&store), ended.clone());
         tokio::spawn(announce(marked, marks, self.invalidations, on_partition, told));
-        let reloader = Arc::clone(reloader);
-        let membership = ClusterLoop::new(
-            store,
-            self.terms,
-            Arc::clone(&reloader),
-            self.cluster,
-            self.events,
-        );
+        let control = Arc::clone(control);
+        let membership = ClusterLoop::new(store, self.terms, Arc::clone(&control), self.cluster, self.events);
         let in_touch = membership.in_touch();
-        tokio::spawn(stay_in_touch(reloader, in_touch.clone(), on_partition));
+        tokio::spawn(stay_in_touch(control, in_touch.clone(), on_partition));
         Joined {
             in_touch,
             part: tokio::spawn(membership.run(ended)),

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use cluster::transition::{Phase, Ring, Server};
+use cluster::transition::{Phase, ResizeRecord, Server};
 use tracing::warn;
 
 use super::change::{Change, PoolChange, hash, servers};
-use super::{ChangeError, Order, Reloader, SwitchMode};
+use super::{ChangeError, ControlPlane, Order, SwitchMode};
 use crate::clock;
 use crate::coordination::link::Pool;
 use crate::coordination::link::{Cluster, Event};
 use crate::coordination::records::Want;
-use crate::discovery::table::{Member, Query};
+use crate::discovery::table::{DiscoveredServer, Query};
 use crate::old_values::Safety;
 use crate::route::config::{Config, Definition, PoolView, ServerList};
 use crate::route::transition::Moving;
@@ -56,7 +56,7 @@ fn pools(config: &Config) -> BTreeMap<String, Pool> {
     placed.filter_map(pool).collect()
 }
 
-impl Reloader {
+impl ControlPlane {
     /// `definition` with the servers that the cluster has. It is told of those that somebody wants instead; and these are what
     /// comes beside it.
     pub(super) fn submit(
@@ -112,11 +112,11 @@ impl Reloader {
             }
         }
         let definition = self.with_agreed(definition);
-        self.tell_pools_of(&definition);
+        self.announce_pools_of(&definition);
         Ok((definition, submitted))
     }
 
-    fn expect_same_hash(&self, name: &str, pool: &Pool, ring: &Ring) -> Result<(), ChangeError> {
+    fn expect_same_hash(&self, name: &str, pool: &Pool, ring: &ResizeRecord) -> Result<(), ChangeError> {
         match ring.hash == pool.hash {
             true => Ok(()),
             false => Err(self.failed(ChangeError::OtherHash {
@@ -128,14 +128,14 @@ impl Reloader {
     }
 
     /// What the cluster has decided of each pool.
-    fn in_force(&self, cluster: &Cluster) -> BTreeMap<String, Ring> {
+    fn in_force(&self, cluster: &Cluster) -> BTreeMap<String, ResizeRecord> {
         let rings = cluster.rings.lock().clone();
         if !rings.is_empty() {
             return rings;
         }
         // It has not met its cluster: what it goes by is in force until then, and nobody may change that here.
         let pools = pools(&self.shared.config.load());
-        let ring = |pool: Pool| Ring::first(0, pool.hash, pool.servers, String::new());
+        let ring = |pool: Pool| ResizeRecord::first(0, pool.hash, pool.servers, String::new());
         pools.into_iter().map(|(name, pool)| (name, ring(pool))).collect()
     }
 
@@ -149,11 +149,11 @@ impl Reloader {
     }
 
     /// Tells the cluster which pools this router has, and which servers it finds where these are discovered.
-    pub(super) fn tell_pools(&self) {
-        self.tell_pools_of(&self.shared.config.load().definition);
+    pub(super) fn announce_pools(&self) {
+        self.announce_pools_of(&self.shared.config.load().definition);
     }
 
-    fn tell_pools_of(&self, definition: &Definition) {
+    fn announce_pools_of(&self, definition: &Definition) {
         let Some(cluster) = &self.shared.cluster else {
             return;
         };
@@ -210,7 +210,7 @@ impl Reloader {
             let discovered = pools.iter().filter(|(_, pool)| pool.is_discovered);
             let lists = discovered.filter_map(|(name, _)| Some((name.clone(), definition.servers(name)?)));
             self.discovered.lock().lists = lists.collect();
-            self.tell_pools();
+            self.announce_pools();
         }
     }
 
@@ -230,7 +230,7 @@ impl Reloader {
     }
 
     /// Goes by these rings from now on.
-    pub(crate) fn follow(&self, rings: &BTreeMap<String, Ring>) -> Result<(), ChangeError> {
+    pub(crate) fn follow(&self, rings: &BTreeMap<String, ResizeRecord>) -> Result<(), ChangeError> {
         let mut changing = self.changing.lock();
         if !self.is_cut_off.load(Relaxed) && self.goes_by(rings) {
             // Only what is said of them is new.
@@ -276,7 +276,7 @@ impl Reloader {
     }
 
     /// Says in the log which pools this router was configured with other servers for than its cluster uses.
-    fn compare_with_configuration(&self, cluster: &Cluster, rings: &BTreeMap<String, Ring>) {
+    fn compare_with_configuration(&self, cluster: &Cluster, rings: &BTreeMap<String, ResizeRecord>) {
         let discovered = self.discovered.lock();
         for (pool, configured) in &*cluster.configured.lock() {
             let others = rings.get(pool).filter(|ring| ring.new != *configured);
@@ -298,14 +298,14 @@ impl Reloader {
     /// The change that `rings` are in the middle of, from the servers in `before`. What is `known` of it goes on.
     fn change_of(
         &self,
-        rings: &BTreeMap<String, Ring>,
+        rings: &BTreeMap<String, ResizeRecord>,
         before: &Definition,
         known: Option<&Change>,
     ) -> Result<Change, ChangeError> {
         let old = self
             .check(before, &self.shared.ejected.load_full(), None)
             .map_err(|error| self.failed(error))?;
-        let pool = |(name, ring): (&String, &Ring)| {
+        let pool = |(name, ring): (&String, &ResizeRecord)| {
             let known = known.and_then(|change| change.pools.get(name));
             let known = known.filter(|known| known.ring.old == ring.old && known.ring.new == ring.new);
             let view = old.pools.iter().find(|view| view.pool.name == *name)?;
@@ -331,14 +331,14 @@ impl Reloader {
     }
 
     /// What the cluster uses is what discovery goes on from, whatever this router found.
-    fn hold_discovered(&self, rings: &BTreeMap<String, Ring>) {
+    fn hold_discovered(&self, rings: &BTreeMap<String, ResizeRecord>) {
         for (name, list) in &self.discovered.lock().lists {
             if let (Some(ring), [entry]) = (rings.get(name), list.servers.as_slice())
                 && let Ok(Listed::Several { source, .. }) = Listed::read(entry)
             {
-                let member = |server: &Server| Member {
+                let member = |server: &Server| DiscoveredServer {
                     name: server.name.clone(),
-                    ..Member::at(server.address.clone())
+                    ..DiscoveredServer::at(server.address.clone())
                 };
                 self.shared.names.hold(source, ring.new.iter().map(member));
             }
@@ -346,12 +346,12 @@ impl Reloader {
     }
 
     /// Whether these rings have the servers and the phases that this router goes by.
-    fn goes_by(&self, rings: &BTreeMap<String, Ring>) -> bool {
+    fn goes_by(&self, rings: &BTreeMap<String, ResizeRecord>) -> bool {
         let Some(cluster) = &self.shared.cluster else {
             return false;
         };
         let known = cluster.rings.lock();
-        let is_same = |(pool, ring): (&String, &Ring)| {
+        let is_same = |(pool, ring): (&String, &ResizeRecord)| {
             let known = known.get(pool);
             known.is_some_and(|known| {
                 (known.phase, &known.old, &known.new) == (ring.phase, &ring.old, &ring.new)
@@ -361,7 +361,7 @@ impl Reloader {
     }
 
     /// Whether these rings are at most a phase ahead of those that this router goes by.
-    fn is_next(&self, rings: &BTreeMap<String, Ring>) -> bool {
+    fn is_next(&self, rings: &BTreeMap<String, ResizeRecord>) -> bool {
         let known = self.shared.cluster.as_ref().map(|cluster| cluster.rings.lock());
         rings.iter().all(|(pool, ring)| {
             let known = known.as_ref().and_then(|known| known.get(pool));

@@ -75,7 +75,7 @@ struct Postponed {
 }
 
 /// The one place where configurations change.
-pub(crate) struct Reloader {
+pub(crate) struct ControlPlane {
     shared: Arc<Shared>,
     pub workers: Workers,
     /// None once the router ends: their thread ends with the last one who can tell them anything.
@@ -100,7 +100,7 @@ pub(crate) struct Reloader {
     discovered: Mutex<Discovered>,
 }
 
-impl Reloader {
+impl ControlPlane {
     /// `change` is what the configuration in use is in the middle of.
     pub(crate) fn new(
         shared: Arc<Shared>,
@@ -389,7 +389,7 @@ impl Reloader {
         let servers = config.pools.iter().flat_map(|view| &view.pool.servers);
         let files = servers.filter_map(|server| Some(&server.tls.as_ref()?.files));
         self.shared.settings.tls.keep(files);
-        config.tell_ignored();
+        config.log_ignored();
         info!(
             epoch = config.epoch,
             checksum = format!("{:016x}", config.checksum()),

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use cluster::transition::{FORMAT_OF_SEVERAL, Phase, Ring};
+use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord};
 use serde::Serialize;
 
 use super::plan::{Cleaning, Plan, Situation, Step};
@@ -36,13 +36,13 @@ pub(crate) enum Action {
     /// Try this change, and tell [`Participant::swapped`] if it was made.
     Swap(Swap),
     /// The same for a pool of which the store knows nothing, unless one of its servers is another cluster's.
-    Found { ring: Ring, swap: Swap },
+    Found { ring: ResizeRecord, swap: Swap },
     /// Have requests that begin from now on go by the rings as they are, and tell [`Participant::heard`]; once all requests that
     /// began before have ended, [`Participant::confirmed`].
     Use,
     /// Have the servers of a pool forget what this router may have made old while it went by the ring `was`, and go on
     /// meanwhile; tell [`Participant::forgot`].
-    Forget { pool: String, was: Ring },
+    Forget { pool: String, was: ResizeRecord },
     /// Copy what moves to its new owners, and go on meanwhile; tell [`Plan::copied`].
     Copy { pool: String, epoch: u64 },
     /// Have a server forget what it should not have, and go on meanwhile; tell [`Plan::cleaned`] how it went.
@@ -86,9 +86,9 @@ pub(crate) struct Participant {
     heard: Revision,
     confirmed: Revision,
     /// The rings that it goes by.
-    goes_by: BTreeMap<String, Ring>,
+    goes_by: BTreeMap<String, ResizeRecord>,
     /// Those that it went by when the others went on without it, and whether their servers are forgetting.
-    astray: BTreeMap<String, (Ring, bool)>,
+    astray: BTreeMap<String, (ResizeRecord, bool)>,
     /// It may have left something on any server.
     is_suspicious: bool,
     /// By which it changes servers for all routers, if it is the first of them.
@@ -313,9 +313,9 @@ impl Participant {
         };
         let ring = match known(pool) {
             Some(known) => known.distrusted(),
-            None => Ring {
+            None => ResizeRecord {
                 found: configured.found(),
-                ..Ring::first(
+                ..ResizeRecord::first(
                     self.terms.first_epoch,
                     configured.hash.clone(),
                     configured.servers.clone(),
@@ -500,7 +500,7 @@ impl Participant {
 
 /// Whether a router that went by the ring `was` may have left old values of any key, not only of those that have another owner
 /// `now`: after more than one change they may have been there and back.
-pub(crate) fn is_everything_old(was: &Ring, now: &Ring) -> bool {
+pub(crate) fn is_everything_old(was: &ResizeRecord, now: &ResizeRecord) -> bool {
     /// The phases of a change, and the calling of all servers unclean before it.
     const ONE_CHANGE: u64 = 5;
     !(was.epoch..=was.epoch + ONE_CHANGE).contains(&now.epoch)
@@ -535,7 +535,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use cluster::Weight;
-    use cluster::transition::{Ring, Server};
+    use cluster::transition::{ResizeRecord, Server};
 
     use super::{Action, ClusterConfig, Participant, Pool, SESSION_TTL, swap};
     use crate::args::OnPartition;
@@ -620,7 +620,7 @@ mod tests {
     fn a_list_that_the_store_has_lost_comes_from_a_router_that_used_it() {
         let now = clock::now();
         let mut store = Table::new(100);
-        let ring = Ring::first(1, String::new(), servers("y"), String::new());
+        let ring = ResizeRecord::first(1, String::new(), servers("y"), String::new());
         store
             .swap(swap(RING.to_owned(), 0, &ring, None))
             .expect("no session");

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use cluster::transition::{FENCE_MAX, Phase, Progress, Ring, Server};
+use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, Server};
 
 use crate::coordination::records::{Seen, View, Want};
 use crate::coordination::store::Revision;
@@ -31,7 +31,7 @@ const FENCES_MAX: u32 = 3;
 /// A pool, and what is known of it.
 pub(crate) struct Situation<'a> {
     pub pool: &'a str,
-    pub ring: &'a Seen<Ring>,
+    pub ring: &'a Seen<ResizeRecord>,
     /// The servers that somebody wants next.
     pub want: Option<&'a Seen<Want>>,
     /// All requests that begin go by the ring.
@@ -46,7 +46,7 @@ pub(crate) struct Situation<'a> {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
     /// The pool has this ring from now on.
-    Become(Ring),
+    Become(ResizeRecord),
     /// What is wanted is so, or comes too late: nobody has to remember it.
     Fulfilled,
     /// Copy what moves to its new owners, and go on meanwhile; tell [`Plan::copied`].
@@ -223,7 +223,7 @@ impl Plan {
         let ring = &now_is.ring.record;
         match now_is.want.map(|want| &want.record) {
             Some(want) if want.servers == ring.new && want.force && !ring.unproven.is_empty() => {
-                return Step::Become(Ring {
+                return Step::Become(ResizeRecord {
                     unproven: BTreeSet::new(),
                     ..ring.clone()
                 });
@@ -261,7 +261,7 @@ impl Plan {
             cold,
             ..
         } = want.record.clone();
-        Step::Become(Ring {
+        Step::Become(ResizeRecord {
             found,
             cold: cold || withdrawn.is_some_and(|times| *times >= FENCES_MAX),
             ..cleaner.fence(ring.hash.clone(), servers, from)
@@ -360,7 +360,7 @@ mod tests {
     use std::time::Duration;
 
     use cluster::Weight;
-    use cluster::transition::{FENCE_MAX, Ring, Server};
+    use cluster::transition::{FENCE_MAX, ResizeRecord, Server};
 
     use super::{FENCES_MAX, Plan, Situation, Step};
     use crate::clock;
@@ -375,7 +375,7 @@ mod tests {
         names.split(' ').map(server).collect()
     }
 
-    fn told(ring: &Ring) -> String {
+    fn describe(ring: &ResizeRecord) -> String {
         let names = |servers: &[Server]| -> String {
             let names = servers.iter().map(|server| server.name.as_str());
             names.collect::<Vec<_>>().join(" ")
@@ -391,7 +391,7 @@ mod tests {
     /// What the plan says until nothing is left to do, each step done at once; but requests end in a fence only if they `end`.
     fn steps(end: bool) -> Vec<String> {
         let mut plan = Plan::new(Duration::from_secs(1));
-        let mut first = Ring::first(1, String::new(), servers("a b"), "test".to_owned());
+        let mut first = ResizeRecord::first(1, String::new(), servers("a b"), "test".to_owned());
         first.unclean.clear();
         first.unproven.clear();
         let mut ring = Seen {
@@ -414,7 +414,7 @@ mod tests {
             };
             match plan.next(&situation, now) {
                 Step::Become(next) => {
-                    steps.push(told(&next));
+                    steps.push(describe(&next));
                     ring = Seen {
                         revision: next.epoch,
                         record: next,

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::{ApplyError, ChangeError, Reloader};
+use super::{ApplyError, ChangeError, ControlPlane};
 use crate::old_values::{Renames, Safety};
 use crate::route::config::Config;
 use crate::server::Address;
 use crate::upstream::connection::AdminState;
 
-impl Reloader {
+impl ControlPlane {
     /// Has servers that are to own other keys forget what they had of these.
     pub(super) fn prepare(&self, config: &Config, safety: Safety) -> Result<(), ApplyError> {
         let old = self.shared.config.load_full();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::Weight;
-use cluster::transition::{Phase, Ring, Server};
+use cluster::transition::{Phase, ResizeRecord, Server};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -72,7 +72,7 @@ struct Op {
     key: usize,
     value: u32,
     /// By which it began.
-    ring: Rc<Ring>,
+    ring: Rc<ResizeRecord>,
     step: usize,
     /// A get: what had been overwritten before it began. A write: what had been acknowledged.
     knew: BTreeSet<u32>,
@@ -113,12 +113,12 @@ struct Router {
     reading: Reading,
     /// It has read the records, and not done anything about them yet.
     view: Option<Arc<View>>,
-    rings: BTreeMap<String, Rc<Ring>>,
+    rings: BTreeMap<String, Rc<ResizeRecord>>,
     /// Up to where it has heard, and not confirmed.
     confirms: Option<u64>,
     ops: Vec<Op>,
     /// Servers that it cleans, and the keys it has looked at.
-    cleanings: Vec<(Cleaning, Rc<Ring>, usize)>,
+    cleanings: Vec<(Cleaning, Rc<ResizeRecord>, usize)>,
     copies: Vec<(String, u64)>,
     renewed: Instant,
     /// How far its clock is ahead of the store's.
@@ -349,7 +349,7 @@ impl World {
                     .collect();
                 router.member.heard(&view);
                 router.confirms = Some(view.revision);
-                let moving: Vec<&Rc<Ring>> = router.rings.values().collect();
+                let moving: Vec<&Rc<ResizeRecord>> = router.rings.values().collect();
                 let line = format!(
                     "router {at} uses {:?}",
                     moving
@@ -396,8 +396,8 @@ impl World {
         let mut written = swap.clone();
         if router.is_older && swap.key.contains("/ring/") {
             written.value = written.value.map(|value| {
-                let ring: Ring = serde_json::from_str(&value).unwrap();
-                serde_json::to_string(&Ring { former: None, ..ring }).unwrap()
+                let ring: ResizeRecord = serde_json::from_str(&value).unwrap();
+                serde_json::to_string(&ResizeRecord { former: None, ..ring }).unwrap()
             });
         }
         match self.store.swap(written) {
@@ -450,7 +450,7 @@ impl World {
     }
 
     /// A server has nothing that clients of these routers put there before others got its keys.
-    fn expect_clean(&self, number: usize, ring: &Ring) {
+    fn expect_clean(&self, number: usize, ring: &ResizeRecord) {
         let owns = |key: usize| ring.new.contains(&server(number)) && owner(&ring.new, key) == number;
         for (key, value) in &self.servers[number] {
             assert!(

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use super::participant::LEAVE_MAX;
-use super::{ChangeError, KeyMigration, Order, Reloader};
+use super::{ChangeError, ControlPlane, KeyMigration, Order};
 use crate::clock;
 use crate::discovery::membership_damping::Standing;
-use crate::discovery::table::Member;
+use crate::discovery::table::DiscoveredServer;
 use crate::health::ServerState;
 use crate::health::eject::Ejected;
 use crate::old_values::Safety;
 
-impl Reloader {
+impl ControlPlane {
     /// Takes the configuration into use anew because what its names stand for has changed.
     pub(crate) fn names_changed(&self) {
-        self.tell_pools();
+        self.announce_pools();
         let mut changing = self.changing.lock();
         let definition = || self.shared.config.load().definition.clone();
         // What is wrong has been told. It has been checked before: only too many or too few servers for a hash can be.
@@ -55,7 +55,7 @@ impl Reloader {
 
     /// Takes the servers into use that DNS and other sources name, as far as that is to be believed. Not while servers are being
     /// changed: each phase goes by the same.
-    pub(crate) fn settle_names(&self) {
+    pub(crate) fn adopt_discovered(&self) {
         if self
             .changing
             .try_lock()
@@ -73,14 +73,14 @@ impl Reloader {
                 self.shared.drained.lock().contains(name) && !self.withheld.lock().contains(name);
             is_drained || self.leaving.lock().contains_key(name)
         };
-        let standing = |member: &Member| match self.shared.registry.state(&member.name) {
+        let standing = |member: &DiscoveredServer| match self.shared.registry.state(&member.name) {
             _ if is_leaving(&member.name) => Standing::Leaves,
             ServerState::New | ServerState::Up => Standing::Answers,
             ServerState::Closed | ServerState::SoftTko | ServerState::HardTko => Standing::Silent,
         };
         self.shared
             .names
-            .settle(standing, self.shared.settings.replace_after);
+            .adopt_stable_lists(standing, self.shared.settings.replace_after);
     }
 
     /// Takes the configuration into use anew because servers have left rings or come back.

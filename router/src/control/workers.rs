@@ -11,9 +11,9 @@ use crate::worker::{Control, WorkerHandle, config_barrier};
 /// How long a worker may take to confirm: it does so within a turn unless its thread gets no time at all.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 /// How often workers are asked to meet, before a change is given up because one of them gets no time at all.
-const MEETINGS_MAX: usize = 20;
+const ATTEMPTS_MAX: usize = 20;
 /// How long they are left alone in between.
-const MEETING_PAUSE: Duration = Duration::from_millis(250);
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Whether workers may go by another configuration than others for a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Workers {
 
     /// Has all workers use `config`. False if one of them does not answer: then none does.
     pub(super) fn switch(&self, config: &Arc<Config>, mode: SwitchMode) -> bool {
-        (0..MEETINGS_MAX).any(|_| self.try_switch(config, mode))
+        (0..ATTEMPTS_MAX).any(|_| self.try_switch(config, mode))
     }
 
     /// Tells every worker what an operator wants of a server.
@@ -53,17 +53,17 @@ impl Workers {
     /// Whether all workers use `config` now; if not, none does.
     fn try_switch(&self, config: &Arc<Config>, mode: SwitchMode) -> bool {
         let (tell, told) = mpsc::channel();
-        let seats = match mode {
-            SwitchMode::Barrier => config_barrier::seats(self.0.len()),
-            SwitchMode::Independent => self.0.iter().flat_map(|_| config_barrier::seats(1)).collect(),
+        let slots = match mode {
+            SwitchMode::Barrier => config_barrier::slots(self.0.len()),
+            SwitchMode::Independent => self.0.iter().flat_map(|_| config_barrier::slots(1)).collect(),
         };
-        for (worker, seat) in self.0.iter().zip(seats) {
-            worker.send(Control::Configure(Arc::clone(config), seat, tell.clone()));
+        for (worker, slot) in self.0.iter().zip(slots) {
+            worker.send(Control::Configure(Arc::clone(config), slot, tell.clone()));
         }
         drop(tell);
         let used = told.iter().all(|uses_it| uses_it);
         if !used {
-            std::thread::park_timeout(MEETING_PAUSE);
+            std::thread::park_timeout(ATTEMPT_PAUSE);
         }
         used
     }

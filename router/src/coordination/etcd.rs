@@ -157,7 +157,7 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         .map_err(serde::de::Error::custom)
 }
 
-fn told(text: &str) -> String {
+fn describe(text: &str) -> String {
     BASE64.encode(text)
 }
 
@@ -170,7 +170,7 @@ fn read_told(text: &str) -> Result<String, StoreError> {
 
 /// One key.
 fn exactly(key: &str) -> Value {
-    json!({"key": told(key)})
+    json!({"key": describe(key)})
 }
 
 /// The keys that begin with `prefix`: from it to the first that is above all of them.
@@ -180,7 +180,7 @@ fn range(prefix: &str) -> Value {
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
-    json!({"key": told(prefix), "range_end": BASE64.encode(end)})
+    json!({"key": describe(prefix), "range_end": BASE64.encode(end)})
 }
 
 impl Etcd {
@@ -310,11 +310,11 @@ impl Store for Etcd {
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
-        let key = told(&swap.key);
+        let key = describe(&swap.key);
         let change = match swap.value {
             Some(value) => json!({"request_put": {
                 "key": key,
-                "value": told(&value),
+                "value": describe(&value),
                 "lease": swap.session.map_or(0, |session| session.0).to_string(),
             }}),
             None => json!({"request_delete_range": {"key": key}}),

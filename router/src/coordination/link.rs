@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::transition::{Phase, Ring, Server};
+use cluster::transition::{Phase, ResizeRecord, Server};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -50,7 +50,7 @@ pub(crate) struct Cluster {
     /// What this router's configuration last said of each pool.
     pub configured: Mutex<BTreeMap<String, Vec<Server>>>,
     /// The rings that this router goes by.
-    pub rings: Mutex<BTreeMap<String, Ring>>,
+    pub rings: Mutex<BTreeMap<String, ResizeRecord>>,
     /// Everything, as it was when the store last told.
     pub view: Mutex<Arc<View>>,
     /// Why the store cannot be reached, or a change cannot go on.
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Where a change of its servers stands, for people.
-    pub(crate) fn told(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let view = Arc::clone(&self.view.lock());
         if view.routers.len() > SMALL_MAX {
             self.tell(Event::Asks);

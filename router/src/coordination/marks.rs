@@ -33,7 +33,7 @@ pub(crate) struct MarkView {
     /// Every reader knows of our marks of them.
     pub announced: BTreeSet<String>,
     /// Whoever had invalidations pending for them is gone: they have to be emptied, and this router is to see to it.
-    pub forfeit: BTreeSet<String>,
+    pub flush_when_back: BTreeSet<String>,
 }
 
 /// A mark of another router: its name, its server, and what it says.
@@ -72,11 +72,11 @@ impl Marks {
             }
         }
         let overdue = self.overdue(view, &theirs, now);
-        let forfeit: BTreeSet<String> = overdue
+        let flush_when_back: BTreeSet<String> = overdue
             .iter()
             .map(|(_, server, _)| (*server).to_owned())
             .collect();
-        let wanted: BTreeSet<&String> = behind.union(&forfeit).collect();
+        let wanted: BTreeSet<&String> = behind.union(&flush_when_back).collect();
         let others = view.readers.iter().filter(|(id, _)| **id != self.terms.reader);
         let heard = others.map(|(_, reader)| reader.record.heard).min();
         let mark = Mark {
@@ -124,7 +124,7 @@ impl Marks {
         let told = MarkView {
             closed,
             announced,
-            forfeit,
+            flush_when_back,
         };
         (told, change)
     }
@@ -283,7 +283,7 @@ mod tests {
         fn told(&self, router: usize) -> [String; 3] {
             let told = &self.routers[router].told;
             let closed = told.closed.as_ref().expect("a reader");
-            [closed, &told.announced, &told.forfeit]
+            [closed, &told.announced, &told.flush_when_back]
                 .map(|servers| servers.iter().cloned().collect::<Vec<_>>().join(" "))
         }
     }

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::transition::{AlarmingLoss, FORMAT_OF_SEVERAL, Ring, Server, addresses};
+use cluster::transition::{AlarmingLoss, FORMAT_OF_SEVERAL, ResizeRecord, Server, addresses};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub(crate) struct Want {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub back: bool,
     pub from: String,
-    /// See [`Ring::found`].
+    /// See [`ResizeRecord::found`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
 }
@@ -110,7 +110,7 @@ pub(crate) struct View {
     pub revision: Revision,
     /// Only the rings are as they were then; what the routers say is older.
     pub is_partial: bool,
-    pub rings: BTreeMap<String, Seen<Ring>>,
+    pub rings: BTreeMap<String, Seen<ResizeRecord>>,
     pub wants: BTreeMap<String, Seen<Want>>,
     pub routers: BTreeMap<String, Seen<Router>>,
     pub alive: BTreeSet<SessionId>,

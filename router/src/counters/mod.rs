@@ -1,4 +1,4 @@
-//! What is counted. Each worker counts in its own [`WorkerCounters`] and, per server, [`DestinationCounters`]; they
+//! What is counted. Each worker counts in its own [`WorkerCounters`] and, per server, [`ServerCounters`]; they
 //! are summed when somebody asks (`stats`, /metrics). A worker's numbers are declared with the names by which they are told.
 
 pub(crate) mod histogram;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::health::ServerState;
 use crate::health::eject::Seen;
 use crate::hot_keys::{self, HotKey, HotKeys, TopKeys};
-use crate::server::Destination;
+use crate::server::Server;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
@@ -162,8 +162,8 @@ worker_counters! {
     bytes_written "router_client_written_bytes_total" ["bytes_written"] "Bytes sent to clients";
     paused "router_client_pauses_total" ["conn_yields"]
         "Times the router stopped reading from a client because too many replies were waiting for it";
-    lingers "router_batch_delays_total" [] "Times a busy thread waited for more requests (--batch-delay)";
-    rejects "router_protocol_errors_total" ["proxy_conn_errors"] "Requests that were refused because of a syntax error";
+    batch_delays "router_batch_delays_total" [] "Times a busy thread waited for more requests (--batch-delay)";
+    protocol_errors "router_protocol_errors_total" ["proxy_conn_errors"] "Requests that were refused because of a syntax error";
     masked_get_errors "router_get_errors_as_misses_total" ["masked_get_errors"]
         "Gets that failed and were answered as misses";
     unreported_errors "router_detached_errors_total" ["unreported_errors"]
@@ -176,7 +176,7 @@ worker_counters! {
         "Gets that shared the request of another client (CoalesceRoute)";
     background_dropped "router_detached_dropped_total" ["background_dropped"]
         "Background requests that were dropped because too many were in progress";
-    flows "router_tasks" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
+    suspended_requests "router_tasks" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
     dev_null "" ["dev_null_requests"] "Requests that a NullRoute answered";
     flushes "" ["cmd_flush"] "Times a client flushed all servers";
     get_hits "" ["get_hits"] "Keys that were requested and found";
@@ -209,7 +209,7 @@ impl WorkerCounters {
 
 /// One worker's dealings with one server.
 #[derive(Debug, Default)]
-pub(crate) struct DestinationCounters {
+pub(crate) struct ServerCounters {
     pub requests: Counter,
     pub replies: ByKind,
     /// Keys that were found and not found, beside the one that `replies` counts for each reply.
@@ -232,7 +232,7 @@ pub(crate) struct DestinationCounters {
     pub latency: ByFamily,
 }
 
-impl DestinationCounters {
+impl ServerCounters {
     pub(crate) fn state(&self) -> ServerState {
         usize::try_from(self.state.get())
             .ok()
@@ -288,12 +288,12 @@ pub(crate) struct ConnectionCounters {
     pub worker: usize,
     /// Which of the worker's connections to it.
     pub lane: usize,
-    pub destination: Arc<Destination>,
-    pub counters: Arc<DestinationCounters>,
+    pub destination: Arc<Server>,
+    pub counters: Arc<ServerCounters>,
 }
 
 impl ConnectionCounters {
-    fn is(&self, worker: usize, lane: usize, destination: &Destination) -> bool {
+    fn is(&self, worker: usize, lane: usize, destination: &Server) -> bool {
         self.worker == worker && self.lane == lane && *self.destination == *destination
     }
 }
@@ -315,14 +315,14 @@ impl Registry {
     pub(crate) fn destination(
         &self,
         (worker, lane): (usize, usize),
-        destination: &Arc<Destination>,
-    ) -> Arc<DestinationCounters> {
+        destination: &Arc<Server>,
+    ) -> Arc<ServerCounters> {
         let mut destinations = self.destinations.lock();
         let known = destinations.entry(destination.name.clone()).or_default();
         if let Some(found) = known.iter().find(|counted| counted.is(worker, lane, destination)) {
             return Arc::clone(&found.counters);
         }
-        let counters = Arc::new(DestinationCounters::default());
+        let counters = Arc::new(ServerCounters::default());
         known.push(ConnectionCounters {
             worker,
             lane,
@@ -334,7 +334,7 @@ impl Registry {
 
     /// How often writes were lost on the way to a server, over all workers, and how many it may still carry out though
     /// nobody waits for them.
-    pub(crate) fn troubles(&self, destination: &Destination) -> (u64, u64) {
+    pub(crate) fn troubles(&self, destination: &Server) -> (u64, u64) {
         let destinations = self.destinations.lock();
         let counted = destinations.values().flatten();
         counted
@@ -365,7 +365,7 @@ impl Registry {
     }
 
     /// Forgets a server that left the configuration.
-    pub(crate) fn forget(&self, (worker, lane): (usize, usize), destination: &Destination) {
+    pub(crate) fn forget(&self, (worker, lane): (usize, usize), destination: &Server) {
         let mut destinations = self.destinations.lock();
         if let Some(known) = destinations.get_mut(&destination.name) {
             known.retain(|counted| !counted.is(worker, lane, destination));

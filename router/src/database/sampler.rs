@@ -83,7 +83,7 @@ impl Sampler {
     }
 
     /// Sampled reads, how many of them were older than the database, and the age of those.
-    pub(crate) fn told<T>(&self, tell: impl FnOnce(u64, u64, &Histogram) -> T) -> T {
+    pub(crate) fn with_figures<T>(&self, tell: impl FnOnce(u64, u64, &Histogram) -> T) -> T {
         let state = self.0.lock();
         let counts = &state.counts;
         tell(counts.reads.get(), counts.old.get(), &counts.age_us)
@@ -103,7 +103,7 @@ mod tests {
         }
         sampler.deleted(changed, 100);
         sampler.deleted(changed, 100);
-        assert_eq!(sampler.told(|reads, old, _| (reads, old)), (3, 1));
+        assert_eq!(sampler.with_figures(|reads, old, _| (reads, old)), (3, 1));
     }
 
     #[test]

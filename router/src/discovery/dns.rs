@@ -13,7 +13,7 @@ use hickory_resolver::config::{
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 
-use super::table::{Answer, Member};
+use super::table::{Answer, DiscoveredServer};
 
 /// How long one name server has for one try, and how many tries there are.
 const TRY_MAX: Duration = Duration::from_secs(2);
@@ -107,9 +107,9 @@ impl StubResolver {
         let members = records.iter().filter(|srv| Some(srv.priority) == first);
         let members = members.map(|srv| {
             let host = srv.target.to_ascii();
-            Member {
+            DiscoveredServer {
                 weight: Some(srv.weight),
-                ..Member::at(format!(
+                ..DiscoveredServer::at(format!(
                     "{}:{}",
                     host.trim_end_matches('.'),
                     port.unwrap_or(srv.port)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::table::{Answer, Member};
+use super::table::{Answer, DiscoveredServer};
 use crate::coordination::etcd::Etcd;
 use crate::coordination::store::Revision;
 use crate::server::{Address, NamedAddress};
@@ -50,13 +50,13 @@ fn members(list: &str) -> Result<Answer, String> {
             name,
             address: Address::Tcp(address),
             tls: None,
-        } => Ok(Member {
+        } => Ok(DiscoveredServer {
             name,
-            ..Member::at(address)
+            ..DiscoveredServer::at(address)
         }),
         _ => Err(format!("{written:?} is not [NAME=]HOST:PORT")),
     };
-    let members: Vec<Member> = list.iter().map(member).collect::<Result<_, String>>()?;
+    let members: Vec<DiscoveredServer> = list.iter().map(member).collect::<Result<_, String>>()?;
     Ok(Answer::members(members))
 }
 
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_list_is_written_as_in_a_configuration() {
-        let told = |text| members(text).map(|found| found.told().join(" "));
+        let told = |text| members(text).map(|found| found.describe().join(" "));
         assert_eq!(told(r#"["n1=h1:1", "h2:2"]"#).as_deref(), Ok("h1:1 h2:2"));
         for (text, complaint) in [
             ("h1:1", "JSON"),

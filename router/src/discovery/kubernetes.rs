@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-use super::table::{Answer, Member};
+use super::table::{Answer, DiscoveredServer};
 use crate::coordination::http::{Question, Secured, Servers};
 use crate::server::Source;
 use crate::tls::{ServerFiles, Tls};
@@ -236,17 +236,17 @@ fn shared_hostnames<'l>(endpoints: &[Serving<'l>]) -> BTreeSet<&'l str> {
 fn members(list: &List, port: &str) -> Answer {
     let endpoints = serving(list, port);
     let shared = shared_hostnames(&endpoints);
-    let mut members: BTreeMap<String, Member> = BTreeMap::new();
+    let mut members: BTreeMap<String, DiscoveredServer> = BTreeMap::new();
     for endpoint in endpoints {
         let own_hostname = endpoint.hostname.filter(|name| !shared.contains(name));
         let name = own_hostname
             .or(endpoint.pod)
             .unwrap_or(&endpoint.address)
             .to_owned();
-        let member = Member {
+        let member = DiscoveredServer {
             name: name.clone(),
             is_leaving: endpoint.is_leaving,
-            ..Member::at(endpoint.address)
+            ..DiscoveredServer::at(endpoint.address)
         };
         let known = members.entry(name).or_insert_with(|| member.clone());
         if known.is_leaving && !member.is_leaving {

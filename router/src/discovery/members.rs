@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossip::{Member as Peer, Membership, Role, Standing, Terms, join};
+use gossip::{GossipConfig, GossipPeer, Membership, Role, Standing, join};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::round_trips::RoundTrips;
-use super::table::{Answer, Member};
+use super::table::{Answer, DiscoveredServer};
 
 /// How long a list has to be the same before it is the first one: members are heard of one after the other.
 const QUIET: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ impl Clusters {
         };
         let ended = |_| format!("the cluster {cluster:?} is no longer asked for");
         let found = loop {
-            let is_news = |members: &Arc<Vec<Peer>>| {
+            let is_news = |members: &Arc<Vec<GossipPeer>>| {
                 let found = servers(members);
                 !found.is_empty() && told.as_ref() != Some(&found)
             };
@@ -86,7 +86,7 @@ impl Clusters {
             round_trips,
         } = self.gossip.clone();
         let cluster = cluster.to_owned();
-        let (membership, part) = join(Terms {
+        let (membership, part) = join(GossipConfig {
             cluster,
             key,
             seeds,
@@ -117,7 +117,7 @@ impl Clusters {
 }
 
 /// Takes note of how far away members are, as long as there are any.
-async fn estimate(mut changes: watch::Receiver<Arc<Vec<Peer>>>, round_trips: RoundTrips) {
+async fn estimate(mut changes: watch::Receiver<Arc<Vec<GossipPeer>>>, round_trips: RoundTrips) {
     while changes.changed().await.is_ok() {
         let members = changes.borrow_and_update().clone();
         let told = members.iter();
@@ -127,12 +127,12 @@ async fn estimate(mut changes: watch::Receiver<Arc<Vec<Peer>>>, round_trips: Rou
 }
 
 /// The servers among the members. One that is suspected is there until it is gone.
-fn servers(members: &[Peer]) -> Answer {
+fn servers(members: &[GossipPeer]) -> Answer {
     let there = members.iter().filter(|member| member.standing != Standing::Gone);
     Answer::members(there.filter_map(|member| {
-        Some(Member {
+        Some(DiscoveredServer {
             is_leaving: member.standing == Standing::Leaving,
-            ..Member::at(member.server?.to_string())
+            ..DiscoveredServer::at(member.server?.to_string())
         })
     }))
 }
@@ -141,13 +141,13 @@ fn servers(members: &[Peer]) -> Answer {
 mod tests {
     use std::time::Duration;
 
-    use gossip::{Member, Standing};
+    use gossip::{GossipPeer, Standing};
 
     use super::servers;
 
     #[test]
     fn a_suspicion_takes_no_server_away() {
-        let member = |port: u16, standing| Member {
+        let member = |port: u16, standing| GossipPeer {
             address: ([10, 0, 0, 1], port + 10_000).into(),
             server: (port != 0).then(|| ([10, 0, 0, 1], port).into()),
             standing,
@@ -162,6 +162,6 @@ mod tests {
             (0, Standing::Alive),
         ];
         let found = servers(&members.map(|(port, standing)| member(port, standing)));
-        assert_eq!(found.told(), ["10.0.0.1:1", "10.0.0.1:2"]);
+        assert_eq!(found.describe(), ["10.0.0.1:1", "10.0.0.1:2"]);
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::table::{Answer, Member};
+use super::table::{Answer, DiscoveredServer};
 
 /// How long a list has to be the same before it counts.
 pub(crate) const SETTLE: Duration = Duration::from_secs(10);
@@ -24,18 +24,18 @@ pub(crate) enum Standing {
 
 /// What is known of the members of one source beside their list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settling {
+pub(crate) struct MembershipDamping {
     /// Since when those do not answer that do not.
     silent: BTreeMap<String, Instant>,
 }
 
-impl Settling {
+impl MembershipDamping {
     /// The members to be used, now that `used` are and `found` has been the list since `since`.
     pub(crate) fn next(
         &mut self,
-        used: &[Member],
-        (found, since): (&[Member], Instant),
-        standing: impl Fn(&Member) -> Standing,
+        used: &[DiscoveredServer],
+        (found, since): (&[DiscoveredServer], Instant),
+        standing: impl Fn(&DiscoveredServer) -> Standing,
         replace_after: Duration,
         now: Instant,
     ) -> Answer {
@@ -48,12 +48,12 @@ impl Settling {
         for name in standings.keys().filter(|name| is_silent(name)) {
             self.silent.entry((*name).to_owned()).or_insert(now);
         }
-        let leaves = |member: &Member| member.is_leaving || standing(member) == Standing::Leaves;
+        let leaves = |member: &DiscoveredServer| member.is_leaving || standing(member) == Standing::Leaves;
         if now < since + SETTLE {
             return Answer::members(used.iter().filter(|member| !leaves(member)).cloned());
         }
-        let is_named = |member: &Member| found.iter().any(|other| other.name == member.name);
-        let stays = |member: &&Member| match standings[member.name.as_str()] {
+        let is_named = |member: &DiscoveredServer| found.iter().any(|other| other.name == member.name);
+        let stays = |member: &&DiscoveredServer| match standings[member.name.as_str()] {
             Standing::Answers => true,
             Standing::Silent => now < self.silent[&member.name] + replace_after,
             Standing::Leaves => false,
@@ -68,21 +68,21 @@ impl Settling {
 mod tests {
     use std::time::Duration;
 
-    use super::{SETTLE, Settling, Standing};
+    use super::{MembershipDamping, SETTLE, Standing};
     use crate::clock;
-    use crate::discovery::table::Member;
+    use crate::discovery::table::DiscoveredServer;
 
     const REPLACE_AFTER: Duration = Duration::from_secs(600);
 
     /// `name` or `name@address`; `-` behind it: it is about to end.
-    fn members(list: &str) -> Vec<Member> {
+    fn members(list: &str) -> Vec<DiscoveredServer> {
         let member = |text: &str| {
             let (text, is_leaving) = match text.strip_suffix('-') {
                 Some(text) => (text, true),
                 None => (text, false),
             };
             let (name, address) = text.split_once('@').unwrap_or((text, text));
-            Member {
+            DiscoveredServer {
                 name: name.to_owned(),
                 address: address.to_owned(),
                 weight: None,
@@ -101,17 +101,17 @@ mod tests {
         (silent, quiet): (&str, Duration),
         leaving: &str,
     ) -> String {
-        let standing = |member: &Member| match member.name.as_str() {
+        let standing = |member: &DiscoveredServer| match member.name.as_str() {
             name if silent.contains(name) => Standing::Silent,
             name if leaving.contains(name) => Standing::Leaves,
             _ => Standing::Answers,
         };
-        let mut settling = Settling::default();
+        let mut settling = MembershipDamping::default();
         let (used, found) = (members(used), members(found));
         let began = clock::now();
         let mut at = |now| settling.next(&used, (&found, now - age), standing, REPLACE_AFTER, now);
         at(began);
-        at(began + quiet).told().join(" ")
+        at(began + quiet).describe().join(" ")
     }
 
     #[test]

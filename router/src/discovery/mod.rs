@@ -31,8 +31,8 @@ use dns::{StubResolver, SystemFiles};
 use key::Keys;
 use kubernetes::Kubernetes;
 use members::{Clusters, Gossip};
-use membership_damping::{Settling, Standing};
-use table::{Answer, Member, Query, Table};
+use membership_damping::{MembershipDamping, Standing};
+use table::{Answer, DiscoveredServer, Query, Table};
 
 /// The bounds of a record's time: not to be asked for all the time, and not to be missed for ever.
 const TTL_MIN: Duration = Duration::from_secs(1);
@@ -53,8 +53,8 @@ pub(crate) struct LookupState {
     ask_again: bool,
     failures: u32,
     /// The last answer that names servers, and since when it has been that one.
-    heard: Option<(Vec<Member>, Instant)>,
-    settling: Settling,
+    heard: Option<(Vec<DiscoveredServer>, Instant)>,
+    settling: MembershipDamping,
 }
 
 impl LookupState {
@@ -80,14 +80,14 @@ pub(crate) struct Sources {
 /// What names stand for in DNS and the other sources, by question.
 type LookupStates = BTreeMap<Query, LookupState>;
 
-struct Asker {
+struct Querier {
     dns: Mutex<Result<StubResolver, String>>,
     kubernetes: Kubernetes,
     keys: Keys,
     clusters: Arc<Clusters>,
 }
 
-impl Asker {
+impl Querier {
     /// Must be made inside a runtime.
     fn new(sources: &Sources, clusters: Arc<Clusters>) -> Self {
         Self {
@@ -122,7 +122,7 @@ impl Asker {
             }
             Query::Members(Source::Addresses { host, port }) => {
                 let (found, until) = dns()?.addresses(host).await?;
-                let at = |address| Member::at(SocketAddr::new(address, *port).to_string());
+                let at = |address| DiscoveredServer::at(SocketAddr::new(address, *port).to_string());
                 (Answer::members(found.into_iter().map(at)), until)
             }
             Query::Members(Source::Service(name)) => dns()?.members(name).await?,
@@ -211,7 +211,7 @@ impl Resolver {
     }
 
     /// Goes on from these servers where `config_file` names them: they are in use.
-    pub(crate) fn hold(&self, source: Source, servers: impl Iterator<Item = Member>) {
+    pub(crate) fn hold(&self, source: Source, servers: impl Iterator<Item = DiscoveredServer>) {
         let standings = self.0.standings.lock();
         self.0.edit_table(&standings, |table| {
             table.learn(Query::Members(source), Answer::members(servers));
@@ -219,7 +219,11 @@ impl Resolver {
     }
 
     /// Takes the lists of servers into use that have settled. `standing` says how a server does that is in use.
-    pub(crate) fn settle(&self, standing: impl Fn(&Member) -> Standing, replace_after: Duration) {
+    pub(crate) fn adopt_stable_lists(
+        &self,
+        standing: impl Fn(&DiscoveredServer) -> Standing,
+        replace_after: Duration,
+    ) {
         let now = clock::now();
         let mut standings = self.0.standings.lock();
         let before = self.table();
@@ -300,9 +304,9 @@ type PendingQuery = (Query, Result<(Answer, Instant), String>);
 
 /// Asks what is due until nobody is left to tell.
 async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver<Command>) {
-    let Some(asker) = inner
+    let Some(target) = inner
         .upgrade()
-        .map(|inner| Arc::new(Asker::new(&inner.sources, Arc::clone(&inner.clusters))))
+        .map(|inner| Arc::new(Querier::new(&inner.sources, Arc::clone(&inner.clusters))))
     else {
         return;
     };
@@ -322,15 +326,15 @@ async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver
                 let (Some(word), Some(inner)) = (word, inner.upgrade()) else { return };
                 match word {
                     Command::Want(queries) => inner.want(&queries),
-                    Command::Ask(queries, asker) => {
-                        waiting.push((inner.add(queries), asker));
+                    Command::Ask(queries, target) => {
+                        waiting.push((inner.add(queries), target));
                         waiting.retain(|(queries, _)| !queries.is_empty());
                     }
                 }
             }
             Some(Ok((query, answer))) = asking.join_next(), if !asking.is_empty() => {
                 let Some(inner) = inner.upgrade() else { return };
-                inner.told(&query, answer);
+                inner.record_answer(&query, answer);
                 for (queries, _) in &mut waiting {
                     queries.remove(&query);
                 }
@@ -342,17 +346,17 @@ async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver
                 let found = SystemFiles::now();
                 if found != system_files {
                     system_files = found;
-                    asker.reread_system_files(&inner.sources);
+                    target.reread_system_files(&inner.sources);
                     inner.ask_dns_again();
                 }
             }
         }
         let Some(inner) = inner.upgrade() else { return };
         for query in inner.take_due() {
-            let asker = Arc::clone(&asker);
+            let target = Arc::clone(&target);
             inner.lookups.fetch_add(1, Ordering::Relaxed);
             asking.spawn(async move {
-                let answer = asker.ask(&query).await;
+                let answer = target.ask(&query).await;
                 (query, answer)
             });
         }
@@ -437,7 +441,7 @@ impl Inner {
     }
 
     /// Takes note of an answer. What is known stays known when none comes.
-    fn told(&self, query: &Query, answer: Result<(Answer, Instant), String>) {
+    fn record_answer(&self, query: &Query, answer: Result<(Answer, Instant), String>) {
         let mut standings = self.standings.lock();
         let Some(standing) = standings.get_mut(query) else {
             return;
@@ -465,7 +469,7 @@ impl Inner {
                 if let Answer::Members(members) = &found {
                     standing.heard = Some((members.clone(), now));
                 }
-                let told = found.told().join(" ");
+                let told = found.describe().join(" ");
                 info!(name = query.name(), kind = query.kind(), told, "name resolved");
                 // Which servers there are has to settle, once some are known.
                 if !is_known || matches!(found, Answer::Addresses(_)) {
@@ -501,7 +505,7 @@ impl Inner {
 mod tests {
     use std::sync::Barrier;
 
-    use super::{Answer, Member, Query, Resolver, Sources};
+    use super::{Answer, DiscoveredServer, Query, Resolver, Sources};
     use crate::clock;
     use crate::server::Source;
 
@@ -517,15 +521,16 @@ mod tests {
                 for number in 0..SOURCES {
                     let (resolver, together) = (&resolver, &together);
                     threads.spawn(move || {
-                        let members = Answer::members([Member::at(format!("cache-{number}:11211"))]);
+                        let members =
+                            Answer::members([DiscoveredServer::at(format!("cache-{number}:11211"))]);
                         together.wait();
                         // One comes from the cluster, the others from DNS.
                         match query(number) {
                             Query::Members(source) if number == 0 => {
-                                let held = Member::at("cache-0:11211".to_owned());
+                                let held = DiscoveredServer::at("cache-0:11211".to_owned());
                                 resolver.hold(source, std::iter::once(held));
                             }
-                            query => resolver.0.told(&query, Ok((members, clock::now()))),
+                            query => resolver.0.record_answer(&query, Ok((members, clock::now()))),
                         }
                     });
                 }
@@ -549,12 +554,12 @@ mod tests {
                 clock::now() + super::TTL_MAX,
             ))
         };
-        resolver.0.told(&host, found());
+        resolver.0.record_answer(&host, found());
         assert_eq!(asked_now(), 0, "the answer is still good");
         resolver.0.ask_dns_again();
         assert_eq!(asked_now(), 1, "the files have changed");
         resolver.0.ask_dns_again();
-        resolver.0.told(&host, found());
+        resolver.0.record_answer(&host, found());
         assert_eq!(asked_now(), 1, "they have changed while it was asked");
     }
 }

@@ -49,12 +49,12 @@ impl Query {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
     Addresses(Vec<IpAddr>),
-    Members(Vec<Member>),
+    Members(Vec<DiscoveredServer>),
 }
 
 /// A server that a source names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Member {
+pub(crate) struct DiscoveredServer {
     /// What placement goes by.
     pub name: String,
     /// `HOST:PORT`.
@@ -65,7 +65,7 @@ pub(crate) struct Member {
     pub is_leaving: bool,
 }
 
-impl Member {
+impl DiscoveredServer {
     /// One that is called by its address.
     pub(crate) fn at(address: String) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl Answer {
     }
 
     /// Members of a service. `cache-2` stands before `cache-10`, so that a list that grows grows at its end.
-    pub(crate) fn members(found: impl IntoIterator<Item = Member>) -> Self {
+    pub(crate) fn members(found: impl IntoIterator<Item = DiscoveredServer>) -> Self {
         let found: BTreeMap<_, _> = found
             .into_iter()
             .map(|member| ((member.name.len(), member.name.clone()), member))
@@ -101,7 +101,7 @@ impl Answer {
     }
 
     /// As operators read it.
-    pub(crate) fn told(&self) -> Vec<String> {
+    pub(crate) fn describe(&self) -> Vec<String> {
         match self {
             Self::Addresses(addresses) => addresses.iter().map(IpAddr::to_string).collect(),
             Self::Members(members) => members.iter().map(|member| member.address.clone()).collect(),
@@ -151,7 +151,7 @@ impl Table {
     }
 
     /// The servers that a source names.
-    pub(crate) fn members(&self, source: &Source) -> &[Member] {
+    pub(crate) fn members(&self, source: &Source) -> &[DiscoveredServer] {
         match self.0.get(&Query::Members(source.clone())) {
             Some(Answer::Members(members)) => members,
             Some(Answer::Addresses(_)) | None => &[],
@@ -166,14 +166,16 @@ pub(crate) fn literal(host: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Member, Query, Table};
+    use super::{Answer, DiscoveredServer, Query, Table};
     use crate::server::Source;
 
     #[test]
     fn a_shuffled_answer_is_no_news() {
         let mut table = Table::default();
         let members = |order: [usize; 3]| {
-            Answer::members(order.map(|number| Member::at(format!("cache-{number}.cache.svc:11211"))))
+            Answer::members(
+                order.map(|number| DiscoveredServer::at(format!("cache-{number}.cache.svc:11211"))),
+            )
         };
         let service = Source::Service("_mc._tcp.cache.svc".to_owned());
         let query = Query::Members(service.clone());

@@ -45,7 +45,7 @@ pub(super) fn database(page: &mut Exposition, shared: &Shared) {
     }
     if let Some(positions) = &database.positions {
         let mut age = Totals::default();
-        let (reads, old) = positions.sampler.told(|reads, old, age_us| {
+        let (reads, old) = positions.sampler.with_figures(|reads, old, age_us| {
             age_us.add_to(&mut age);
             (reads, old)
         });

@@ -58,7 +58,7 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
             "Median reply time of all servers since the start";
         gauge "mcrouter_proxy_reqs_processing" = all.iter().map(|c| c.counters.inflight()).sum::<u64>(),
             "Requests that wait for a server's reply";
-        gauge "mcrouter_proxy_reqs_waiting" = shared.registry.sum(|worker| worker.flows.get()),
+        gauge "mcrouter_proxy_reqs_waiting" = shared.registry.sum(|worker| worker.suspended_requests.get()),
             "Requests in progress that need more than one server";
         counter "mcrouter_dev_null_requests" = shared.registry.sum(|worker| worker.dev_null.get()),
             "Requests that a NullRoute answered";

@@ -24,7 +24,7 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
     let (old_values, moving, tls) = (
         &shared.old_values,
         &shared.change.moving,
-        shared.settings.tls.told(),
+        shared.settings.tls.last_reload(),
     );
     let (lookups, failures) = shared.names.counts();
     let standings = shared.names.standings();

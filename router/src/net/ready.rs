@@ -21,12 +21,12 @@ pub(crate) enum Token {
     Timer,
     /// The last turn left something to be done.
     Unfinished,
-    /// Debts that requests wait for are kept.
+    /// Pending deletes that requests wait for are saved.
     Invalidations,
     /// A client's socket.
     Client(u32),
     /// A server's connection, or its connecting.
-    Upstream(u32),
+    Server(u32),
 }
 
 /// The tokens of one worker, filled by wakers.

@@ -13,13 +13,13 @@ use crate::clock;
 
 /// The thread that waits for everybody's next moment; it ends when this is dropped.
 pub(crate) struct TimerThread {
-    clockwork: Arc<TimerState>,
+    timers: Arc<TimerState>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// One worker's way to ask.
 pub(crate) struct Timer {
-    clockwork: Arc<TimerState>,
+    timers: Arc<TimerState>,
     number: usize,
 }
 
@@ -49,24 +49,24 @@ impl TimerThread {
     /// # Errors
     /// If the system has no thread to give.
     pub(crate) fn start() -> io::Result<Self> {
-        let clockwork = Arc::new(TimerState::default());
-        let works = Arc::clone(&clockwork);
+        let timers = Arc::new(TimerState::default());
+        let works = Arc::clone(&timers);
         let thread = Builder::new()
-            .name("router-alarm".to_owned())
+            .name("router-timer".to_owned())
             .spawn(move || works.run())?;
         Ok(Self {
-            clockwork,
+            timers,
             thread: Some(thread),
         })
     }
 
-    /// A bell that wakes `waker`.
+    /// A timer that wakes `waker`.
     pub(crate) fn timer(&self, waker: Waker) -> Timer {
-        let mut state = self.clockwork.state.lock();
+        let mut state = self.timers.state.lock();
         let number = state.sleepers.len();
         state.sleepers.push(Entry { at: None, waker });
         Timer {
-            clockwork: Arc::clone(&self.clockwork),
+            timers: Arc::clone(&self.timers),
             number,
         }
     }
@@ -74,8 +74,8 @@ impl TimerThread {
 
 impl Drop for TimerThread {
     fn drop(&mut self) {
-        self.clockwork.state.lock().ended = true;
-        self.clockwork.changed.notify_one();
+        self.timers.state.lock().ended = true;
+        self.timers.changed.notify_one();
         if let Some(thread) = self.thread.take() {
             // It has nothing to say at its end.
             let _ = thread.join();
@@ -86,13 +86,13 @@ impl Drop for TimerThread {
 impl Timer {
     /// Rings once, at `at` or shortly after, instead of whenever it would have rung.
     pub(crate) fn ring_at(&self, at: Instant) {
-        let mut state = self.clockwork.state.lock();
+        let mut state = self.timers.state.lock();
         if let Some(sleeper) = state.sleepers.get_mut(self.number) {
             sleeper.at = Some(at);
         }
         if state.nearest.is_none_or(|nearest| at < nearest) {
             state.nearest = Some(at);
-            self.clockwork.changed.notify_one();
+            self.timers.changed.notify_one();
         }
     }
 }
@@ -158,7 +158,7 @@ mod tests {
         let heard: Vec<(u32, Instant)> = receiver.iter().take(3).collect();
         for ((name, at), (expected, millis)) in heard.into_iter().zip([(3, 10), (2, 30), (1, 60)]) {
             assert_eq!(name, expected);
-            assert!(at >= after(millis), "bell {name} rang early");
+            assert!(at >= after(millis), "timer {name} fired early");
         }
         drop(thread);
         assert!(receiver.try_recv().is_err(), "each rings once");

@@ -21,8 +21,8 @@ use crate::clock;
 use crate::config_history::ConfigHistory;
 use crate::net::run_all::run_all;
 use crate::route::config::Config;
-use crate::route::hash::ring::Ring;
-use crate::server::Destination;
+use crate::route::hash::ring::KeyRing;
+use crate::server::Server;
 use crate::server_lists::other_routers;
 use crate::tls::Tls;
 use crate::upstream::key_list::{self, InspectError};
@@ -113,7 +113,7 @@ async fn clean_one(cleaning: &Cleaning, pace: Pace, tls: &Tls) -> Result<Cleaned
 }
 
 /// How many items a server has that this router knows nothing about. Behind a proxy there are none that matter.
-async fn unknown_items(server: &Destination, tls: &Tls) -> io::Result<u64> {
+async fn unknown_items(server: &Server, tls: &Tls) -> io::Result<u64> {
     if proxy::kind(server, tls).await? == ServerKind::Proxy {
         return Ok(0);
     }
@@ -129,14 +129,14 @@ async fn unknown_items(server: &Destination, tls: &Tls) -> io::Result<u64> {
 #[derive(Debug, Default)]
 pub(crate) struct Belongings {
     /// Those that it keeps; none of them without a ring.
-    pub owns: Option<Arc<Ring>>,
+    pub owns: Option<Arc<KeyRing>>,
     /// Those that it may have got besides; any, if that is not known.
-    pub placed_by: Option<Vec<Arc<Ring>>>,
+    pub placed_by: Option<Vec<Arc<KeyRing>>>,
 }
 
 impl Belongings {
     /// It keeps what `owns` gives it, and may have any other key.
-    pub(crate) const fn unknown_but(owns: Option<Arc<Ring>>) -> Self {
+    pub(crate) const fn unknown_but(owns: Option<Arc<KeyRing>>) -> Self {
         let placed_by = None;
         Self { owns, placed_by }
     }
@@ -257,7 +257,7 @@ impl OldValues {
     }
 
     /// Servers are in use that have missed writes: nobody may ask them before they have been emptied.
-    pub(crate) fn lose(&self, servers: Vec<Arc<Destination>>) {
+    pub(crate) fn lose(&self, servers: Vec<Arc<Server>>) {
         let now = clock::now();
         let mut unclean = self.stale.lock();
         for server in servers {
@@ -306,7 +306,7 @@ impl OldValues {
     }
 
     /// Whether one of `servers` is a proxy: keys are then neither copied nor deleted when servers change.
-    pub(crate) fn have_proxies(servers: Vec<Arc<Destination>>, tls: &Tls) -> bool {
+    pub(crate) fn have_proxies(servers: Vec<Arc<Server>>, tls: &Tls) -> bool {
         let looks = servers.into_iter().map(|server| {
             let tls = tls.clone();
             async move { proxy::is_proxy(&server, &tls).await }
@@ -363,7 +363,7 @@ impl OldValues {
     /// Has a server delete what it does not own, whichever router had it put there. Waits.
     pub(crate) fn clean_for_all(
         &self,
-        server: Arc<Destination>,
+        server: Arc<Server>,
         keys: Belongings,
         pace: Pace,
         tls: &Tls,
@@ -418,8 +418,8 @@ impl OldValues {
     /// what clients of this cluster put there.
     pub(crate) fn expect_its_own(
         &self,
-        server: &Arc<Destination>,
-        ring: &Arc<Ring>,
+        server: &Arc<Server>,
+        ring: &Arc<KeyRing>,
         tls: &Tls,
     ) -> Result<(), String> {
         let (name, tls) = (server.name.clone(), tls.clone());
@@ -444,7 +444,7 @@ impl OldValues {
     }
 
     /// Whether a server that the cluster has never had is empty; an error that says what to do if it is not.
-    pub(crate) fn expect_empty(&self, server: &Arc<Destination>, tls: &Tls) -> Result<(), String> {
+    pub(crate) fn expect_empty(&self, server: &Arc<Server>, tls: &Tls) -> Result<(), String> {
         let (name, server, tls) = (server.name.clone(), Arc::clone(server), tls.clone());
         let look = async move { unknown_items(&server, &tls).await };
         match run_all([look].into_iter()).map(|mut items| items.pop()) {

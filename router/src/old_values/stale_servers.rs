@@ -18,8 +18,8 @@ use std::time::Instant;
 use super::own_keys::OwnKeys;
 use super::renamed_servers::Renames;
 use crate::route::config::Config;
-use crate::route::hash::ring::Ring;
-use crate::server::{Address, Destination};
+use crate::route::hash::ring::KeyRing;
+use crate::server::{Address, Server};
 use crate::server_lists::other_routers::is_record;
 
 /// So many rings are remembered of a server, until it is taken to have owned any key.
@@ -32,7 +32,7 @@ const LEFT_MAX: usize = 64;
 #[derive(Debug, Clone)]
 enum Share {
     /// Those that the ring gives it.
-    Of(Arc<Ring>),
+    Of(Arc<KeyRing>),
     /// Any: the pool's servers hold every key, or nobody can say which.
     Any,
 }
@@ -63,8 +63,8 @@ fn are_within(these: &[Share], those: &[Share]) -> bool {
 }
 
 /// The servers of a configuration that own keys, and which.
-fn shares(config: &Config) -> HashMap<&Address, (&Arc<Destination>, Vec<Share>)> {
-    let mut shares: HashMap<&Address, (&Arc<Destination>, Vec<Share>)> = HashMap::new();
+fn shares(config: &Config) -> HashMap<&Address, (&Arc<Server>, Vec<Share>)> {
+    let mut shares: HashMap<&Address, (&Arc<Server>, Vec<Share>)> = HashMap::new();
     for view in &config.pools {
         let servers = || view.pool.servers.iter().map(|server| (&server.address, server));
         if view.rings.is_empty() {
@@ -92,7 +92,7 @@ fn shares(config: &Config) -> HashMap<&Address, (&Arc<Destination>, Vec<Share>)>
 /// A server that is to forget what it should not have.
 #[derive(Debug, Clone)]
 pub(crate) struct Cleaning {
-    pub server: Arc<Destination>,
+    pub server: Arc<Server>,
     /// What it owns now. Nothing: it is to be emptied.
     owns: Vec<Share>,
     /// What it owned before.
@@ -120,7 +120,7 @@ impl Cleaning {
     }
 
     /// A server that is to be emptied.
-    pub(crate) fn of_everything(server: Arc<Destination>, since: Instant) -> Self {
+    pub(crate) fn of_everything(server: Arc<Server>, since: Instant) -> Self {
         Self {
             server,
             owns: Vec::new(),
@@ -132,7 +132,7 @@ impl Cleaning {
     }
 
     /// A server that is to keep nothing but what `ring` gives it, whoever put the rest there.
-    pub(crate) fn of_all_but(server: Arc<Destination>, ring: Arc<Ring>, since: Instant) -> Self {
+    pub(crate) fn of_all_but(server: Arc<Server>, ring: Arc<KeyRing>, since: Instant) -> Self {
         Self {
             server,
             owns: vec![Share::Of(ring)],
@@ -144,7 +144,7 @@ impl Cleaning {
     }
 
     /// The same, if the server got what it should not have by one of `rings`.
-    pub(crate) fn placed_by(mut self, rings: Vec<Arc<Ring>>) -> Self {
+    pub(crate) fn placed_by(mut self, rings: Vec<Arc<KeyRing>>) -> Self {
         self.owned = rings.into_iter().map(Share::Of).collect();
         self
     }
@@ -183,7 +183,7 @@ pub(crate) struct Needs {
     /// In the order of their names.
     pub cleanings: Vec<Cleaning>,
     /// Servers that this router has never had.
-    pub strangers: Vec<Arc<Destination>>,
+    pub strangers: Vec<Arc<Server>>,
 }
 
 /// What is known of an unclean server.
@@ -211,7 +211,7 @@ impl Known {
         self.rests_until.is_some_and(|until| until <= now)
     }
 
-    fn cleaning(&self, server: &Arc<Destination>, owns: &[Share]) -> Cleaning {
+    fn cleaning(&self, server: &Arc<Server>, owns: &[Share]) -> Cleaning {
         // Of one that has never been asked for keys of a ring nobody can say what it has.
         if self.is_lost || self.owned.is_empty() {
             return Cleaning::of_everything(Arc::clone(server), self.since);
@@ -257,7 +257,7 @@ impl StaleServers {
     }
 
     /// Forgets servers that left long ago: names that nobody uses any more would fill the memory.
-    fn forget_the_oldest(&mut self, in_use: &HashMap<&Address, (&Arc<Destination>, Vec<Share>)>) {
+    fn forget_the_oldest(&mut self, in_use: &HashMap<&Address, (&Arc<Server>, Vec<Share>)>) {
         let left = self
             .known
             .iter()
@@ -330,7 +330,7 @@ impl StaleServers {
     /// The servers of `config` that may be cleaned while it is in use, and those that have to be emptied before anybody may
     /// ask them.
     pub(crate) fn at_leisure(&self, config: &Config, now: Instant) -> Vec<Cleaning> {
-        let cleaning = |(address, (server, owns)): (&Address, (&Arc<Destination>, Vec<Share>))| {
+        let cleaning = |(address, (server, owns)): (&Address, (&Arc<Server>, Vec<Share>))| {
             let known = self.known.get(address)?;
             known.is_due(now).then(|| known.cleaning(server, &owns))
         };
@@ -411,7 +411,7 @@ mod tests {
     use crate::clock;
     use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
-    use crate::server::Destination;
+    use crate::server::Server;
 
     /// `pool: servers` of each pool, hashed by rendezvous.
     fn config(pools: &str) -> Config {
@@ -514,7 +514,7 @@ mod tests {
         );
         assert!(unclean.met.len() <= LEFT_MAX + 2);
         let Needs { cleanings, strangers } = unclean.before(&last, &config("p: a pod-190 pod-1"));
-        let names = |server: &Destination| server.name.clone();
+        let names = |server: &Server| server.name.clone();
         let cleaned: Vec<_> = cleanings.iter().map(|cleaning| names(&cleaning.server)).collect();
         assert_eq!(
             cleaned,

@@ -36,33 +36,33 @@ pub(crate) struct Ack {
 
 impl Ack {
     /// Tells the worker.
-    pub(crate) fn settle(self, settled: AckOutcome) {
-        self.ack_queue.put(self.waiter, settled);
+    pub(crate) fn finish(self, outcome: AckOutcome) {
+        self.ack_queue.put(self.waiter, outcome);
     }
 }
 
 /// Where a worker finds what became of its acks.
 #[derive(Debug)]
 pub(crate) struct AckQueue {
-    settled: Mutex<Vec<(Waiter, AckOutcome)>>,
+    outcome: Mutex<Vec<(Waiter, AckOutcome)>>,
     waker: Waker,
 }
 
 impl AckQueue {
     pub(crate) fn new(waker: Waker) -> Arc<Self> {
         Arc::new(Self {
-            settled: Mutex::default(),
+            outcome: Mutex::default(),
             waker,
         })
     }
 
-    fn put(&self, waiter: Waiter, settled: AckOutcome) {
-        self.settled.lock().push((waiter, settled));
+    fn put(&self, waiter: Waiter, outcome: AckOutcome) {
+        self.outcome.lock().push((waiter, outcome));
         self.waker.wake_by_ref();
     }
 
     /// All that has been settled since the last time.
     pub(crate) fn take(&self) -> Vec<(Waiter, AckOutcome)> {
-        std::mem::take(&mut self.settled.lock())
+        std::mem::take(&mut self.outcome.lock())
     }
 }

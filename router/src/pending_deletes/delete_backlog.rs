@@ -40,7 +40,7 @@ pub(crate) struct Unwritten {
 
 /// One server's invalidations.
 #[derive(Debug, Default)]
-pub(crate) struct Pending {
+pub(crate) struct DeleteBacklog {
     entries: BTreeMap<u64, Entry>,
     /// Keys whose replay is not on the way.
     waiting: AHashMap<Arc<[u8]>, u64>,
@@ -59,7 +59,7 @@ pub(crate) enum ReplayBatch {
     Keys(Vec<Arc<[u8]>>),
 }
 
-impl Pending {
+impl DeleteBacklog {
     /// What it was before the router was restarted; `damaged` if there may have been more.
     pub(crate) fn restore(
         &mut self,
@@ -141,7 +141,7 @@ impl Pending {
         }
     }
 
-    /// Takes the oldest invalidations, at most `count`, to be replayed; [`Pending::replayed`] or [`Pending::not_replayed`] has to follow.
+    /// Takes the oldest invalidations, at most `count`, to be replayed; [`DeleteBacklog::replayed`] or [`DeleteBacklog::not_replayed`] has to follow.
     pub(crate) fn take(&mut self, count: usize) -> ReplayBatch {
         // Whoever took before is gone without a word.
         self.not_replayed();
@@ -177,7 +177,7 @@ impl Pending {
         (upto, replayed.len() as u64)
     }
 
-    /// The server has nothing from before the invalidation `upto`: as [`Pending::replayed`].
+    /// The server has nothing from before the invalidation `upto`: as [`DeleteBacklog::replayed`].
     pub(crate) fn need_no_replay(&mut self, upto: u64) -> (u64, u64) {
         self.not_replayed();
         self.waiting.retain(|_, sequence| *sequence > upto);
@@ -245,16 +245,16 @@ impl Pending {
 
 #[cfg(test)]
 mod tests {
-    use super::{EVERYTHING, Pending, ReplayBatch};
+    use super::{DeleteBacklog, EVERYTHING, ReplayBatch};
 
     const ROOM: u64 = 1 << 20;
 
-    fn enqueue(pending: &mut Pending, key: &str, batch: u64) -> (u64, bool) {
+    fn enqueue(pending: &mut DeleteBacklog, key: &str, batch: u64) -> (u64, bool) {
         let (batch, unwritten) = pending.enqueue(key.as_bytes(), 1, batch, ROOM);
         (batch, unwritten.is_some())
     }
 
-    fn take(pending: &mut Pending, count: usize) -> String {
+    fn take(pending: &mut DeleteBacklog, count: usize) -> String {
         match pending.take(count) {
             ReplayBatch::Nothing => "-".to_owned(),
             ReplayBatch::Everything => "everything".to_owned(),
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_key_missed_again_is_kept_by_the_batch_that_has_it() {
-        let mut pending = Pending::default();
+        let mut pending = DeleteBacklog::default();
         assert_eq!(enqueue(&mut pending, "a", 1), (1, true));
         assert_eq!(enqueue(&mut pending, "b", 2), (2, true));
         assert_eq!(enqueue(&mut pending, "a", 3), (1, false));
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_write_missed_while_its_key_is_replayed_is_pending_anew() {
-        let mut pending = Pending::default();
+        let mut pending = DeleteBacklog::default();
         enqueue(&mut pending, "a", 1);
         assert_eq!(take(&mut pending, 1), "a");
         assert!(pending.has(b"a"), "until it has been replayed");
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_replay_that_failed_begins_again_with_the_oldest() {
-        let mut pending = Pending::default();
+        let mut pending = DeleteBacklog::default();
         for key in ["a", "b", "c"] {
             enqueue(&mut pending, key, 1);
         }
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn what_could_not_be_written_is_written_when_it_is_missed_again() {
-        let mut pending = Pending::default();
+        let mut pending = DeleteBacklog::default();
         enqueue(&mut pending, "a", 1);
         pending.lost(1);
         assert_eq!(enqueue(&mut pending, "a", 5), (5, true));
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn without_room_for_another_key_everything_has_to_go() {
-        let mut pending = Pending::default();
+        let mut pending = DeleteBacklog::default();
         enqueue(&mut pending, "a", 1);
         enqueue(&mut pending, "b", 1);
         assert_eq!(
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn after_damage_everything_goes_at_once_and_what_was_missed_meanwhile_later() {
-        let mut pending = Pending::default();
+        let mut pending = DeleteBacklog::default();
         pending.restore(vec![(4, 1, b"a".as_slice().into())], 9, true, 1);
         assert_eq!(take(&mut pending, 1), "everything");
         enqueue(&mut pending, "a", 1);

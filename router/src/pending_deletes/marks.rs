@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::ack::AckOutcome;
 use super::delete_backlog::EVERYTHING;
-use super::{Invalidations, settle};
+use super::{Invalidations, finish_deletes};
 use crate::clock;
 use crate::server::Address;
 
@@ -50,12 +50,12 @@ impl Invalidations {
             }
             state.release()
         };
-        settle(ready);
+        finish_deletes(ready);
     }
 
     /// Other routers have marked these, and no others, and do not mark more without this one before `until`: they are not read.
     /// Those among them that were until now.
-    pub(crate) fn heed(&self, closed: BTreeSet<String>, until: Option<Instant>) -> Vec<String> {
+    pub(crate) fn apply_remote_marks(&self, closed: BTreeSet<String>, until: Option<Instant>) -> Vec<String> {
         let mut state = self.state.lock();
         let mut news = Vec::new();
         for held in &state.held {
@@ -71,7 +71,7 @@ impl Invalidations {
     }
 
     /// Others may have marked any server by now: none is read before more is known.
-    pub(crate) fn doubt_what_is_outdated(&self) {
+    pub(crate) fn expire_remote_marks(&self) {
         let mut state = self.state.lock();
         if state
             .closed_until
@@ -86,14 +86,14 @@ impl Invalidations {
     }
 
     /// What others have marked cannot be known: what is not known to be marked is read.
-    pub(crate) fn heed_what_is_known(&self) {
+    pub(crate) fn assume_no_marks(&self) {
         if self.state.lock().closed.is_none() {
-            self.heed(BTreeSet::new(), None);
+            self.apply_remote_marks(BTreeSet::new(), None);
         }
     }
 
     /// Nobody knows any more what was pending for a server.
-    pub(crate) fn forfeit(&self, server: &str) {
+    pub(crate) fn flush_when_back(&self, server: &str) {
         let replica = {
             let mut state = self.state.lock();
             let number = state.number(&Address::written(server));
@@ -112,6 +112,6 @@ impl Invalidations {
                 .extract_if(.., |waiting| now >= waiting.since + patience);
             late.map(|waiting| (waiting.ack, AckOutcome::Refused)).collect()
         };
-        settle(late);
+        finish_deletes(late);
     }
 }

@@ -7,10 +7,10 @@
 //! - G3 A write that misses a server leaves a delete of the key pending for it.
 //!
 //! ```text
-//! worker::carrier ─────miss───┐ ┌─journal──▶ writer (files, group commit) ──▶ acks: the client's reply may go
+//! request_sink ────────miss───┐ ┌─journal──▶ writer (files, group commit) ──▶ acks: the client's reply may go
 //! route::replicated ─enqueue─▶ Invalidations
 //!        ▲                     │ ▲
-//!  has, is_readable            ▼ │ take, settle, announce
+//!  has, is_readable            ▼ │ take, end_replay
 //!                             replayers: one per server that is behind, which also flag replicas stale for other routers
 //! ```
 //! The core ([`delete_backlog`], [`read_lease`], [`stale_flags`], [`record`]) knows no socket, file, clock or thread.
@@ -38,11 +38,11 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::clock;
-use crate::server::{Address, Destination};
+use crate::server::{Address, Server};
 use ack::{Ack, AckOutcome};
-use delete_backlog::{EVERYTHING, Pending, ReplayBatch};
+use delete_backlog::{DeleteBacklog, EVERYTHING, ReplayBatch};
 use replayers::ReplicatedPool;
-pub(crate) use server_backlog::Replica;
+pub(crate) use server_backlog::ServerBacklog;
 use spool::Recovered;
 use writer::JournalEntry;
 
@@ -53,7 +53,7 @@ fn micros(span: Duration) -> u64 {
 
 /// How invalidations are kept and replayed.
 #[derive(Debug, Clone)]
-pub(crate) struct Limits {
+pub(crate) struct BacklogConfig {
     /// Bytes of invalidations, of all servers together.
     pub limit_bytes: u64,
     /// Deletes per second and server when replaying.
@@ -79,8 +79,8 @@ pub(crate) enum Marks {
 /// A server and what is pending for it.
 #[derive(Debug)]
 struct ReplicaEntry {
-    replica: Arc<Replica>,
-    pending: Pending,
+    replica: Arc<ServerBacklog>,
+    pending: DeleteBacklog,
     /// Other routers are to be told, until it has caught up: somebody may have been answered because they know.
     is_told: bool,
     /// Every router that can know has stopped reading it.
@@ -149,7 +149,7 @@ pub(crate) struct Invalidations {
     news: Notify,
     /// Wakes who marks servers for other routers.
     pub to_announce: Notify,
-    pub limits: Limits,
+    pub limits: BacklogConfig,
     /// Whether invalidations survive this process.
     durable: bool,
     /// This router's name in stale flags.
@@ -162,7 +162,7 @@ pub(crate) struct PendingStatus {
     pub pool: String,
     /// What it is called in that pool.
     pub server: String,
-    pub replica: Arc<Replica>,
+    pub replica: Arc<ServerBacklog>,
     pub depth: u64,
     pub bytes: u64,
     pub everything: bool,
@@ -173,9 +173,9 @@ pub(crate) struct PendingStatus {
 
 impl Invalidations {
     /// Invalidations in memory only.
-    pub(crate) fn in_memory(limits: Limits) -> Arc<Self> {
+    pub(crate) fn in_memory(limits: BacklogConfig) -> Arc<Self> {
         Arc::new(Self::new(
-            Limits {
+            BacklogConfig {
                 lease: None,
                 ..limits
             },
@@ -184,7 +184,7 @@ impl Invalidations {
         ))
     }
 
-    fn new(limits: Limits, durable: bool, router_id: String) -> Self {
+    fn new(limits: BacklogConfig, durable: bool, router_id: String) -> Self {
         Self {
             state: Mutex::new(State {
                 held: Vec::new(),
@@ -217,19 +217,19 @@ impl Invalidations {
     }
 
     /// What is known of a server, now or later in a configuration.
-    pub(crate) fn replica(&self, server: &Destination) -> Arc<Replica> {
+    pub(crate) fn replica(&self, server: &Server) -> Arc<ServerBacklog> {
         let mut state = self.state.lock();
         let number = state.number(&server.address);
         Arc::clone(&state.held[number].replica)
     }
 
     /// A server missed a write of `key`, or a flush if that is empty.
-    pub(crate) fn miss(&self, server: &Destination, key: &[u8]) {
+    pub(crate) fn miss(&self, server: &Server, key: &[u8]) {
         self.enqueue(&self.replica(server), key, None);
     }
 
     /// G2: whether a server may have an old value of `key`.
-    pub(crate) fn has(&self, server: &Destination, key: &[u8]) -> bool {
+    pub(crate) fn has(&self, server: &Server, key: &[u8]) -> bool {
         let state = self.state.lock();
         let held = state.by_address.get(&server.address);
         let held = held.map(|number| &state.held[*number]);
@@ -238,14 +238,14 @@ impl Invalidations {
 
     /// The server missed something about `key`. From here on that is not read there; the ack is settled when the invalidation
     /// is kept.
-    pub(crate) fn enqueue(&self, replica: &Replica, key: &[u8], ack: Option<Ack>) {
+    pub(crate) fn enqueue(&self, replica: &ServerBacklog, key: &[u8], ack: Option<Ack>) {
         let now = clock::unix().as_secs();
-        let (settled, first) = {
+        let (outcome, first) = {
             let mut state = self.state.lock();
             let first = state.held[replica.number].pending.is_clear();
             let batch = self.enqueue_in(&mut state, replica.number, key, now);
             let announced = state.held[replica.number].is_announced(state.marks);
-            let settled = match ack {
+            let outcome = match ack {
                 None => None,
                 Some(ack) if !self.survive() => Some((ack, AckOutcome::InMemory)),
                 Some(ack) if announced && batch <= state.written => Some((ack, AckOutcome::Durable)),
@@ -254,10 +254,10 @@ impl Invalidations {
                     None
                 }
             };
-            (settled, first)
+            (outcome, first)
         };
-        if let Some((ack, settled)) = settled {
-            ack.settle(settled);
+        if let Some((ack, outcome)) = outcome {
+            ack.finish(outcome);
         }
         if first {
             self.wake();
@@ -352,7 +352,7 @@ impl Invalidations {
             state.wait(ack, None, batch);
             state.release()
         };
-        settle(ready);
+        finish_deletes(ready);
         self.to_announce.notify_one();
     }
 
@@ -368,7 +368,7 @@ impl Invalidations {
     }
 
     /// The servers that invalidations are pending for.
-    fn behind(&self) -> Vec<Arc<Replica>> {
+    fn behind(&self) -> Vec<Arc<ServerBacklog>> {
         let state = self.state.lock();
         let replicas = state.held.iter().map(|held| &held.replica);
         replicas
@@ -378,7 +378,7 @@ impl Invalidations {
     }
 
     /// Every router that can know has stopped reading the replica.
-    pub(crate) fn announce(&self, replica: &Replica, most_are_told: bool) {
+    pub(crate) fn announce(&self, replica: &ServerBacklog, most_are_told: bool) {
         let ready = {
             let mut state = self.state.lock();
             let held = &mut state.held[replica.number];
@@ -389,51 +389,51 @@ impl Invalidations {
             held.totals.unannounced += u64::from(!most_are_told);
             state.release()
         };
-        settle(ready);
+        finish_deletes(ready);
     }
 
-    /// The oldest invalidations, to be replayed now; [`Invalidations::settle`] has to follow.
-    pub(crate) fn take(&self, replica: &Replica, count: usize) -> ReplayBatch {
+    /// The oldest invalidations, to be replayed now; [`Invalidations::end_replay`] has to follow.
+    pub(crate) fn take(&self, replica: &ServerBacklog, count: usize) -> ReplayBatch {
         self.state.lock().held[replica.number].pending.take(count)
     }
 
     /// How many invalidations are pending for the replica, and whether one of them stands for all keys.
-    fn backlog(&self, replica: &Replica) -> (u64, bool) {
+    fn backlog(&self, replica: &ServerBacklog) -> (u64, bool) {
         let pending = &self.state.lock().held[replica.number].pending;
         (pending.depth(), pending.is_everything())
     }
 
-    /// See [`Pending::newest`].
-    fn newest(&self, replica: &Replica) -> Option<(u64, u64)> {
+    /// See [`DeleteBacklog::newest`].
+    fn newest(&self, replica: &ServerBacklog) -> Option<(u64, u64)> {
         self.state.lock().held[replica.number].pending.newest()
     }
 
     /// What was taken has been replayed, or not.
-    fn settle(&self, replica: &Replica, replayed: bool) {
+    fn end_replay(&self, replica: &ServerBacklog, replayed: bool) {
         if replayed {
-            self.replayed(replica, Pending::replayed);
+            self.replayed(replica, DeleteBacklog::replayed);
         } else {
             self.state.lock().held[replica.number].pending.not_replayed();
         }
     }
 
-    /// See [`Pending::need_no_replay`].
-    fn need_no_replay(&self, replica: &Replica, upto: u64) {
+    /// See [`DeleteBacklog::need_no_replay`].
+    fn need_no_replay(&self, replica: &ServerBacklog, upto: u64) {
         self.replayed(replica, |pending| pending.need_no_replay(upto));
     }
 
-    fn replayed(&self, replica: &Replica, change: impl FnOnce(&mut Pending) -> (u64, u64)) {
+    fn replayed(&self, replica: &ServerBacklog, change: impl FnOnce(&mut DeleteBacklog) -> (u64, u64)) {
         let ready = {
             let mut state = self.state.lock();
             let (sequence, count) = state.change(replica.number, change);
             state.held[replica.number].totals.replayed += count;
             self.after(&mut state, replica, sequence)
         };
-        settle(ready);
+        finish_deletes(ready);
     }
 
     /// Forgets what is pending for a server, by this router and all others; how many invalidations of this one that were.
-    pub(crate) fn discard(&self, replica: &Replica) -> u64 {
+    pub(crate) fn discard(&self, replica: &ServerBacklog) -> u64 {
         replica.discarded.fetch_add(1, Ordering::AcqRel);
         let count = self.drop_pending(replica);
         self.wake();
@@ -441,18 +441,18 @@ impl Invalidations {
     }
 
     /// Forgets what this router has pending for a server; how many invalidations that were.
-    fn drop_pending(&self, replica: &Replica) -> u64 {
+    fn drop_pending(&self, replica: &ServerBacklog) -> u64 {
         let (ready, count) = {
             let mut state = self.state.lock();
-            let (sequence, count) = state.change(replica.number, Pending::discard);
+            let (sequence, count) = state.change(replica.number, DeleteBacklog::discard);
             state.held[replica.number].totals.discarded += count;
             (self.after(&mut state, replica, sequence), count)
         };
-        settle(ready);
+        finish_deletes(ready);
         count
     }
 
-    fn after(&self, state: &mut State, replica: &Replica, sequence: u64) -> Vec<(Ack, AckOutcome)> {
+    fn after(&self, state: &mut State, replica: &ServerBacklog, sequence: u64) -> Vec<(Ack, AckOutcome)> {
         if self.durable {
             state.journal.push(JournalEntry::Replayed {
                 replica: replica.number,
@@ -472,10 +472,10 @@ impl Invalidations {
     /// What is pending for these servers; each is told of with its pool's name.
     pub(crate) fn statuses<'s>(
         &self,
-        servers: impl Iterator<Item = (&'s str, &'s Arc<Destination>)>,
+        servers: impl Iterator<Item = (&'s str, &'s Arc<Server>)>,
     ) -> Vec<PendingStatus> {
         let state = self.state.lock();
-        let status = |(pool, server): (&str, &Arc<Destination>)| {
+        let status = |(pool, server): (&str, &Arc<Server>)| {
             let held = &state.held[*state.by_address.get(&server.address)?];
             Some(PendingStatus {
                 pool: pool.to_owned(),
@@ -535,8 +535,8 @@ impl State {
         let closed = self.closed.as_ref();
         let is_closed = closed.is_none_or(|closed| closed.contains(&address.to_string()));
         self.held.push(ReplicaEntry {
-            replica: Arc::new(Replica::new(address.clone(), number, is_closed)),
-            pending: Pending::default(),
+            replica: Arc::new(ServerBacklog::new(address.clone(), number, is_closed)),
+            pending: DeleteBacklog::default(),
             is_told: false,
             announced: false,
             totals: Totals::default(),
@@ -546,7 +546,7 @@ impl State {
     }
 
     /// Changes what is pending for a server.
-    fn change<R>(&mut self, number: usize, change: impl FnOnce(&mut Pending) -> R) -> R {
+    fn change<R>(&mut self, number: usize, change: impl FnOnce(&mut DeleteBacklog) -> R) -> R {
         let pending = &mut self.held[number].pending;
         let before = pending.bytes();
         let changed = change(pending);
@@ -587,9 +587,9 @@ impl State {
     }
 }
 
-fn settle(ready: Vec<(Ack, AckOutcome)>) {
-    for (ack, settled) in ready {
-        ack.settle(settled);
+fn finish_deletes(ready: Vec<(Ack, AckOutcome)>) {
+    for (ack, outcome) in ready {
+        ack.finish(outcome);
     }
 }
 
@@ -597,7 +597,7 @@ fn settle(ready: Vec<(Ack, AckOutcome)>) {
 impl Invalidations {
     /// Invalidations that count as kept and that nobody writes or replays.
     pub(crate) fn for_tests() -> Arc<Self> {
-        let limits = Limits {
+        let limits = BacklogConfig {
             limit_bytes: 1 << 20,
             replay_rate: 1,
             quiet_period: Duration::ZERO,
@@ -621,14 +621,14 @@ mod tests {
     use super::delete_backlog::ReplayBatch;
     use super::record::Record;
     use super::replayers::ReplicatedPool;
-    use super::{Invalidations, Limits, Marks, Replica, writer};
+    use super::{BacklogConfig, Invalidations, Marks, ServerBacklog, writer};
     use crate::args::SyncPolicy;
     use crate::clock;
-    use crate::server::{Address, Destination};
+    use crate::server::{Address, Server};
     use crate::wire::ids::ReplyTo;
 
     fn start(folder: &Path) -> (Arc<Invalidations>, JoinHandle<()>) {
-        let limits = Limits {
+        let limits = BacklogConfig {
             limit_bytes: 1 << 20,
             replay_rate: 1,
             quiet_period: Duration::ZERO,
@@ -638,7 +638,7 @@ mod tests {
         writer::start(folder, SyncPolicy::Off, limits).expect("an empty folder")
     }
 
-    fn replica(invalidations: &Invalidations, address: &str) -> Arc<Replica> {
+    fn replica(invalidations: &Invalidations, address: &str) -> Arc<ServerBacklog> {
         let mut state = invalidations.state.lock();
         let number = state.number(&Address::written(address));
         Arc::clone(&state.held[number].replica)
@@ -672,7 +672,7 @@ mod tests {
         assert_eq!(invalidations.to_be_announced(), server, "after a restart");
         let behind = replica(&invalidations, "h:1");
         invalidations.take(&behind, 1);
-        invalidations.settle(&behind, true);
+        invalidations.end_replay(&behind, true);
         assert_eq!(invalidations.to_be_announced(), BTreeSet::new());
         invalidations.stop();
         thread.join().expect("the writer ends");
@@ -682,10 +682,7 @@ mod tests {
     fn pool(servers: &[&str]) -> ReplicatedPool {
         ReplicatedPool {
             name: "main".to_owned(),
-            servers: servers
-                .iter()
-                .map(|server| Destination::for_tests(server))
-                .collect(),
+            servers: servers.iter().map(|server| Server::for_tests(server)).collect(),
         }
     }
 
@@ -805,17 +802,17 @@ mod tests {
         let (invalidations, thread) = start(folder.path());
         let server = replica(&invalidations, "h:1");
         assert!(!server.is_readable(), "nothing is known yet");
-        invalidations.heed(BTreeSet::new(), Some(clock::now() + Duration::from_secs(60)));
-        invalidations.doubt_what_is_outdated();
+        invalidations.apply_remote_marks(BTreeSet::new(), Some(clock::now() + Duration::from_secs(60)));
+        invalidations.expire_remote_marks();
         assert!(server.is_readable());
-        invalidations.heed(BTreeSet::new(), Some(clock::now()));
-        invalidations.doubt_what_is_outdated();
+        invalidations.apply_remote_marks(BTreeSet::new(), Some(clock::now()));
+        invalidations.expire_remote_marks();
         assert!(!server.is_readable());
         assert!(
             !replica(&invalidations, "h:2").is_readable(),
             "nor one that is new"
         );
-        invalidations.heed(BTreeSet::new(), None);
+        invalidations.apply_remote_marks(BTreeSet::new(), None);
         assert!(server.is_readable());
         invalidations.stop();
         thread.join().expect("the writer ends");

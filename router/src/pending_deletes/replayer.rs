@@ -15,11 +15,11 @@ use tracing::{debug, error, info};
 
 use super::delete_backlog::{EVERYTHING, ReplayBatch};
 use super::read_lease::ReadLease;
-use super::{Invalidations, Replica, micros, stale_flags};
+use super::{Invalidations, ServerBacklog, micros, stale_flags};
 use crate::clock;
 use crate::counters::Registry;
 use crate::health::tko;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::tls::Tls;
 use crate::upstream::open::{self, Connection};
 use crate::upstream::proxy::{self, ServerKind};
@@ -55,14 +55,14 @@ pub(crate) struct ReplayContext {
 
 pub(crate) struct Replayer {
     pub context: Arc<ReplayContext>,
-    /// How long a look for stale flags is good for, if there are any: see [`super::Limits::lease`].
+    /// How long a look for stale flags is good for, if there are any: see [`super::BacklogConfig::lease`].
     pub lease: Option<Duration>,
     /// All of the pool, by the names that its routers agree on; this replayer's is at `at`.
-    pub servers: Rc<[Arc<Destination>]>,
-    pub replicas: Rc<[Arc<Replica>]>,
+    pub servers: Rc<[Arc<Server>]>,
+    pub replicas: Rc<[Arc<ServerBacklog>]>,
     pub watch: Rc<RefCell<ReadLease>>,
     pub at: usize,
-    /// Per replica, the last [`Replica::discarded`] that this server's stale flags were cleared for.
+    /// Per replica, the last [`ServerBacklog::discarded`] that this server's stale flags were cleared for.
     pub discarded: RefCell<Vec<u64>>,
     /// What the server is, once it has been asked over the connection in use.
     pub kind: Cell<Option<ServerKind>>,
@@ -125,11 +125,11 @@ impl Replayer {
         &self.context.invalidations
     }
 
-    fn replica(&self) -> &Replica {
+    fn replica(&self) -> &ServerBacklog {
         &self.replicas[self.at]
     }
 
-    fn server(&self) -> &Destination {
+    fn server(&self) -> &Server {
         &self.servers[self.at]
     }
 
@@ -299,14 +299,14 @@ impl Replayer {
             let batch = invalidations.take(replica, BATCH);
             if batch == ReplayBatch::Everything && self.kind.get() != Some(ServerKind::Cache) {
                 // The limit was reached just now: first it has to be known whether the server may be flushed.
-                invalidations.settle(replica, false);
+                invalidations.end_replay(replica, false);
                 return Ok(true);
             }
             // A write may have gone astray between the look and the taking: then its invalidation is among those taken.
             let quiet_for = self.quiet_for(quiet_period);
             let is_early = batch == ReplayBatch::Everything && quiet_for < micros(FLUSH_QUIET);
             if is_early || !self.is_quiet(quiet_period) {
-                invalidations.settle(replica, false);
+                invalidations.end_replay(replica, false);
                 return Ok(false);
             }
             let count = match &batch {
@@ -325,7 +325,7 @@ impl Replayer {
             }
             let all_refused = refused.len() == count;
             let any_refused = !refused.is_empty();
-            invalidations.settle(replica, delivered.is_ok());
+            invalidations.end_replay(replica, delivered.is_ok());
             delivered?;
             if all_refused {
                 return Err(io::Error::other("it refuses the deletes"));

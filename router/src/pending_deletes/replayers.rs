@@ -15,14 +15,14 @@ use tokio::task::AbortHandle;
 
 use super::read_lease::ReadLease;
 use super::replayer::{ReplayContext, Replayer};
-use super::{Invalidations, Replica};
-use crate::server::{Address, Destination};
+use super::{Invalidations, ServerBacklog};
+use crate::server::{Address, Server};
 
 /// A replicated pool of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplicatedPool {
     pub name: String,
-    pub servers: Vec<Arc<Destination>>,
+    pub servers: Vec<Arc<Server>>,
 }
 
 /// The servers of a configuration.
@@ -30,7 +30,7 @@ pub(crate) struct ReplicatedPool {
 pub(crate) struct Recipients {
     pub replicated: Vec<ReplicatedPool>,
     /// All of them.
-    pub servers: AHashMap<Address, Arc<Destination>>,
+    pub servers: AHashMap<Address, Arc<Server>>,
 }
 
 /// How long a start waits until every replica has been looked at, at most: a server that is down takes its time.
@@ -97,7 +97,7 @@ pub(crate) fn first_look(invalidations: &Invalidations, pools: &[ReplicatedPool]
         return;
     };
     let deadline = crate::clock::now() + FIRST_LOOK_MAX;
-    let replicas: Vec<Arc<Replica>> = pools
+    let replicas: Vec<Arc<ServerBacklog>> = pools
         .iter()
         .flat_map(|pool| &pool.servers)
         .map(|server| invalidations.replica(server))
@@ -119,8 +119,8 @@ struct PoolReplayers {
 
 async fn serve(context: Arc<ReplayContext>, mut told: mpsc::UnboundedReceiver<Recipients>) {
     let mut pool_replayers: Vec<PoolReplayers> = Vec::new();
-    let mut servers: AHashMap<Address, Arc<Destination>> = AHashMap::new();
-    let mut replaying: AHashMap<Address, (Arc<Destination>, Vec<AbortHandle>)> = AHashMap::new();
+    let mut servers: AHashMap<Address, Arc<Server>> = AHashMap::new();
+    let mut replaying: AHashMap<Address, (Arc<Server>, Vec<AbortHandle>)> = AHashMap::new();
     loop {
         tokio::select! {
             recipients = told.recv() => {
@@ -167,11 +167,11 @@ fn configure(context: &Arc<ReplayContext>, known: &mut Vec<PoolReplayers>, pools
 /// Starts a replayer for each of `servers`, which tell each other's stale flags if there is a `lease`.
 fn replayers(
     context: &Arc<ReplayContext>,
-    servers: &[Arc<Destination>],
+    servers: &[Arc<Server>],
     lease: Option<Duration>,
 ) -> Vec<AbortHandle> {
-    let servers: Rc<[Arc<Destination>]> = servers.into();
-    let replicas: Rc<[Arc<Replica>]> = servers
+    let servers: Rc<[Arc<Server>]> = servers.into();
+    let replicas: Rc<[Arc<ServerBacklog>]> = servers
         .iter()
         .map(|server| context.invalidations.replica(server))
         .collect();

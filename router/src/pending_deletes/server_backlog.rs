@@ -10,7 +10,7 @@ use crate::server::Address;
 
 /// A server that may miss something: known by its address, whatever it is called and in however many pools.
 #[derive(Debug)]
-pub(crate) struct Replica {
+pub(crate) struct ServerBacklog {
     pub address: Address,
     pub(super) number: usize,
     /// Something is pending for it, here or at another router. Shared with its connections: all that a request looks at while
@@ -35,7 +35,7 @@ pub(crate) struct Replica {
     pub(super) replaying: tokio::sync::Mutex<()>,
 }
 
-impl Replica {
+impl ServerBacklog {
     /// `is_closed` if another router has marked it, or may have.
     pub(super) fn new(address: Address, number: usize, is_closed: bool) -> Self {
         Self {

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::ack::AckOutcome;
 use super::record::Record;
 use super::spool::{Segments, Spool, SpoolError};
-use super::{Invalidations, Limits, State, settle};
+use super::{BacklogConfig, Invalidations, State, finish_deletes};
 use crate::clock;
 use crate::server::Address;
 
@@ -49,7 +49,7 @@ struct BatchPart {
 pub(crate) fn start(
     folder: &Path,
     sync: SyncPolicy,
-    limits: Limits,
+    limits: BacklogConfig,
 ) -> Result<(Arc<Invalidations>, JoinHandle<()>), SpoolError> {
     let spool = Spool::open(folder, sync)?;
     let invalidations = Arc::new(Invalidations::new(limits, true, spool.router_id(rand::random())?));
@@ -167,7 +167,7 @@ fn write(invalidations: &Invalidations, spool: &Spool, files: &mut AHashMap<usiz
             ready.extend(state.release());
             ready
         };
-        settle(ready);
+        finish_deletes(ready);
     }
 }
 

@@ -118,7 +118,7 @@ impl Route for BlackholeRoute {
         Some("BlackholeRoute".into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         // Flags and expiries are only known once there is a request.
         let both = || vec![&self.default, &self.blackhole];
         Some(self.by_key(request.key).map_or_else(both, |child| vec![child]))

@@ -147,7 +147,7 @@ impl Route for CoalesceRoute {
         Some("CoalesceRoute".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target])
     }
 }

@@ -312,7 +312,7 @@ impl Route for PastClaims {
         None
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target])
     }
 }

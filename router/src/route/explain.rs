@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use crate::arena::Id;
-use crate::pending_deletes::{Invalidations, Limits};
+use crate::pending_deletes::{BacklogConfig, Invalidations};
 use crate::route::config::Config;
 use crate::route::task::WorkerContext;
 use crate::route::{Builder, Explanation};
@@ -31,7 +31,7 @@ pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
     let mut connect = |_: &_, _: usize| Id::nobody();
     let mut builder = Builder {
         connect: &mut connect,
-        invalidations: Invalidations::in_memory(Limits {
+        invalidations: Invalidations::in_memory(BacklogConfig {
             limit_bytes: 0,
             replay_rate: 1,
             quiet_period: std::time::Duration::ZERO,

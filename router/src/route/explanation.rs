@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Handle;
 use super::step::{RouteContext, Step};
 use super::task::WorkerContext;
-use crate::server::{Destination, GetErrors};
+use crate::server::{GetErrors, Server};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::RequestRef;
@@ -17,7 +17,7 @@ use crate::wire::request::RequestRef;
 pub(crate) struct Explanation {
     text: String,
     depth: usize,
-    servers: Vec<Arc<Destination>>,
+    servers: Vec<Arc<Server>>,
     /// The first server's failure domain.
     domain: Option<FailureDomain>,
     /// Where a bucket stands for the key: which, and of which keyspace.
@@ -42,7 +42,7 @@ impl Explanation {
         if let Some(about) = handle.about(request, self) {
             self.line(about);
             self.depth += 1;
-            match handle.may_ask(request) {
+            match handle.possible_children(request) {
                 Some(children) => children
                     .iter()
                     .for_each(|child| self.from(child, request, worker)),
@@ -110,7 +110,7 @@ impl Explanation {
     }
 
     /// A server.
-    pub(crate) fn server(&mut self, destination: &Arc<Destination>) {
+    pub(crate) fn server(&mut self, destination: &Arc<Server>) {
         let (name, address) = (&destination.name, destination.address.to_string());
         if *name == address {
             self.line(name);
@@ -151,7 +151,7 @@ impl Explanation {
     }
 
     /// Each server once.
-    pub(crate) fn servers(&self) -> &[Arc<Destination>] {
+    pub(crate) fn servers(&self) -> &[Arc<Server>] {
         &self.servers
     }
 

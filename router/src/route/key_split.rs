@@ -127,7 +127,7 @@ impl Route for KeySplitRoute {
         Some(format!("KeySplitRoute: copy {} of {}", self.own, self.replicas).into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.destination])
     }
 }

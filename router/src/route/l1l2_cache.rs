@@ -182,7 +182,7 @@ impl Route for L1L2CacheRoute {
         Some("L1L2CacheRoute: L1. Gets that miss there go to L2".into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let mut asked = vec![&self.l1];
         asked.extend(request.op.is_get().then_some(&self.l2));
         Some(asked)

@@ -205,7 +205,7 @@ impl Route for L1L2SizeSplitRoute {
         )
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.l1, &self.l2])
     }
 }

@@ -119,7 +119,7 @@ impl Route for LatencyInjectionRoute {
         Some("LatencyInjectionRoute".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.child])
     }
 }

@@ -133,7 +133,7 @@ impl Route for Balanced {
         Some("LoadBalancerRoute: one of these".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
 }

@@ -108,7 +108,7 @@ impl Route for MigrateRoute {
         Some(format!("MigrateRoute: {:?}", self.side(request.op, request.key)).into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(match self.side(request.op, request.key) {
             MigrationSide::From => vec![&self.from],
             MigrationSide::To => vec![&self.to],

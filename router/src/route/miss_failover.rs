@@ -115,7 +115,7 @@ impl Route for MissFailoverRoute {
         Some("MissFailoverRoute: the next one after a miss".into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let count = if goes_on(request.op) {
             self.children.len()
         } else {

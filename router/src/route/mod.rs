@@ -73,7 +73,7 @@ use serde_json::Value;
 
 use crate::pending_deletes::Invalidations;
 use crate::route::config::check::{Checker, Children, ConfigError, HANDLE};
-use crate::server::Destination;
+use crate::server::Server;
 use crate::wire::ids::ServerId;
 use crate::wire::reply::Reply;
 use all::Pick;
@@ -111,7 +111,7 @@ pub(crate) type Built = Result<Blueprint, ConfigError>;
 /// What a worker makes handles with: it knows, or opens, the connection to each server.
 pub(crate) struct Builder<'w> {
     /// The second is which of the connections to the server, counted from 0.
-    pub connect: &'w mut dyn FnMut(&Arc<Destination>, usize) -> ServerId,
+    pub connect: &'w mut dyn FnMut(&Arc<Server>, usize) -> ServerId,
     /// Invalidations that are pending for replicas.
     pub invalidations: Arc<Invalidations>,
     /// What handles know of the worker besides.
@@ -311,6 +311,6 @@ pub(crate) const FOREIGN: &[(&str, &str)] = &[
 ];
 
 /// A reply that is there already.
-pub(crate) fn at_once(reply: Reply) -> Answer {
+pub(crate) fn ready_reply(reply: Reply) -> Answer {
     Box::pin(std::future::ready(reply))
 }

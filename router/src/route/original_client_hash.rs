@@ -60,7 +60,7 @@ impl Route for OriginalClientHashRoute {
         Some("OriginalClientHashRoute: one of these, by the client's address".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
 }

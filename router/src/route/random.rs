@@ -31,7 +31,7 @@ impl Route for RandomRoute {
         Some("RandomRoute: one of these".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
 }

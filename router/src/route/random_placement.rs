@@ -162,7 +162,7 @@ impl Route for RandomPlacementRoute {
         )
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.servers.iter().collect())
     }
 }

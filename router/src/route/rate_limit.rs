@@ -46,7 +46,7 @@ pub(crate) fn blueprint(target: Blueprint, fallback: Blueprint, rates: &Rates) -
         rate.map(|rate| Bucket::new(rate.0.max(RATE_MIN), burst.unwrap_or(rate).0))
     };
     // One set for all workers: they share what the blueprint holds.
-    let limits = Arc::new(Limits {
+    let limits = Arc::new(RateConfig {
         started: clock::now(),
         gets: limit(rates.gets_rate, rates.gets_burst),
         sets: limit(rates.sets_rate, rates.sets_burst),
@@ -103,14 +103,14 @@ impl Bucket {
 }
 
 #[derive(Debug)]
-struct Limits {
+struct RateConfig {
     started: Instant,
     gets: Option<Bucket>,
     sets: Option<Bucket>,
     deletes: Option<Bucket>,
 }
 
-impl Limits {
+impl RateConfig {
     /// The bucket of an operation: arithmetic and touches have none, as in mcrouter.
     const fn of(&self, op: Op) -> Option<&Bucket> {
         match op.group() {
@@ -125,7 +125,7 @@ impl Limits {
 struct RateLimitRoute {
     target: Handle,
     fallback: Handle,
-    limits: Arc<Limits>,
+    limits: Arc<RateConfig>,
 }
 
 impl RateLimitRoute {

@@ -11,18 +11,18 @@ use super::dialect::Lane;
 use super::{
     Answer, Blueprint, Explanation, FailureDomain, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::server::Destination;
+use crate::server::Server;
 use crate::wire::ids::ServerId;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
 struct ServerRoute {
     connections: Box<[Lane]>,
-    destination: Arc<Destination>,
+    destination: Arc<Server>,
     domain: Option<FailureDomain>,
 }
 
 /// The route to `destination`, which fails together with others of its `domain`.
-pub(crate) fn blueprint(destination: Arc<Destination>, domain: Option<FailureDomain>) -> Blueprint {
+pub(crate) fn blueprint(destination: Arc<Server>, domain: Option<FailureDomain>) -> Blueprint {
     Blueprint::new(move |builder| {
         let connect = |number| Lane::new((builder.connect)(&destination, number));
         Rc::new(ServerRoute {
@@ -34,7 +34,7 @@ pub(crate) fn blueprint(destination: Arc<Destination>, domain: Option<FailureDom
 }
 
 /// The route over one connection that is there already.
-pub(crate) fn over(connection: ServerId, destination: &Arc<Destination>) -> Handle {
+pub(crate) fn over(connection: ServerId, destination: &Arc<Server>) -> Handle {
     Rc::new(ServerRoute {
         connections: Box::new([Lane::new(connection)]),
         destination: Arc::clone(destination),

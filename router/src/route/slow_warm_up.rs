@@ -145,7 +145,7 @@ impl Route for Spared {
         Some("SlowWarmUpRoute: the first while it is warm, otherwise the second".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target, &self.failover])
     }
 }

@@ -89,7 +89,7 @@ impl Route for StagingRoute {
         Some("StagingRoute: warm answers, and items are copied to staging".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.warm, &self.staging])
     }
 }

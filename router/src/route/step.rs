@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::rc::Rc;
 
 use super::task::{TaskContext, WorkerContext};
-use super::{Answer, Explanation, Handle, at_once};
+use super::{Answer, Explanation, Handle, ready_reply};
 use crate::wire::ids::{ClientId, ServerId, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
@@ -97,7 +97,7 @@ pub(crate) trait Route {
     /// Carries a request on after [`Step::Task`].
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, _cx: TaskContext) -> Answer {
         debug_assert!(false, "no step of it is a task");
-        at_once(Reply::nothing(&request))
+        ready_reply(Reply::nothing(&request))
     }
 
     /// A client is about to get misses of these keys, which this handle [watches](Step::Watch). Whether it gets them now. If not,
@@ -116,7 +116,7 @@ pub(crate) trait Route {
     fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>>;
 
     /// Whom it may ask, first choice first, where steps do not tell: they draw lots, or go on as a task.
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         None
     }
 

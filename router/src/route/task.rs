@@ -19,12 +19,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 
-use super::failover::gutter_writes::Strays;
+use super::failover::gutter_writes::GutterWrites;
 use super::{Answer, Handle, Route};
 use crate::clock::{self, Micros};
 use crate::counters::{Registry, WorkerCounters};
 use crate::hot_keys::HotKeys;
-use crate::pending_deletes::Replica;
+use crate::pending_deletes::ServerBacklog;
 use crate::wire::ids::{ClientId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;
@@ -48,7 +48,7 @@ pub(crate) type Subrequests = Rc<RefCell<Vec<Option<Reply>>>>;
 pub(crate) struct PendingWrite {
     pub task: TaskId,
     pub place: u32,
-    pub replica: Arc<Replica>,
+    pub replica: Arc<ServerBacklog>,
     pub key: Bytes,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct WorkerContext {
     /// Times all servers were flushed through this process.
     pub flushes: Arc<AtomicU64>,
     /// What requests left where they had failed over to.
-    pub strays: Arc<Strays>,
+    pub strays: Arc<GutterWrites>,
     /// How many connections to servers have ended.
     pub connections_ended: Rc<Cell<u64>>,
     /// Requests that may wait for one shadow.
@@ -168,7 +168,7 @@ impl WorkerContext {
     pub(crate) fn new(
         registry: &Registry,
         flushes: Arc<AtomicU64>,
-        strays: Arc<Strays>,
+        strays: Arc<GutterWrites>,
         shadow_requests_max: usize,
     ) -> Self {
         let hot_keys = HotKeys::default();
@@ -305,7 +305,7 @@ impl TaskContext {
     }
 
     /// Has `replica` owed a delete of `key`; the future is there when that is kept. A failure says that it is not.
-    pub(crate) fn enqueue(&self, replica: &Arc<Replica>, key: &Bytes) -> Subrequest {
+    pub(crate) fn enqueue(&self, replica: &Arc<ServerBacklog>, key: &Bytes) -> Subrequest {
         let (place, subrequest) = self.subrequest();
         self.worker.pending_writes.borrow_mut().push(PendingWrite {
             task: self.task,
@@ -322,7 +322,7 @@ impl TaskContext {
     }
 
     /// What requests left where they had failed over to.
-    pub(crate) fn strays(&self) -> &Strays {
+    pub(crate) fn strays(&self) -> &GutterWrites {
         &self.worker.strays
     }
 

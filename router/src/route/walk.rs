@@ -1,8 +1,8 @@
 //! Carries requests through the tree: takes the handles' steps until there is something to send, and again when a reply has
-//! come. Sans-io: who sends is a [`Carrier`].
+//! come. Sans-io: who sends is a [`RequestSink`].
 //!
 //! A handle that waits for a child leaves a [`Frame`]. A request without frames needs nothing but its place in the server's
-//! queue; one with frames is kept in a [`Call`], whose room is used again. A reply, a timeout and a server that takes nothing
+//! queue; one with frames is kept in a [`SuspendedRequest`], whose room is used again. A reply, a timeout and a server that takes nothing
 //! all come back the same way, so nothing is decided twice, and an error that a server says is a failure like any other.
 //!
 //! Example: `get user:1` under a `FailoverRoute` with the servers `a` and `b`, and `a` does not answer.
@@ -41,7 +41,7 @@ const WIRE_KEPT_BYTES: usize = 16 * 1024;
 
 /// Whom an answer is for, and what has to be known of the request to tell it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct ReplyTarget<'a> {
     pub to: ReplyTo,
     pub op: Op,
     pub expect: ReplyFormat,
@@ -51,7 +51,7 @@ pub(crate) struct Asker<'a> {
     pub note: &'a [u8],
 }
 
-impl Asker<'_> {
+impl ReplyTarget<'_> {
     /// Handles that wait for one key of a retrieval.
     pub(crate) const fn of_call(call: CallId, op: Op) -> Self {
         Self {
@@ -65,8 +65,8 @@ impl Asker<'_> {
 }
 
 /// Who sends, and takes answers.
-pub(crate) trait Carrier {
-    fn calls(&mut self) -> &mut Calls;
+pub(crate) trait RequestSink {
+    fn calls(&mut self) -> &mut RequestTable;
 
     /// Whether a server takes a request now.
     fn admits(
@@ -85,9 +85,9 @@ pub(crate) trait Carrier {
     ) -> Result<(), (UpstreamError, GetErrors)>;
 
     /// Takes the answer for a client, or for nobody.
-    fn answer(&mut self, asker: &Asker<'_>, reply: ReplyRef<'_>);
+    fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>);
 
-    /// Has an invalidation kept; [`Calls::reply_to_task`] tells how that went.
+    /// Has an invalidation kept; [`RequestTable::reply_to_task`] tells how that went.
     fn enqueue(&mut self, pending_writes: PendingWrite);
 
     /// The client whose request it is that `to` waits for, if there is one.
@@ -111,7 +111,7 @@ struct Frame {
 }
 
 /// A request for whose reply handles wait.
-pub(crate) struct Call {
+pub(crate) struct SuspendedRequest {
     to: ReplyTo,
     quiet: bool,
     request: Kept,
@@ -129,7 +129,7 @@ enum Kept {
     Whole(Rc<OwnedRequest>),
 }
 
-/// What of a [`Call`] is used again.
+/// What of a [`SuspendedRequest`] is used again.
 #[derive(Default)]
 struct Room {
     /// The innermost last.
@@ -138,9 +138,9 @@ struct Room {
 }
 
 /// Requests on their ways.
-pub(crate) struct Calls {
+pub(crate) struct RequestTable {
     pub worker: Rc<WorkerContext>,
-    calls: Arena<Call, CallTag>,
+    calls: Arena<SuspendedRequest, CallTag>,
     tasks: Arena<Task, TaskTag>,
     /// Handles that wait in the walk under way.
     frames: Vec<Frame>,
@@ -149,7 +149,7 @@ pub(crate) struct Calls {
     woken: Vec<TaskId>,
 }
 
-impl Calls {
+impl RequestTable {
     pub(crate) fn new(worker: WorkerContext) -> Self {
         Self {
             worker: Rc::new(worker),
@@ -204,7 +204,7 @@ impl Calls {
         self.woken.push(id);
     }
 
-    fn park(
+    fn suspend(
         &mut self,
         base: usize,
         request: &RequestRef<'_>,
@@ -220,7 +220,7 @@ impl Calls {
             Kept::Whole(request.owned())
         };
         let (to, quiet) = call;
-        ReplyTo::Call(self.calls.insert_with(|_| Call {
+        ReplyTo::Call(self.calls.insert_with(|_| SuspendedRequest {
             to,
             quiet,
             request: kept,
@@ -234,9 +234,9 @@ impl Calls {
         self.frames.clear();
     }
 
-    /// Undoes [`Calls::park`] for a request that was not sent: its handles stand in the frames again.
+    /// Undoes [`RequestTable::suspend`] for a request that was not sent: its handles stand in the frames again.
     #[cold]
-    fn unpark(&mut self, call: ReplyTo) {
+    fn cancel_suspension(&mut self, call: ReplyTo) {
         if let ReplyTo::Call(id) = call
             && let Some(mut call) = self.calls.remove(id)
         {
@@ -293,11 +293,11 @@ impl Last<'_> {
 
 /// Does a part of a request's way. If that panics, whoever waits for the request hears of a failure: handles and tasks decide what
 /// is next, and a client's connection is closed. Nobody else notices.
-fn contain<C: Carrier>(carrier: &mut C, to: ReplyTo, part: impl FnOnce(&mut C)) {
-    let base = carrier.calls().frames.len();
-    if catch_unwind(AssertUnwindSafe(|| part(carrier))).is_err() {
-        carrier.calls().frames.truncate(base);
-        fail(carrier, to);
+fn contain<C: RequestSink>(sink: &mut C, to: ReplyTo, part: impl FnOnce(&mut C)) {
+    let base = sink.calls().frames.len();
+    if catch_unwind(AssertUnwindSafe(|| part(sink))).is_err() {
+        sink.calls().frames.truncate(base);
+        fail(sink, to);
     }
 }
 
@@ -309,17 +309,17 @@ const AFTER_A_BUG: Reply = Reply::Failed {
 
 /// Nobody will answer a request, because of a bug.
 #[cold]
-fn fail<C: Carrier>(carrier: &mut C, to: ReplyTo) {
+fn fail<C: RequestSink>(sink: &mut C, to: ReplyTo) {
     match to {
-        ReplyTo::Call(id) => resume(carrier, id, AFTER_A_BUG.as_ref()),
-        ReplyTo::Task { id, place } => carrier.calls().reply_to_task(id, place, AFTER_A_BUG),
-        to => carrier.close_for_bug(to),
+        ReplyTo::Call(id) => resume(sink, id, AFTER_A_BUG.as_ref()),
+        ReplyTo::Task { id, place } => sink.calls().reply_to_task(id, place, AFTER_A_BUG),
+        to => sink.close_for_bug(to),
     }
 }
 
 /// Has `handle` carry out a request.
-pub(crate) fn begin<C: Carrier>(
-    carrier: &mut C,
+pub(crate) fn begin<C: RequestSink>(
+    sink: &mut C,
     handle: &Handle,
     request: &RequestRef<'_>,
     to: ReplyTo,
@@ -328,7 +328,7 @@ pub(crate) fn begin<C: Carrier>(
     let mut detached = None;
     let mut here = handle;
     // Most requests come down to one server, and nobody waits but their client.
-    let calls = carrier.calls();
+    let calls = sink.calls();
     let mut cx = RouteContext {
         request,
         last: None,
@@ -351,18 +351,18 @@ pub(crate) fn begin<C: Carrier>(
     };
     if let Step::Send(server) = step {
         let sent = match watch {
-            None => carrier.send(server, request, to, quiet),
+            None => sink.send(server, request, to, quiet),
             Some((_, watcher)) => {
                 let worker = Rc::clone(&calls.worker);
                 worker.watcher.set(watcher);
-                let sent = carrier.send(server, request, to, quiet);
+                let sent = sink.send(server, request, to, quiet);
                 worker.watcher.set(Watcher::NOBODY);
                 sent
             }
         };
         if let Err((error, gets)) = sent {
             let (watching, failure) = (watch.map(|(handle, _)| handle), ReplyRef::Failed { error, gets });
-            not_sent(carrier, watching, failure, request, (to, quiet), &mut detached);
+            not_sent(sink, watching, failure, request, (to, quiet), &mut detached);
         }
     } else {
         let at = At {
@@ -379,7 +379,7 @@ pub(crate) fn begin<C: Carrier>(
             });
         }
         walk(
-            carrier,
+            sink,
             base,
             (at, step, Last::None),
             request,
@@ -388,14 +388,14 @@ pub(crate) fn begin<C: Carrier>(
         );
     }
     if let Some(detached) = detached {
-        begin_detached(carrier, request, detached);
+        begin_detached(sink, request, detached);
     }
 }
 
 /// A server takes no request. Whoever watches the request decides about that: its client may get a miss.
 #[cold]
-fn not_sent<C: Carrier>(
-    carrier: &mut C,
+fn not_sent<C: RequestSink>(
+    sink: &mut C,
     watching: Option<&Handle>,
     failure: ReplyRef<'_>,
     request: &RequestRef<'_>,
@@ -403,44 +403,44 @@ fn not_sent<C: Carrier>(
     detached: &mut Beside,
 ) {
     let Some(here) = watching else {
-        return conclude(carrier, request, whom, Some(failure));
+        return conclude(sink, request, whom, Some(failure));
     };
-    let base = carrier.calls().frames.len();
+    let base = sink.calls().frames.len();
     let at = At {
         tried: 1,
         ..At::new(here)
     };
-    back(carrier, base, (at, Last::There(failure)), request, whom, detached);
+    back(sink, base, (at, Last::There(failure)), request, whom, detached);
 }
 
 #[cold]
-fn begin_detached<C: Carrier>(carrier: &mut C, request: &RequestRef<'_>, detached: Vec<Detached>) {
+fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detached: Vec<Detached>) {
     for beside in detached {
-        contain(carrier, ReplyTo::Nobody, |carrier| match &beside.request {
-            Some(other) => begin(carrier, &beside.handle, &other.into(), ReplyTo::Nobody, false),
-            None => begin(carrier, &beside.handle, request, ReplyTo::Nobody, false),
+        contain(sink, ReplyTo::Nobody, |sink| match &beside.request {
+            Some(other) => begin(sink, &beside.handle, &other.into(), ReplyTo::Nobody, false),
+            None => begin(sink, &beside.handle, request, ReplyTo::Nobody, false),
         });
     }
 }
 
 /// Gives a reply to whom it is for.
-pub(crate) fn deliver<C: Carrier>(carrier: &mut C, asker: &Asker<'_>, reply: ReplyRef<'_>) {
-    match asker.to {
-        ReplyTo::Call(id) => resume(carrier, id, reply),
-        ReplyTo::Task { id, place } => carrier.calls().reply_to_task(id, place, reply.to_reply()),
-        _ => carrier.answer(asker, reply),
+pub(crate) fn deliver<C: RequestSink>(sink: &mut C, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
+    match target.to {
+        ReplyTo::Call(id) => resume(sink, id, reply),
+        ReplyTo::Task { id, place } => sink.calls().reply_to_task(id, place, reply.to_reply()),
+        _ => sink.answer(target, reply),
     }
 }
 
 /// The reply has come that handles wait for.
-fn resume<C: Carrier>(carrier: &mut C, id: CallId, reply: ReplyRef<'_>) {
-    if let Some(call) = carrier.calls().calls.remove(id) {
-        contain(carrier, call.to, |carrier| go_on(carrier, call, reply));
+fn resume<C: RequestSink>(sink: &mut C, id: CallId, reply: ReplyRef<'_>) {
+    if let Some(call) = sink.calls().calls.remove(id) {
+        contain(sink, call.to, |sink| go_on(sink, call, reply));
     }
 }
 
-fn go_on<C: Carrier>(carrier: &mut C, mut call: Call, reply: ReplyRef<'_>) {
-    let calls = carrier.calls();
+fn go_on<C: RequestSink>(sink: &mut C, mut call: SuspendedRequest, reply: ReplyRef<'_>) {
+    let calls = sink.calls();
     let base = calls.frames.len();
     calls.frames.append(&mut call.room.frames);
     let frame = calls.pop(base);
@@ -470,14 +470,14 @@ fn go_on<C: Carrier>(carrier: &mut C, mut call: Call, reply: ReplyRef<'_>) {
                 tried: frame.tried,
                 memo: frame.memo,
             };
-            back(carrier, base, (at, last), &request, whom, &mut detached);
+            back(sink, base, (at, last), &request, whom, &mut detached);
             if let Some(detached) = detached {
-                begin_detached(carrier, &request, detached);
+                begin_detached(sink, &request, detached);
             }
         }
-        None => conclude(carrier, &request, whom, last.get()),
+        None => conclude(sink, &request, whom, last.get()),
     }
-    carrier.calls().recycle(call.room);
+    sink.calls().recycle(call.room);
 }
 
 /// Where in the tree a request is, and what its handle remembers.
@@ -498,7 +498,7 @@ impl<'h> At<'h> {
 
     fn step(
         &mut self,
-        calls: &Calls,
+        calls: &RequestTable,
         request: &RequestRef<'_>,
         last: Option<ReplyRef<'_>>,
         detached: &mut Beside,
@@ -519,50 +519,50 @@ impl<'h> At<'h> {
 }
 
 /// A handle decides about the reply that it waited for.
-fn back<C: Carrier>(
-    carrier: &mut C,
+fn back<C: RequestSink>(
+    sink: &mut C,
     base: usize,
     (mut at, last): (At<'_>, Last<'_>),
     request: &RequestRef<'_>,
     whom: (ReplyTo, bool),
     detached: &mut Beside,
 ) {
-    let step = at.step(carrier.calls(), request, last.get(), detached);
-    walk(carrier, base, (at, step, last), request, whom, detached);
+    let step = at.step(sink.calls(), request, last.get(), detached);
+    walk(sink, base, (at, step, last), request, whom, detached);
 }
 
 /// Takes steps until the request is sent, kept or answered. Handles that wait stand in the frames from `base` on.
-fn walk<C: Carrier>(
-    carrier: &mut C,
+fn walk<C: RequestSink>(
+    sink: &mut C,
     base: usize,
     (at, step, last): (At<'_>, Step<'_>, Last<'_>),
     request: &RequestRef<'_>,
     whom: (ReplyTo, bool),
     detached: &mut Beside,
 ) {
-    let mut answer = match descend(carrier, base, (at, step, last), request, whom, detached) {
+    let mut answer = match descend(sink, base, (at, step, last), request, whom, detached) {
         Some(answer) => answer,
         None => return,
     };
-    while let Some(frame) = carrier.calls().pop(base) {
+    while let Some(frame) = sink.calls().pop(base) {
         let mut at = At {
             here: &frame.handle,
             tried: frame.tried,
             memo: frame.memo,
         };
-        let step = at.step(carrier.calls(), request, answer.get(), detached);
-        answer = match descend(carrier, base, (at, step, answer), request, whom, detached) {
+        let step = at.step(sink.calls(), request, answer.get(), detached);
+        answer = match descend(sink, base, (at, step, answer), request, whom, detached) {
             Some(answer) => answer,
             None => return,
         };
     }
-    conclude(carrier, request, whom, answer.get());
+    conclude(sink, request, whom, answer.get());
 }
 
 /// Carries out a step and those of the children that it leads to. The answer, if there is one already: it is for the
 /// innermost handle that waits.
-fn descend<'l, C: Carrier>(
-    carrier: &mut C,
+fn descend<'l, C: RequestSink>(
+    sink: &mut C,
     base: usize,
     (mut at, mut step, mut last): (At<'_>, Step<'_>, Last<'l>),
     request: &RequestRef<'_>,
@@ -570,7 +570,7 @@ fn descend<'l, C: Carrier>(
     detached: &mut Beside,
 ) -> Option<Last<'l>> {
     loop {
-        let calls = carrier.calls();
+        let calls = sink.calls();
         let waits = calls.waits(base);
         match step {
             Step::Forward(child) => at = At::new(child),
@@ -584,18 +584,18 @@ fn descend<'l, C: Carrier>(
             }
             Step::Send(server) => {
                 let sent = if waits {
-                    carrier.admits(server, request).and_then(|()| {
+                    sink.admits(server, request).and_then(|()| {
                         // Whoever waits hears every answer.
-                        let call = carrier.calls().park(base, request, (to, quiet), false);
-                        let sent = carrier.send(server, request, call, false);
+                        let call = sink.calls().suspend(base, request, (to, quiet), false);
+                        let sent = sink.send(server, request, call, false);
                         if sent.is_err() {
                             // Nobody will answer the call: the handles decide now about the failure.
-                            carrier.calls().unpark(call);
+                            sink.calls().cancel_suspension(call);
                         }
                         sent
                     })
                 } else {
-                    carrier.send(server, request, to, quiet)
+                    sink.send(server, request, to, quiet)
                 };
                 return match sent {
                     Ok(()) => None,
@@ -605,26 +605,26 @@ fn descend<'l, C: Carrier>(
             Step::Rewrite(other, child) => {
                 let renames = other.key[..] != *request.key;
                 let (to, quiet) = if waits || renames {
-                    (calls.park(base, request, (to, quiet), renames), false)
+                    (calls.suspend(base, request, (to, quiet), renames), false)
                 } else {
                     (to, quiet)
                 };
-                contain(carrier, to, |carrier| {
-                    begin(carrier, child, &RequestRef::from(&other), to, quiet);
+                contain(sink, to, |sink| {
+                    begin(sink, child, &RequestRef::from(&other), to, quiet);
                 });
                 return None;
             }
             Step::Task => {
                 let (to, quiet) = if waits {
-                    (calls.park(base, request, (to, quiet), false), false)
+                    (calls.suspend(base, request, (to, quiet), false), false)
                 } else {
                     (to, quiet)
                 };
                 let tried = Tried {
                     last: last.into_reply(),
                 };
-                contain(carrier, to, |carrier| {
-                    begin_task(carrier, at.here, tried, request.owned(), (to, quiet));
+                contain(sink, to, |sink| {
+                    begin_task(sink, at.here, tried, request.owned(), (to, quiet));
                 });
                 return None;
             }
@@ -636,13 +636,13 @@ fn descend<'l, C: Carrier>(
             Step::Accept => return Some(last),
         }
         last = Last::None;
-        step = at.step(carrier.calls(), request, None, detached);
+        step = at.step(sink.calls(), request, None, detached);
     }
 }
 
 /// Gives the answer of a whole walk to whom it is for.
-fn conclude<C: Carrier>(
-    carrier: &mut C,
+fn conclude<C: RequestSink>(
+    sink: &mut C,
     request: &RequestRef<'_>,
     (to, quiet): (ReplyTo, bool),
     reply: Option<ReplyRef<'_>>,
@@ -651,7 +651,7 @@ fn conclude<C: Carrier>(
     if request.expect == ReplyFormat::MetaGet {
         request.note(&mut note);
     }
-    let asker = Asker {
+    let target = ReplyTarget {
         to,
         op: request.op,
         expect: request.expect,
@@ -659,31 +659,31 @@ fn conclude<C: Carrier>(
         note: &note,
     };
     match reply {
-        Some(reply) => deliver(carrier, &asker, reply),
-        None => deliver(carrier, &asker, request.nothing().as_ref()),
+        Some(reply) => deliver(sink, &target, reply),
+        None => deliver(sink, &target, request.nothing().as_ref()),
     }
 }
 
 /// Has `handle` carry a request on as a future.
-pub(crate) fn begin_task<C: Carrier>(
-    carrier: &mut C,
+pub(crate) fn begin_task<C: RequestSink>(
+    sink: &mut C,
     handle: &Handle,
     tried: Tried,
     request: Rc<OwnedRequest>,
     (to, quiet): (ReplyTo, bool),
 ) {
-    let calls = carrier.calls();
+    let calls = sink.calls();
     if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Nobody | ReplyTo::Task { .. }) {
         calls.worker.counters.background_dropped.add(1);
         let busy = ReplyRef::Failed {
             error: UpstreamError::Busy,
             gets: GetErrors::Error,
         };
-        return conclude(carrier, &RequestRef::from(&request), (to, quiet), Some(busy));
+        return conclude(sink, &RequestRef::from(&request), (to, quiet), Some(busy));
     }
     let (worker, subrequests) = (Rc::clone(&calls.worker), Rc::default());
-    let client = carrier.client(to);
-    let id = carrier.calls().tasks.insert_with(|id| {
+    let client = sink.client(to);
+    let id = sink.calls().tasks.insert_with(|id| {
         let cx = TaskContext::new(id, client, &subrequests, &worker);
         Task {
             answer: Some(Rc::clone(handle).task(tried, Rc::clone(&request), cx)),
@@ -693,27 +693,27 @@ pub(crate) fn begin_task<C: Carrier>(
             request: Rc::clone(&request),
         }
     });
-    carrier.task_began(id, to, &request);
+    sink.task_began(id, to, &request);
     // At once: what it asks first is queued before whatever the client asks next.
-    poll(carrier, id);
+    poll(sink, id);
 }
 
 /// Goes on with the tasks that have got something, in the order in which they did: what one client wrote first reaches each
 /// server first.
-pub(crate) fn run_tasks<C: Carrier>(carrier: &mut C) {
-    while !carrier.calls().is_idle() {
-        let calls = carrier.calls();
+pub(crate) fn run_tasks<C: RequestSink>(sink: &mut C) {
+    while !sink.calls().is_idle() {
+        let calls = sink.calls();
         let mut woken = std::mem::take(&mut calls.woken);
         woken.append(&mut calls.worker.woken.borrow_mut());
         calls.worker.mailbox.take(&mut woken);
         for id in woken {
-            poll(carrier, id);
+            poll(sink, id);
         }
     }
 }
 
-fn poll<C: Carrier>(carrier: &mut C, id: TaskId) {
-    let calls = carrier.calls();
+fn poll<C: RequestSink>(sink: &mut C, id: TaskId) {
+    let calls = sink.calls();
     let Some(mut answer) = calls.tasks.get_mut(id).and_then(|task| task.answer.take()) else {
         return;
     };
@@ -725,29 +725,24 @@ fn poll<C: Carrier>(carrier: &mut C, id: TaskId) {
             task.answer = Some(answer);
         }
     } else if let Some(task) = calls.tasks.remove(id) {
-        carrier.task_ended(id);
+        sink.task_ended(id);
         let reply = match polled {
             Ok(Poll::Ready(reply)) => reply,
             _ => AFTER_A_BUG,
         };
-        contain(carrier, task.to, |carrier| {
+        contain(sink, task.to, |sink| {
             let whom = (task.to, task.quiet);
-            conclude(
-                carrier,
-                &RequestRef::from(&task.request),
-                whom,
-                Some(reply.as_ref()),
-            );
+            conclude(sink, &RequestRef::from(&task.request), whom, Some(reply.as_ref()));
         });
     }
-    let worker = Rc::clone(&carrier.calls().worker);
+    let worker = Rc::clone(&sink.calls().worker);
     for pending_writes in worker.pending_writes.take() {
-        carrier.enqueue(pending_writes);
+        sink.enqueue(pending_writes);
     }
     for begun in worker.begun.take() {
-        contain(carrier, begun.to, |carrier| {
+        contain(sink, begun.to, |sink| {
             let request = RequestRef::from(&begun.request);
-            begin(carrier, &begun.handle, &request, begun.to, false);
+            begin(sink, &begun.handle, &request, begun.to, false);
         });
     }
 }

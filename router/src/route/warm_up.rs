@@ -156,7 +156,7 @@ impl Route for WarmUpRoute {
         )
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         if self.writes_both(request.op) {
             return Some(vec![&self.warm, &self.cold]);
         }

@@ -111,7 +111,9 @@ impl ServerLists {
 
     /// What an operator has to know of routers that use another list of servers for longer than a rollout takes.
     pub(crate) fn differing(&self, config: &Config) -> Vec<String> {
-        self.differences.lock().told(config, self.rollout, clock::now())
+        self.differences
+            .lock()
+            .describe(config, self.rollout, clock::now())
     }
 
     /// How many such routers there are.

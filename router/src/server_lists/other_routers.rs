@@ -16,7 +16,7 @@ use cluster::spooky64;
 
 use super::version;
 use crate::route::config::{Config, PoolView};
-use crate::server::Destination;
+use crate::server::Server;
 use crate::tls::Tls;
 use crate::upstream::key_list::open;
 
@@ -127,7 +127,7 @@ fn merged(found: &[Line], own: &Line) -> Vec<Line> {
 }
 
 /// Leaves `own` on a server; what other routers have left there.
-pub(crate) async fn exchange(server: &Destination, own: &Line, tls: &Tls) -> io::Result<Vec<Line>> {
+pub(crate) async fn exchange(server: &Server, own: &Line, tls: &Tls) -> io::Result<Vec<Line>> {
     let mut connection = open(server, tls).await?;
     connection
         .ask_for_lines(format!("get {KEY}\r\n").as_bytes())
@@ -154,7 +154,7 @@ pub(crate) async fn exchange(server: &Destination, own: &Line, tls: &Tls) -> io:
 }
 
 /// Whether a server has the item.
-pub(crate) async fn has_record(server: &Destination, tls: &Tls) -> io::Result<bool> {
+pub(crate) async fn has_record(server: &Server, tls: &Tls) -> io::Result<bool> {
     let mut connection = open(server, tls).await?;
     connection
         .ask_for_lines(format!("get {KEY}\r\n").as_bytes())
@@ -163,7 +163,7 @@ pub(crate) async fn has_record(server: &Destination, tls: &Tls) -> io::Result<bo
 }
 
 /// The servers of `config` that get the item.
-pub(crate) fn places(config: &Config) -> Vec<std::sync::Arc<Destination>> {
+pub(crate) fn places(config: &Config) -> Vec<std::sync::Arc<Server>> {
     let servers = config.servers();
     let by_place: BTreeMap<_, _> = servers
         .map(|(_, server)| (fingerprint(&server.address.to_string()), server))
@@ -224,7 +224,7 @@ impl Differences {
     }
 
     /// What an operator has to know, for each pool of `config`.
-    pub(crate) fn told(&self, config: &Config, rollout: Duration, now: Instant) -> Vec<String> {
+    pub(crate) fn describe(&self, config: &Config, rollout: Duration, now: Instant) -> Vec<String> {
         let lasting = self.lasting(rollout, now);
         let pools = config.pools.iter().filter_map(|view| {
             let routers = lasting.get(&fingerprint(&view.pool.name))?;

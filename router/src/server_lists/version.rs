@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::transition::Ring;
+use cluster::transition::ResizeRecord;
 
 use crate::route::config::Config;
 
@@ -15,7 +15,7 @@ const BEGIN_UNIX: u64 = 1_735_689_600;
 pub(crate) enum VersionBy<'r> {
     ThisRouter,
     /// The cluster, by these rings.
-    Cluster(&'r BTreeMap<String, Ring>),
+    Cluster(&'r BTreeMap<String, ResizeRecord>),
     /// The cluster, which this router has not met yet.
     Unknown,
 }
@@ -50,7 +50,7 @@ pub(crate) fn next(before: u64, now_unix: u64) -> u64 {
 }
 
 /// The version that all routers of a cluster give to the list made up of these rings. Each change of a ring raises it.
-pub(crate) fn of_rings(rings: &BTreeMap<String, Ring>) -> u64 {
+pub(crate) fn of_rings(rings: &BTreeMap<String, ResizeRecord>) -> u64 {
     let epochs = rings.values().map(|ring| ring.epoch);
     epochs
         .map(|epoch| epoch.checked_sub(BEGIN_UNIX).unwrap_or(epoch))

@@ -88,7 +88,7 @@ impl Router {
         let mut config = config.expect("a good configuration");
         config.root = root(config.root);
         let (tell, told) = mpsc::channel();
-        let seat = config_barrier::seats(1).pop().expect("a seat");
+        let seat = config_barrier::slots(1).pop().expect("a seat");
         self.0.stop.workers[0].send(Control::Configure(Arc::new(config), seat, tell));
         assert_eq!(told.recv(), Ok(true));
     }

@@ -146,7 +146,7 @@ pub(super) fn find(
     let (origin, config, refused) = usable(options, named, |source| {
         Config::check_with_names(&source.clone().into(), &settings.defaults, names, 1)
     })?;
-    config.tell_ignored();
+    config.log_ignored();
     names.want(&config.queries);
     let file = origin.file.as_ref();
     let now = clock::unix().as_secs();

@@ -21,17 +21,17 @@ use tracing::info;
 use crate::args::{Coordinator, Options, SyncPolicy};
 use crate::background::Background;
 use crate::config_history::ConfigHistory;
-use crate::control::{Change, ConfigFile, Reloader};
+use crate::control::{Change, ConfigFile, ControlPlane};
 use crate::database::Database;
 use crate::net::timer::TimerThread;
 use crate::old_values::{OldValues, OwnKeys};
 use crate::pending_deletes::replayer::ReplayContext;
 use crate::pending_deletes::replayers::Replayers;
 use crate::pending_deletes::spool::key_set::KeySet;
-use crate::pending_deletes::{Invalidations, Limits, Marks, replayers, writer};
+use crate::pending_deletes::{BacklogConfig, Invalidations, Marks, replayers, writer};
 use crate::route::config::Config;
 use crate::route::config::defaults::Defaults;
-use crate::route::failover::gutter_writes::Strays;
+use crate::route::failover::gutter_writes::GutterWrites;
 use crate::running::{Running, Signals, Stop, Vital};
 use crate::server_lists::ServerLists;
 use crate::settings::{ChangeStatus, Settings, Shared};
@@ -99,7 +99,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     let sockets = sockets::listen(&options, threads)?;
     // From here on clients that the predecessor does not take any more wait in our queues.
     let patience = leave_of_predecessor(&options, &access)?;
-    let (invalidations, mut debtors) = takeover::patiently(patience, || invalidations(&options))?;
+    let (invalidations, mut delete_threads) = takeover::patiently(patience, || invalidations(&options))?;
     let strays = strays(&options).map_err(StartError::Gutter)?;
     let bind = |addr: &str| takeover::patiently(patience, || sockets::bind_admin(addr));
     let admin = options.admin.as_deref().map(bind).transpose()?;
@@ -134,20 +134,20 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         background: OnceLock::new(),
     });
     let (config, change) = clean_servers(&shared)?;
-    let (replayers, paying) = replayers(&shared, &config)?;
-    debtors.push(paying);
+    let (replayers, replaying) = replayers(&shared, &config)?;
+    delete_threads.push(replaying);
     let vital = Vital::default();
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &vital)?;
     let stop = Stop::new(handles.clone(), options.drain_timeout);
     vital.end_with(&stop);
     let file = origin.file.map(|file| ConfigFile::new(file, origin.files));
-    let reloader = Reloader::new(Arc::clone(&shared), handles, replayers, file, change);
+    let control = ControlPlane::new(Arc::clone(&shared), handles, replayers, file, change);
     let background = Background {
         joining,
         admin,
         access,
         name_changes,
-        reloader: Arc::new(reloader),
+        control: Arc::new(control),
         shared,
         stop: stop.clone(),
         signals,
@@ -166,7 +166,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         workers,
         background: Some(background),
         invalidations,
-        debtors,
+        delete_threads,
         nodes,
     })
 }
@@ -222,7 +222,7 @@ fn users(options: &Options) -> Result<Option<Users>, StartError> {
 
 /// Invalidations that are pending for servers, from before the last end if there is a spool; and the thread that writes it.
 fn invalidations(options: &Options) -> Result<(Arc<Invalidations>, Vec<JoinHandle<()>>), StartError> {
-    let terms = Limits {
+    let terms = BacklogConfig {
         limit_bytes: options.spool_limit as u64,
         replay_rate: options.replay_rate,
         quiet_period: options.replay_quiet_period,
@@ -240,8 +240,8 @@ fn invalidations(options: &Options) -> Result<(Arc<Invalidations>, Vec<JoinHandl
 }
 
 /// The keys that requests left in failover pools, from before the last end if there is a spool, whose lock is held.
-fn strays(options: &Options) -> io::Result<Arc<Strays>> {
-    let strays = Strays::default();
+fn strays(options: &Options) -> io::Result<Arc<GutterWrites>> {
+    let strays = GutterWrites::default();
     if let Some(folder) = &options.spool {
         let syncs = options.spool_sync == SyncPolicy::Each;
         let (file, found) = KeySet::open(folder, "gutter", syncs)?;

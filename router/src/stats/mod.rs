@@ -8,7 +8,7 @@ use crate::args::FlushPolicy;
 use crate::clock;
 use crate::config_file::md5_of;
 use crate::counters::histogram::Totals;
-use crate::counters::{ConnectionCounters, DestinationCounters, WORKER_COUNTERS, WorkerCounters};
+use crate::counters::{ConnectionCounters, ServerCounters, WORKER_COUNTERS, WorkerCounters};
 use crate::health::ServerState;
 use crate::route::config::Config;
 use crate::settings::Shared;
@@ -129,8 +129,8 @@ fn fleet(stats: &mut Stats, shared: &Shared) {
     let count = |wanted: &[ServerState]| states.iter().filter(|state| wanted.contains(state)).count();
     let down = count(&[ServerState::SoftTko, ServerState::HardTko]);
     let counted: Vec<&ConnectionCounters> = destinations.iter().flat_map(|(_, counted)| counted).collect();
-    let over = |of: fn(&DestinationCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
-    let inflight = over(DestinationCounters::inflight);
+    let over = |of: fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
+    let inflight = over(ServerCounters::inflight);
     let (leases_kept, leases_redirected) = shared.settings.defaults.leases.counts();
     tell! { stats;
         "config_age" = clock::unix().as_secs().saturating_sub(status.last_success_unix);
@@ -220,8 +220,7 @@ pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
             latencies.quantile(0.99),
             state.name(),
         );
-        let sum =
-            |of: &dyn Fn(&DestinationCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
+        let sum = |of: &dyn Fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
         let replies = Kind::ALL.map(|kind| (result_of_reply(kind), sum(&|c| c.replies.get(kind))));
         let errors = UpstreamError::ALL.map(|error| (result_of_error(error), sum(&|c| c.errors.get(error))));
         told.push_str(&results(replies.into_iter().chain(errors)));

@@ -218,7 +218,7 @@ impl Tls {
     }
 
     /// How reading them again went.
-    pub(crate) fn told(&self) -> &ReloadOutcome {
+    pub(crate) fn last_reload(&self) -> &ReloadOutcome {
         &self.0.told
     }
 

@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::runtime::Handle;
 
-use crate::counters::DestinationCounters;
+use crate::counters::ServerCounters;
 use crate::net::socket::{Read, Socket};
 
 /// Connections of a worker to a server that may be closing at a time.
@@ -28,7 +28,7 @@ const QUIT: &[u8] = b"quit\r\n";
 
 /// Sees a connection out on which writes ran out of time: they count as under way until the server has closed it. `begun` is what is
 /// left to be sent of the last request.
-pub(super) fn see_out(socket: Socket, begun: Option<BytesMut>, counters: &Arc<DestinationCounters>) {
+pub(super) fn see_out(socket: Socket, begun: Option<BytesMut>, counters: &Arc<ServerCounters>) {
     let (Some(mut last), Ok(runtime)) = (begun, Handle::try_current()) else {
         return socket.abort();
     };
@@ -62,10 +62,10 @@ fn notice_a_dead_peer(socket: &Socket) {
 }
 
 /// A connection that is closing, as long as this lives.
-struct Closing(Arc<DestinationCounters>);
+struct Closing(Arc<ServerCounters>);
 
 impl Closing {
-    fn new(counters: &Arc<DestinationCounters>) -> Self {
+    fn new(counters: &Arc<ServerCounters>) -> Self {
         counters.closing.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(counters))
     }
@@ -119,7 +119,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::see_out;
-    use crate::counters::DestinationCounters;
+    use crate::counters::ServerCounters;
     use crate::net::socket::Socket;
 
     /// In a runtime without timers, as workers have it.
@@ -131,7 +131,7 @@ mod tests {
             let address = server.local_addr().expect("it has one");
             let socket = Socket::Tcp(TcpStream::connect(address).await.expect("it listens"));
             let (mut server, _) = server.accept().await.expect("a connection");
-            let counters = Arc::new(DestinationCounters::default());
+            let counters = Arc::new(ServerCounters::default());
             let under_way = || counters.closing.load(Ordering::Acquire);
             see_out(socket, Some(BytesMut::from("x\r\n")), &counters);
             assert_eq!(under_way(), 1);

@@ -25,14 +25,14 @@ use client::Pipeline;
 use tracing::{debug, warn};
 
 use super::open::open;
-use super::{Asked, Entry, closing};
+use super::{Entry, PendingRequest, closing};
 use crate::clock::Micros;
-use crate::counters::DestinationCounters;
+use crate::counters::ServerCounters;
 use crate::health::ServerState;
 use crate::health::tko::{self, Change, Health, Outcome};
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::tls::Tls;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{MultigetId, ReplyTo, Watcher};
@@ -91,13 +91,13 @@ pub(super) enum ConnectionState {
 }
 
 /// A server as one worker knows it.
-pub(crate) struct Upstream {
-    pub destination: Arc<Destination>,
+pub(crate) struct ServerConnection {
+    pub destination: Arc<Server>,
     /// Which of the worker's connections to it this is, counted from 0.
     pub lane: usize,
-    pub counters: Arc<DestinationCounters>,
+    pub counters: Arc<ServerCounters>,
     pub(super) link: ConnectionState,
-    pub(super) flight: Pipeline<Asked, Micros>,
+    pub(super) flight: Pipeline<PendingRequest, Micros>,
     /// Requests not sent yet; the first `sent` bytes are. It begins with the first byte of a request.
     pub(super) out: BytesMut,
     pub(super) sent: usize,
@@ -154,14 +154,14 @@ pub(crate) struct OpenLine {
     pub keys_at: usize,
 }
 
-impl Upstream {
+impl ServerConnection {
     pub(crate) fn new(
-        destination: Arc<Destination>,
+        destination: Arc<Server>,
         lane: usize,
-        counters: Arc<DestinationCounters>,
+        counters: Arc<ServerCounters>,
         is_behind: Arc<AtomicBool>,
         ready: Arc<SocketWaker>,
-        limits: &Limits,
+        limits: &UpstreamConfig,
     ) -> Self {
         // The bounds are the server's: its connections share them.
         let lanes = destination.connections.max(1);
@@ -229,7 +229,7 @@ impl Upstream {
         };
     }
 
-    /// Where the bytes of the next request go. [`Upstream::commit`] has to follow.
+    /// Where the bytes of the next request go. [`ServerConnection::commit`] has to follow.
     pub(crate) fn out(&mut self) -> &mut BytesMut {
         &mut self.out
     }
@@ -245,7 +245,7 @@ impl Upstream {
     }
 
     /// Queues the request just written.
-    pub(crate) fn commit(&mut self, asked: Asked, now: Micros) {
+    pub(crate) fn commit(&mut self, asked: PendingRequest, now: Micros) {
         self.has_watchers |= asked.watcher != Watcher::NOBODY;
         self.flight.push(asked, now);
         self.counters.requests.add(1);
@@ -320,7 +320,7 @@ impl Upstream {
         let mut cx = Context::from_waker(&self.waker);
         match socket.write(&mut cx, protocol::encode::request::VERSION) {
             Ok(_) => {
-                let probe = Asked {
+                let probe = PendingRequest {
                     to: ReplyTo::Probe,
                     op: Op::Get,
                     expect: ReplyFormat::Version,
@@ -456,7 +456,7 @@ impl Upstream {
     }
 
     /// Another connection to the server found that it does not answer.
-    pub(crate) fn hear_it_is_dead(&mut self, now: Micros) {
+    pub(crate) fn mark_down(&mut self, now: Micros) {
         let change = self.health.fail();
         if matches!(change, Change::Down(_)) {
             self.reset(ConnectionState::Idle);
@@ -516,7 +516,7 @@ pub(crate) enum AdminState {
 
 /// Bounds that hold for every server.
 #[derive(Debug, Clone)]
-pub(crate) struct Limits {
+pub(crate) struct UpstreamConfig {
     pub timeouts_until_tko: u32,
     pub max_inflight: usize,
     /// How servers are spoken to that want it.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tracing::debug;
 
-use super::connection::{ConnectionState, Upstream};
+use super::connection::{ConnectionState, ServerConnection};
 use crate::clock::Micros;
 
 /// A connection over which nothing came for so long may have been forgotten.
@@ -18,7 +18,7 @@ const SUSPECTED_AFTER: u32 = 4;
 /// Bytes of requests that are kept to be sent again. Beyond that they are not.
 const KEPT_MAX_BYTES: usize = 64 * 1024;
 
-impl Upstream {
+impl ServerConnection {
     /// Whether nothing has come over the connection since long before what is waited for was sent.
     pub(super) fn may_be_forgotten(&self) -> bool {
         let last = self.last_received.max(self.connected_at);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::open::{Connection, connection};
-use crate::server::Destination;
+use crate::server::Server;
 use crate::tls::Tls;
 
 /// How long a server may be silent. It lists keys while it serves clients.
@@ -31,7 +31,7 @@ pub(crate) enum InspectError {
 }
 
 /// A connection for long answers.
-pub(crate) async fn open(server: &Destination, tls: &Tls) -> io::Result<Connection> {
+pub(crate) async fn open(server: &Server, tls: &Tls) -> io::Result<Connection> {
     connection(server, tls, SILENCE_MAX).await
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// How many items the server has.
-pub(crate) async fn items(server: &Destination, tls: &Tls) -> io::Result<u64> {
+pub(crate) async fn items(server: &Server, tls: &Tls) -> io::Result<u64> {
     let stats = open(server, tls).await?.stats().await?;
     Ok(stats
         .get("curr_items")

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use crate::server::Destination;
+use crate::server::Server;
 
 /// What a server may lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,7 +52,7 @@ impl Lack {
 static LIMITED: Mutex<BTreeSet<(String, Lack)>> = Mutex::new(BTreeSet::new());
 
 /// Takes note of whether a server lacks something. It may have been replaced by another.
-pub(crate) fn learn(server: &Destination, lack: Lack, lacks: bool) {
+pub(crate) fn learn(server: &Server, lack: Lack, lacks: bool) {
     let entry = (server.name.clone(), lack);
     let mut limited = LIMITED.lock();
     match lacks {

@@ -10,7 +10,7 @@ pub(crate) mod proxy;
 mod receive;
 mod timeouts;
 
-pub(crate) use connection::Upstream;
+pub(crate) use connection::ServerConnection;
 pub(crate) use receive::Received;
 
 use client::Tag;
@@ -21,7 +21,7 @@ use crate::wire::request::{Op, ReplyFormat};
 
 /// What has to be known of a request when its reply comes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct PendingRequest {
     pub to: ReplyTo,
     pub op: Op,
     pub expect: ReplyFormat,
@@ -33,11 +33,11 @@ pub(crate) struct Asked {
     pub keys: u16,
 }
 
-impl Tag for Asked {
+impl Tag for PendingRequest {
     fn expect(&self) -> ReplyFormat {
         self.expect
     }
 }
 
 /// A request under way.
-pub(crate) type Entry = client::Entry<Asked, Micros>;
+pub(crate) type Entry = client::Entry<PendingRequest, Micros>;

@@ -10,7 +10,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::net::socket::Socket;
-use crate::server::{Address, Destination};
+use crate::server::{Address, Server};
 use crate::stream::Stream;
 use crate::tls::Tls;
 
@@ -20,7 +20,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 const UNANSWERED_MAX: u32 = 3;
 
 /// A connection to `destination`, hands shaken.
-pub(super) async fn open(destination: Arc<Destination>, tls: Tls) -> io::Result<Socket> {
+pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {
     Ok(match &destination.address {
         Address::Tcp(_) => {
             let stream = tcp(&destination.at).await?;
@@ -39,7 +39,7 @@ pub(crate) type Connection = client::Connection<Box<dyn Stream>>;
 
 /// Opens one, hands shaken, as fast as the server has to take any. It may then be silent for `patience`.
 pub(crate) async fn connection(
-    destination: &Destination,
+    destination: &Server,
     tls: &Tls,
     patience: Duration,
 ) -> io::Result<Connection> {

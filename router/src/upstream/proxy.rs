@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::open::connection;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::tls::Tls;
 
 /// What a server is.
@@ -30,7 +30,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const GLANCE: Duration = Duration::from_millis(300);
 
 /// Asks a server what it is.
-pub(crate) async fn kind(server: &Destination, tls: &Tls) -> io::Result<ServerKind> {
+pub(crate) async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
     match look(server, tls).await? {
         Seen::Router => Ok(ServerKind::Proxy),
         Seen::Cache => Ok(ServerKind::Cache),
@@ -43,7 +43,7 @@ pub(crate) async fn kind(server: &Destination, tls: &Tls) -> io::Result<ServerKi
 }
 
 /// Whether a server is known to be a proxy after a short look.
-pub(crate) async fn is_proxy(server: &Destination, tls: &Tls) -> bool {
+pub(crate) async fn is_proxy(server: &Server, tls: &Tls) -> bool {
     matches!(
         timeout(GLANCE, kind(server, tls)).await,
         Ok(Ok(ServerKind::Proxy))
@@ -56,7 +56,7 @@ enum Seen {
     ClosedOnStats,
 }
 
-async fn look(server: &Destination, tls: &Tls) -> io::Result<Seen> {
+async fn look(server: &Server, tls: &Tls) -> io::Result<Seen> {
     let mut connection = connection(server, tls, SILENCE_MAX).await?;
     connection.ask_for_lines(b"get __mcrouter__.version\r\n").await?;
     let line = connection.line().await?;

@@ -6,8 +6,8 @@ use bytes::{Buf, BytesMut};
 use client::{ParsedReply, ValueAt, without_placeholders};
 use tracing::{debug, info};
 
-use super::connection::{ConnectionState, FULL, Upstream};
-use super::{Asked, Entry};
+use super::connection::{ConnectionState, FULL, ServerConnection};
+use super::{Entry, PendingRequest};
 use crate::clock::Micros;
 use crate::health::ServerState;
 use crate::health::tko::{Change, Outcome};
@@ -50,7 +50,7 @@ pub(crate) enum Received {
     Own(BytesMut, bool),
 }
 
-impl Upstream {
+impl ServerConnection {
     /// The socket, the connecting or the list of things to do has something for us.
     pub(crate) fn receive(&mut self, scratch: &mut [u8], now: Micros) -> Received {
         let mut cx = Context::from_waker(&self.waker);
@@ -116,7 +116,11 @@ impl Upstream {
     }
 
     /// The next reply in `input`, counted. An entry that was given up, and a probe, are nobody's business.
-    pub(crate) fn next_reply<'a>(&mut self, input: &'a [u8], now: Micros) -> ParsedReply<'a, Asked, Micros> {
+    pub(crate) fn next_reply<'a>(
+        &mut self,
+        input: &'a [u8],
+        now: Micros,
+    ) -> ParsedReply<'a, PendingRequest, Micros> {
         if input.starts_with(b"ERROR T") && input.starts_with(TOO_MANY) {
             // Said before it has read anything, and then it closes.
             return ParsedReply::Broken(FULL);
@@ -180,7 +184,7 @@ impl Upstream {
         std::mem::take(&mut self.watched_keys)
     }
 
-    /// Gives back the room that [`Upstream::take_watched`] took.
+    /// Gives back the room that [`ServerConnection::take_watched`] took.
     pub(crate) fn return_watched(&mut self, keys: Vec<u8>) {
         self.watched_keys = keys;
     }
@@ -198,7 +202,7 @@ impl Upstream {
             .push(entry, &self.refused_key, UpstreamError::Refused);
     }
 
-    /// The VALUE blocks of the reply just returned, to be given back by [`Upstream::reply_done`].
+    /// The VALUE blocks of the reply just returned, to be given back by [`ServerConnection::reply_done`].
     pub(crate) fn take_values(&mut self) -> Vec<ValueAt> {
         self.flight.take_values()
     }

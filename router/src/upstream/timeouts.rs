@@ -4,10 +4,10 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, BytesMut};
-use protocol::{Limits, RequestDecoder, Step};
+use protocol::{RequestDecoder, RequestLimits, Step};
 use tracing::debug;
 
-use super::connection::{ConnectionState, REPLY_LEN_BYTES, Upstream};
+use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
 use crate::clock::Micros;
 use crate::health::tko::{Change, Outcome};
 use crate::wire::failure::UpstreamError;
@@ -19,13 +19,13 @@ enum TimeoutOutcome {
     Some,
 }
 
-impl Upstream {
+impl ServerConnection {
     fn next_late(&self) -> Option<Micros> {
         let queued = self.flight.oldest()?;
         Some(queued.after(self.destination.server_timeout))
     }
 
-    /// When [`Upstream::on_time`] has something to do, if nothing else happens.
+    /// When [`ServerConnection::on_time`] has something to do, if nothing else happens.
     pub(crate) fn deadline(&self) -> Option<Micros> {
         match &self.link {
             ConnectionState::Connecting(_, by) => Some(self.next_late().map_or(*by, |late| late.min(*by))),
@@ -182,7 +182,7 @@ pub(super) fn count(out: &[u8]) -> Option<usize> {
 
 /// The requests in a send buffer, which begins with one. An error: these bytes are none of ours.
 fn requests(out: &[u8]) -> impl Iterator<Item = Result<Range<usize>, ()>> {
-    let mut decoder = RequestDecoder::new(Limits {
+    let mut decoder = RequestDecoder::new(RequestLimits {
         value_len_bytes: REPLY_LEN_BYTES,
         line_len_bytes: out.len(),
         get_line_len_bytes: out.len(),

@@ -9,7 +9,7 @@ impl Core {
     /// Has a client wait until servers have taken more.
     #[cold]
     pub(crate) fn hold_up(&mut self, id: ClientId) {
-        if let Some(client) = self.front.clients.get_mut(id)
+        if let Some(client) = self.sessions.clients.get_mut(id)
             && !client.is_held_up
         {
             client.is_held_up = true;
@@ -44,9 +44,9 @@ impl Core {
             return;
         }
         for id in std::mem::take(&mut self.crowding.waiting) {
-            if let Some(client) = self.front.clients.get_mut(id) {
+            if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.is_held_up = false;
-                self.front.mark(id);
+                self.sessions.mark(id);
             }
         }
     }

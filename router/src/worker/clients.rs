@@ -18,7 +18,7 @@ use crate::net::ready::{SocketWaker, Token};
 use crate::net::socket::{Read, Socket};
 use crate::wire::ids::ClientId;
 use crate::worker::sessions::dispatch::ReadOutcome;
-use crate::worker::sessions::session::Speaks;
+use crate::worker::sessions::session::ClientProtocol;
 use crate::worker::sessions::{Client, multiget_send};
 
 /// A client that takes less memory is not suspected of taking it from others.
@@ -28,8 +28,8 @@ const READS_PER_TURN: usize = 4;
 
 impl Core {
     /// A new client.
-    pub(super) fn welcome(&mut self, socket: Socket, peer: Option<IpAddr>) {
-        let counters = &self.front.counters;
+    pub(super) fn accept_client(&mut self, socket: Socket, peer: Option<IpAddr>) {
+        let counters = &self.sessions.counters;
         if self.shared.clients.load(Ordering::Relaxed) >= self.settings.conn_limit {
             counters.connections_rejected.add(1);
             if let Socket::Tcp(stream) = &socket {
@@ -47,49 +47,49 @@ impl Core {
             return;
         };
         let id = self.admit(Socket::Unix(stream), None);
-        if let Some(client) = self.front.clients.get_mut(id) {
-            client.speaks = Speaks::Text(RequestDecoder::new(self.settings.limits));
+        if let Some(client) = self.sessions.clients.get_mut(id) {
+            client.speaks = ClientProtocol::Text(RequestDecoder::new(self.settings.limits));
         }
     }
 
     fn admit(&mut self, socket: Socket, peer: Option<IpAddr>) -> ClientId {
-        let counters = &self.front.counters;
+        let counters = &self.sessions.counters;
         self.shared.clients.fetch_add(1, Ordering::Relaxed);
         counters.connections_accepted.add(1);
         counters.connections_open.add(1);
         let ready = &self.ready;
         let from = peer.map_or(0, |ip| cluster::spooky64(ip.to_string().as_bytes()));
-        let id = self.front.clients.insert_with(|id| {
+        let id = self.sessions.clients.insert_with(|id| {
             let waker = SocketWaker::new(Token::Client(id.index()), ready);
             Client::new(id, socket, waker, from)
         });
-        if let Some(client) = self.front.clients.get(id) {
+        if let Some(client) = self.sessions.clients.get(id) {
             client.ready.queue();
         }
         id
     }
     /// Reads a client, and sends its requests on their ways.
     pub(super) fn client_ready(&mut self, index: u32, scratch: &mut [u8]) {
-        let Some((id, client)) = self.front.clients.at_mut(index) else {
+        let Some((id, client)) = self.sessions.clients.at_mut(index) else {
             return;
         };
         client.ready.taken();
         self.batch_delay.sent(&mut client.sent_in);
         let relays = client.relay.is_some();
         if client.out.len() > client.sent || client.closing {
-            self.front.mark(id);
+            self.sessions.mark(id);
         }
         if relays {
             return self.relay_ready(id, scratch);
         }
         for _ in 0..READS_PER_TURN {
-            let Some(client) = self.front.clients.get_mut(id) else {
+            let Some(client) = self.sessions.clients.get_mut(id) else {
                 return;
             };
             if client.closing || client.paused {
                 // Nothing is read, so nobody else goes on with what a session holds back.
                 if client.socket.holds_back() {
-                    self.front.mark(id);
+                    self.sessions.mark(id);
                 }
                 return;
             }
@@ -97,42 +97,42 @@ impl Core {
                 Ok((Read::Pending, _)) => return,
                 Ok((Read::Eof, _)) => {
                     client.closing = true;
-                    self.front.mark(id);
+                    self.sessions.mark(id);
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Scratch)) => {
-                    self.front.counters.bytes_read.add(length as u64);
+                    self.sessions.counters.bytes_read.add(length as u64);
                     self.take_scratch(id, &scratch[..length]);
                 }
                 Ok((Read::Drained(length), BufferOwner::Scratch)) => {
-                    self.front.counters.bytes_read.add(length as u64);
+                    self.sessions.counters.bytes_read.add(length as u64);
                     self.take_scratch(id, &scratch[..length]);
                     return;
                 }
                 Ok((Read::Full(length), BufferOwner::Input)) => {
-                    self.front.counters.bytes_read.add(length as u64);
+                    self.sessions.counters.bytes_read.add(length as u64);
                     self.take_input(id);
                 }
                 Ok((Read::Drained(length), BufferOwner::Input)) => {
-                    self.front.counters.bytes_read.add(length as u64);
+                    self.sessions.counters.bytes_read.add(length as u64);
                     self.take_input(id);
                     return;
                 }
                 Err(error) => {
                     debug!(%error, "client gone");
-                    self.part_with(id);
+                    self.disconnect(id);
                     return;
                 }
             }
         }
-        if let Some(client) = self.front.clients.get(id) {
+        if let Some(client) = self.sessions.clients.get(id) {
             client.ready.queue();
         }
     }
     /// A client that gets an answer without bound is read only to see whether it is still there. Its next requests wait for
     /// the end of that answer.
     fn relay_ready(&mut self, id: ClientId, scratch: &mut [u8]) {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let is_endless = client.relay.as_ref().is_some_and(|relay| relay.is_endless);
@@ -141,7 +141,7 @@ impl Core {
                 Ok((Read::Pending, _)) => {}
                 // Who has sent all its requests still gets the answer to the last, unless that has no end.
                 Ok((Read::Eof, _)) if !is_endless => client.closing = true,
-                Ok((Read::Eof, _)) | Err(_) => return self.part_with(id),
+                Ok((Read::Eof, _)) | Err(_) => return self.disconnect(id),
                 Ok((Read::Full(length) | Read::Drained(length), owner)) => {
                     if let BufferOwner::Scratch = owner {
                         client.input.extend_from_slice(&scratch[..length]);
@@ -160,7 +160,7 @@ impl Core {
     /// Requests that were read into the worker's own room: what is left over moves to the client's.
     fn take_scratch(&mut self, id: ClientId, bytes: &[u8]) {
         let consumed = self.requests(id, bytes);
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         match consumed {
@@ -170,7 +170,7 @@ impl Core {
                         .input
                         .reserve(bytes.len() - used + additional.min(SCRATCH_BYTES));
                     client.input.extend_from_slice(&bytes[used..]);
-                    self.weigh(id);
+                    self.enforce_client_memory(id);
                 }
             }
             ReadOutcome::Paused { used } => {
@@ -179,19 +179,19 @@ impl Core {
             }
             ReadOutcome::Closing => {
                 client.closing = true;
-                self.front.mark(id);
+                self.sessions.mark(id);
             }
         }
     }
 
     /// Requests that lie in the client's own room.
     fn take_input(&mut self, id: ClientId) {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let mut input = std::mem::take(&mut client.input);
         let consumed = self.requests(id, &input);
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         match consumed {
@@ -200,7 +200,7 @@ impl Core {
                     input.advance(used);
                     input.reserve(additional.clamp(4096, 1024 * 1024));
                     client.input = input;
-                    self.weigh(id);
+                    self.enforce_client_memory(id);
                 }
             }
             ReadOutcome::Paused { used } => {
@@ -210,24 +210,24 @@ impl Core {
             }
             ReadOutcome::Closing => {
                 client.closing = true;
-                self.front.mark(id);
+                self.sessions.mark(id);
             }
         }
     }
 
     fn pause(&mut self, id: ClientId) {
-        if let Some(client) = self.front.clients.get_mut(id)
+        if let Some(client) = self.sessions.clients.get_mut(id)
             && !client.paused
         {
             client.paused = true;
-            self.front.counters.paused.add(1);
-            self.front.mark(id);
+            self.sessions.counters.paused.add(1);
+            self.sessions.mark(id);
         }
     }
     /// Sends clients what they have been answered, and has those go on that waited for that. They may have more to do
     /// afterwards: see [`Core::has_work`].
     pub(super) fn flush_clients(&mut self) {
-        let mut dirty = std::mem::take(&mut self.front.dirty);
+        let mut dirty = std::mem::take(&mut self.sessions.dirty);
         let mut next = 0;
         while next < dirty.len() {
             let flushed = self.contain(|core| {
@@ -241,22 +241,22 @@ impl Core {
             }
         }
         dirty.clear();
-        if self.front.dirty.is_empty() {
-            self.front.dirty = dirty;
+        if self.sessions.dirty.is_empty() {
+            self.sessions.dirty = dirty;
         }
     }
 
     fn flush_client(&mut self, id: ClientId) {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         client.dirty = false;
-        let written = client.flush(&mut self.front.buffers);
-        self.front.counters.bytes_written.add(written as u64);
+        let written = client.flush(&mut self.sessions.buffers);
+        self.sessions.counters.bytes_written.add(written as u64);
         if client.holds() != client.counted {
-            self.weigh(id);
+            self.enforce_client_memory(id);
         }
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         if client.relay.is_some() && client.out.is_empty() && written > 0 {
@@ -264,7 +264,7 @@ impl Core {
         }
         // What a paused client had asked before the drain is still to be looked at.
         if client.closing && client.is_settled() && !client.paused {
-            self.part_with(id);
+            self.disconnect(id);
         } else if client.paused && client.may_go_on() {
             if client.rest.is_some() {
                 return multiget_send::go_on(self, id);
@@ -275,29 +275,29 @@ impl Core {
 
     /// Looks at what a paused client has asked, and reads it again.
     pub(crate) fn go_on_reading(&mut self, id: ClientId) {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         client.paused = false;
         if !client.input.is_empty() {
             self.take_input(id);
         }
-        if let Some(client) = self.front.clients.get(id) {
+        if let Some(client) = self.sessions.clients.get(id) {
             client.ready.queue();
         }
     }
 
     /// Counts the memory that a client takes. Where all of them take more than they may, those who take most, and have for the
     /// longest time, are closed: they ask for more than they read, or send what they do not finish.
-    fn weigh(&mut self, id: ClientId) {
-        let Some(client) = self.front.clients.get_mut(id) else {
+    fn enforce_client_memory(&mut self, id: ClientId) {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let holds = client.holds();
         if holds == client.counted {
             return;
         }
-        let memory = &self.front.counters.client_memory;
+        let memory = &self.sessions.counters.client_memory;
         memory.set(memory.get() + holds as u64 - client.counted as u64);
         client.counted = holds;
         if holds < HOLDS_MUCH_BYTES {
@@ -305,8 +305,8 @@ impl Core {
         } else if client.holds_since.is_none() {
             client.holds_since = Some(self.now);
         }
-        while self.front.counters.client_memory.get() > self.settings.client_memory {
-            let clients = self.front.clients.iter();
+        while self.sessions.counters.client_memory.get() > self.settings.client_memory {
+            let clients = self.sessions.clients.iter();
             let Some((greediest, counted)) = clients
                 .max_by_key(|(_, client)| greed(client.counted, client.holds_since, self.now))
                 .map(|(id, client)| (id, client.counted))
@@ -317,33 +317,33 @@ impl Core {
                 bytes = counted,
                 "client closed: it uses the most of the memory for clients (--client-memory)"
             );
-            self.front.counters.connections_over_memory.add(1);
-            self.part_with(greediest);
+            self.sessions.counters.connections_over_memory.add(1);
+            self.disconnect(greediest);
         }
     }
 
-    pub(super) fn part_with(&mut self, id: ClientId) {
-        if let Some(client) = self.front.clients.remove(id) {
-            self.front.counters.client_memory.sub(client.counted as u64);
-            self.front.flight.end(client.queue.expected());
-            self.front.counters.connections_open.sub(1);
+    pub(super) fn disconnect(&mut self, id: ClientId) {
+        if let Some(client) = self.sessions.clients.remove(id) {
+            self.sessions.counters.client_memory.sub(client.counted as u64);
+            self.sessions.flight.end(client.queue.expected());
+            self.sessions.counters.connections_open.sub(1);
             self.shared.clients.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     /// Reads no client any more: each closes when it has its replies.
     pub(super) fn close_gently(&mut self, scratch: &mut [u8]) {
-        let all: Vec<_> = self.front.clients.iter().map(|(id, _)| id).collect();
+        let all: Vec<_> = self.sessions.clients.iter().map(|(id, _)| id).collect();
         for id in all {
             // What it has asked already is still answered.
             self.client_ready(id.index(), scratch);
-            if let Some(client) = self.front.clients.get_mut(id) {
+            if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.closing = true;
                 if client.relay.as_ref().is_some_and(|relay| relay.is_endless) {
                     client.relay = None;
                 }
             }
-            self.front.mark(id);
+            self.sessions.mark(id);
         }
     }
 }

@@ -21,41 +21,41 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Meeting {
+struct Barrier {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 /// A worker's place at a meeting. One that is dropped is not waited for: its worker is gone.
 #[derive(Debug)]
-pub(crate) struct Seat(Arc<Meeting>);
+pub(crate) struct BarrierSlot(Arc<Barrier>);
 
 /// The seats of a meeting of `count`.
-pub(crate) fn seats(count: usize) -> Vec<Seat> {
-    let meeting = Arc::new(Meeting {
+pub(crate) fn slots(count: usize) -> Vec<BarrierSlot> {
+    let barrier = Arc::new(Barrier {
         state: Mutex::new(State::Awaits(count)),
         changed: Condvar::new(),
     });
-    (0..count).map(|_| Seat(Arc::clone(&meeting))).collect()
+    (0..count).map(|_| BarrierSlot(Arc::clone(&barrier))).collect()
 }
 
-impl Seat {
+impl BarrierSlot {
     /// Waits for the others; false if it was called off, and so for everybody.
     pub(crate) fn meet(self) -> bool {
-        let meeting = Arc::clone(&self.0);
+        let barrier = Arc::clone(&self.0);
         drop(self);
-        let mut state = meeting.state.lock();
+        let mut state = barrier.state.lock();
         let awaits = |state: &mut State| matches!(state, State::Awaits(_));
-        meeting.changed.wait_while_for(&mut state, awaits, PATIENCE);
+        barrier.changed.wait_while_for(&mut state, awaits, PATIENCE);
         if awaits(&mut state) {
             *state = State::CalledOff;
-            meeting.changed.notify_all();
+            barrier.changed.notify_all();
         }
         *state == State::Met
     }
 }
 
-impl Drop for Seat {
+impl Drop for BarrierSlot {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         if let State::Awaits(count) = *state {
@@ -70,17 +70,17 @@ impl Drop for Seat {
 
 #[cfg(test)]
 mod tests {
-    use super::seats;
+    use super::slots;
 
     #[test]
     fn all_meet_or_nobody_does() {
-        let together = seats(3)
+        let together = slots(3)
             .into_iter()
-            .map(|seat| std::thread::spawn(|| seat.meet()));
+            .map(|slot| std::thread::spawn(|| slot.meet()));
         let together: Vec<_> = together.collect();
         assert!(together.into_iter().all(|thread| thread.join().unwrap()));
 
-        let mut alone = seats(2);
+        let mut alone = slots(2);
         let late = alone.pop().unwrap();
         assert!(!alone.pop().unwrap().meet(), "the other has not come");
         assert!(!late.meet(), "so it does not go on alone either");
@@ -88,8 +88,8 @@ mod tests {
 
     #[test]
     fn a_worker_that_is_gone_is_not_waited_for() {
-        let mut seats = seats(2);
-        drop(seats.pop());
-        assert!(seats.pop().unwrap().meet());
+        let mut slots = slots(2);
+        drop(slots.pop());
+        assert!(slots.pop().unwrap().meet());
     }
 }

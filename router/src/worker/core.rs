@@ -10,17 +10,17 @@ use tokio::task::JoinSet;
 
 use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
-use super::retired_routes::Trees;
+use super::retired_routes::RetiredRoutes;
 use crate::arena::Arena;
 use crate::clock::Micros;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::pending_deletes::ack::AckQueue;
 use crate::route::config::Config;
 use crate::route::task::{Mailbox, WorkerContext};
-use crate::route::walk::{self, Calls};
+use crate::route::walk::{self, RequestTable};
 use crate::route::{Builder, Handle};
 use crate::settings::{Settings, Shared};
-use crate::upstream::Upstream;
+use crate::upstream::ServerConnection;
 use crate::upstream::connection::AdminState;
 use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::sessions::Sessions;
@@ -28,16 +28,16 @@ use crate::worker::sessions::multiget_keys::Batch;
 
 /// What requests and replies are handled with.
 pub(crate) struct Core {
-    pub front: Sessions,
-    pub servers: Arena<Upstream, ServerTag>,
+    pub sessions: Sessions,
+    pub servers: Arena<ServerConnection, ServerTag>,
     pub root: Handle,
-    trees: Trees,
+    trees: RetiredRoutes,
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
     pub shared: Arc<Shared>,
     /// The time, as of the beginning of the turn.
     pub now: Micros,
-    pub calls: Calls,
+    pub calls: RequestTable,
     /// The retrieval of several keys that is being sent on its way, and the servers whose lines of it stand open.
     pub batch: Option<Batch>,
     pub lines: Vec<ServerId>,
@@ -55,7 +55,7 @@ pub(crate) struct Core {
     /// The nearest deadline of the servers that were touched in this turn.
     pub(super) nearest: Option<Micros>,
     pub(super) ready: Arc<Readiness>,
-    /// Where it is said that a debt is kept.
+    /// Where it is said that a pending delete is saved.
     pub(super) ack_queue: Arc<AckQueue>,
     pub(super) inbox_waker: Arc<SocketWaker>,
     /// Conversations with servers whose answers have no bound.
@@ -80,11 +80,11 @@ impl Core {
         let counters = Arc::clone(&worker.counters);
         let ack_queue = AckQueue::new(Waker::from(Arc::clone(&inbox_waker)));
         let mut core = Self {
-            front: Sessions::new(counters, &shared.invalidations, &ack_queue),
-            calls: Calls::new(worker),
+            sessions: Sessions::new(counters, &shared.invalidations, &ack_queue),
+            calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::null::handle(),
-            trees: Trees::default(),
+            trees: RetiredRoutes::default(),
             config: Arc::clone(&config),
             settings: Arc::clone(&shared.settings),
             batch_delay: BatchDelay::new(shared.settings.batch_delay),
@@ -131,13 +131,13 @@ impl Core {
         let mut known: ahash::AHashMap<_, _> = in_use
             .map(|(id, upstream)| ((Arc::clone(&upstream.destination), upstream.lane), id))
             .collect();
-        let mut connect = |destination: &Arc<crate::server::Destination>, lane: usize| {
+        let mut connect = |destination: &Arc<crate::server::Server>, lane: usize| {
             let id = *known.entry((Arc::clone(destination), lane)).or_insert_with(|| {
                 let counters = shared.registry.destination((*number, lane), destination);
                 servers.insert_with(|id| {
-                    let waker = SocketWaker::new(Token::Upstream(id.index()), ready);
+                    let waker = SocketWaker::new(Token::Server(id.index()), ready);
                     let is_behind = &shared.invalidations.replica(destination).is_behind;
-                    let mut upstream = Upstream::new(
+                    let mut upstream = ServerConnection::new(
                         Arc::clone(destination),
                         lane,
                         counters,
@@ -200,7 +200,7 @@ impl Core {
 
     /// Lets go of a server, at once or when its last reply has come.
     fn retire(&mut self, id: ServerId) {
-        if self.servers.get_mut(id).is_some_and(Upstream::retire)
+        if self.servers.get_mut(id).is_some_and(ServerConnection::retire)
             && let Some(upstream) = self.servers.remove(id)
         {
             let whose = (self.number, upstream.lane);
@@ -211,7 +211,7 @@ impl Core {
     pub(super) fn serve(&mut self, token: Token, scratch: &mut [u8]) {
         let served = self.contain(|core| match token {
             Token::Client(index) => core.client_ready(index, scratch),
-            Token::Upstream(index) => core.server_ready(index, scratch),
+            Token::Server(index) => core.server_ready(index, scratch),
             _ => {}
         });
         if served.is_ok() {
@@ -219,11 +219,11 @@ impl Core {
         }
         match token {
             Token::Client(index) => {
-                if let Some(id) = self.front.clients.id_at(index) {
+                if let Some(id) = self.sessions.clients.id_at(index) {
                     self.close_client_for_bug(id);
                 }
             }
-            Token::Upstream(index) => {
+            Token::Server(index) => {
                 if let Some(id) = self.servers.id_at(index) {
                     self.give_up_connection(id);
                 }
@@ -263,7 +263,7 @@ impl Core {
         }
     }
     /// The end of a turn: tasks go on, servers are sent to, then clients.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn end_turn(&mut self) {
         self.take_turns();
         // Failures while sending give tasks more to do: so often, and the rest next turn.
         for _ in 0..4 {
@@ -273,7 +273,10 @@ impl Core {
             }
             self.flush_servers();
         }
-        self.front.counters.flows.set(self.calls.tasks() as u64);
+        self.sessions
+            .counters
+            .suspended_requests
+            .set(self.calls.tasks() as u64);
         // After the tasks: the last of them may have ended, and nothing else would wake the worker.
         self.end_crowding();
         self.flush_clients();
@@ -288,8 +291,8 @@ impl Core {
     fn has_work(&self) -> bool {
         !self.calls.is_idle()
             || !self.dirty_servers.is_empty()
-            || !self.front.dirty.is_empty()
-            || self.front.flight.has_next()
+            || !self.sessions.dirty.is_empty()
+            || self.sessions.flight.has_next()
     }
 
     fn flush_servers(&mut self) {
@@ -300,7 +303,7 @@ impl Core {
                 upstream.flush(self.now);
                 self.nearest = nearer(self.nearest, upstream.deadline());
             }
-            self.tell_failures(id);
+            self.report_failures(id);
         }
         if self.dirty_servers.is_empty() {
             self.dirty_servers = dirty;
@@ -318,7 +321,7 @@ impl Core {
                     dead.push(Arc::clone(&upstream.destination));
                 }
             }
-            self.tell_failures(id);
+            self.report_failures(id);
             if self.servers.get(id).is_some_and(|upstream| upstream.retired) {
                 self.retire(id);
             }
@@ -327,25 +330,25 @@ impl Core {
     }
 
     /// A server that does not answer over one connection is not asked over the others either.
-    fn share(&mut self, dead: &[Arc<crate::server::Destination>]) {
+    fn share(&mut self, dead: &[Arc<crate::server::Server>]) {
         if dead.is_empty() {
             return;
         }
         self.for_servers(|upstream, now| {
             if dead.contains(&upstream.destination) {
-                upstream.hear_it_is_dead(now);
+                upstream.mark_down(now);
             }
         });
     }
 
     /// Does something to every server, and tells of what failed by it.
-    fn for_servers(&mut self, change: impl Fn(&mut Upstream, Micros)) {
+    fn for_servers(&mut self, change: impl Fn(&mut ServerConnection, Micros)) {
         let all: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
         for id in all {
             if let Some(upstream) = self.servers.get_mut(id) {
                 change(upstream, self.now);
             }
-            self.tell_failures(id);
+            self.report_failures(id);
         }
     }
 

@@ -39,7 +39,7 @@ use crate::settings::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use crate::worker::sessions::admin_gets;
-use config_barrier::Seat;
+use config_barrier::BarrierSlot;
 pub(crate) use core::Core;
 use core::nearer;
 use listener::Listeners;
@@ -58,7 +58,7 @@ const TICK_MIN: Duration = Duration::from_millis(2);
 /// Word from the main thread.
 pub(crate) enum Control {
     /// Another configuration, to be used once all workers have met; they tell whether it is.
-    Configure(Arc<Config>, Seat, mpsc::Sender<bool>),
+    Configure(Arc<Config>, BarrierSlot, mpsc::Sender<bool>),
     /// Whether all has ended that was begun by earlier configurations.
     AreLeft(mpsc::Sender<bool>),
     /// What an operator wants of the server of that name.
@@ -208,24 +208,24 @@ impl Worker {
                 Token::Listener => self.accept(),
                 Token::Control => {
                     self.control_waker.taken();
-                    if self.obey().is_ready() {
+                    if self.handle_control().is_ready() {
                         return Poll::Ready(());
                     }
                 }
                 Token::Timer => self.bell_waker.taken(),
                 Token::Unfinished => {}
                 Token::Invalidations => self.core.invalidations_kept(),
-                Token::Client(_) | Token::Upstream(_) => self.core.serve(token, &mut self.scratch),
+                Token::Client(_) | Token::Server(_) => self.core.serve(token, &mut self.scratch),
             }
         }
         self.on_time();
-        self.core.settle();
+        self.core.end_turn();
         let spins = self.spins(sockets);
         self.arm(spins, cx);
         if !spins {
             self.batch_delay(sockets);
         }
-        if self.draining && self.core.front.clients.len() == 0 {
+        if self.draining && self.core.sessions.clients.len() == 0 {
             return Poll::Ready(());
         }
         Poll::Pending
@@ -247,16 +247,16 @@ impl Worker {
         if let Some(wait) = core.batch_delay.after_turn(sockets, core.now, ended)
             && core.ready.is_empty()
         {
-            core.front.counters.lingers.add(1);
+            core.sessions.counters.batch_delays.add(1);
             std::thread::sleep(wait);
         }
     }
 
-    fn obey(&mut self) -> Poll<()> {
+    fn handle_control(&mut self) -> Poll<()> {
         while let Ok(control) = self.control.try_recv() {
             match control {
-                Control::Configure(config, seat, tell) => {
-                    let have_met = seat.meet();
+                Control::Configure(config, slot, tell) => {
+                    let have_met = slot.meet();
                     if have_met {
                         self.core.configure(config);
                     }
@@ -319,7 +319,7 @@ impl Worker {
                     }
                     return;
                 }
-                Poll::Ready(Ok((socket, peer))) => core.welcome(socket, peer),
+                Poll::Ready(Ok((socket, peer))) => core.accept_client(socket, peer),
                 Poll::Ready(Err(error)) if is_the_clients(&error) => {}
                 Poll::Ready(Err(error)) => {
                     // Once: it is tried ten times a second.
@@ -356,7 +356,7 @@ impl Worker {
         !busy_poll.is_zero() && self.core.now < self.worked_at.after(busy_poll) && self.core.awaits_replies()
     }
 
-    /// Sets the bell to the nearest deadline, and asks to be polled `again`, or because sockets are left over.
+    /// Sets the timer to the nearest deadline, and asks to be polled `again`, or because sockets are left over.
     fn arm(&mut self, again: bool, cx: &mut Context<'_>) {
         let touched = self.core.nearest.take();
         let nearest = if self.bell_at.is_none() {

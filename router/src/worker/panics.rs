@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use tracing::error;
 
 use super::core::Core;
-use crate::route::walk::Carrier as _;
+use crate::route::walk::RequestSink as _;
 use crate::wire::ids::{ClientId, MultigetId, ServerId};
 use crate::worker::sessions::multiget_send;
 
@@ -51,8 +51,8 @@ impl Core {
         self.dirty_servers = servers
             .filter_map(|(id, upstream)| upstream.dirty.then_some(id))
             .collect();
-        let clients = self.front.clients.iter();
-        self.front.dirty = clients
+        let clients = self.sessions.clients.iter();
+        self.sessions.dirty = clients
             .filter_map(|(id, client)| client.dirty.then_some(id))
             .collect();
     }
@@ -62,28 +62,28 @@ impl Core {
         if let Some(upstream) = self.servers.get_mut(id) {
             upstream.give_up_connection(self.now);
         }
-        self.tell_failures(id);
+        self.report_failures(id);
     }
 
     pub(super) fn close_client_for_bug(&mut self, id: ClientId) {
-        if let Some(client) = self.front.clients.get(id) {
+        if let Some(client) = self.sessions.clients.get(id) {
             let client = client.socket.peer();
             error!(
                 ?client,
                 "a request caused an internal error: its client's connection is closed. Please report this"
             );
-            self.part_with(id);
+            self.disconnect(id);
         }
     }
 
     /// A retrieval that will never be complete.
     pub(crate) fn abandon_retrieval(&mut self, id: MultigetId) {
-        let Some(gather) = self.front.gathers.get_mut(id) else {
+        let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
-        gather.abandon();
-        let client = gather.client;
+        retrieval.abandon();
+        let client = retrieval.client;
         self.close_client_for_bug(client);
-        self.front.settle(id);
+        self.sessions.finish_multiget(id);
     }
 }

@@ -12,10 +12,10 @@ use crate::pending_deletes::Invalidations;
 use crate::pending_deletes::ack::{Ack, AckOutcome, Waiter};
 use crate::route::step::Tried;
 use crate::route::task::PendingWrite;
-use crate::route::walk::{self, Asker, Calls, Carrier};
+use crate::route::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::server::GetErrors;
 use crate::settings::Shared;
-use crate::upstream::{Asked, Entry, Received, Upstream};
+use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
@@ -24,8 +24,8 @@ use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 /// Reads of one server in one turn before other sockets get theirs.
 const READS_PER_TURN: usize = 16;
 
-impl Carrier for Core {
-    fn calls(&mut self) -> &mut Calls {
+impl RequestSink for Core {
+    fn calls(&mut self) -> &mut RequestTable {
         &mut self.calls
     }
 
@@ -73,7 +73,7 @@ impl Carrier for Core {
         self.writing = Some(server);
         request.encode(upstream.out());
         request.note(upstream.note());
-        let asked = Asked {
+        let asked = PendingRequest {
             to,
             op: request.op,
             expect: request.expect,
@@ -92,12 +92,12 @@ impl Carrier for Core {
         Ok(())
     }
 
-    fn answer(&mut self, asker: &Asker<'_>, reply: ReplyRef<'_>) {
-        match asker.to {
-            ReplyTo::Client { id, seq } => self.front.answer_client((id, seq), asker, reply),
-            ReplyTo::Frame(id) => self.front.answer_frame(id, asker, reply),
-            ReplyTo::Key { id, key } => self.front.answer_key(id, key, reply),
-            ReplyTo::Nobody => self.front.unheard(asker, reply),
+    fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
+        match target.to {
+            ReplyTo::Client { id, seq } => self.sessions.answer_client((id, seq), target, reply),
+            ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
+            ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
+            ReplyTo::Nobody => self.sessions.unheard(target, reply),
             ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
         }
     }
@@ -118,9 +118,9 @@ impl Carrier for Core {
     fn client(&self, to: ReplyTo) -> Option<ClientId> {
         match self.calls.origin(to) {
             ReplyTo::Client { id, .. } => Some(id),
-            ReplyTo::Frame(id) => self.front.awaited.get(id).map(|awaited| awaited.client),
+            ReplyTo::Frame(id) => self.sessions.awaited.get(id).map(|awaited| awaited.client),
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => {
-                self.front.gathers.get(id).map(|gather| gather.client)
+                self.sessions.multigets.get(id).map(|retrieval| retrieval.client)
             }
             ReplyTo::Nobody => self.serving,
             ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => None,
@@ -131,7 +131,7 @@ impl Carrier for Core {
         match to {
             ReplyTo::Client { id, .. } => self.close_client_for_bug(id),
             ReplyTo::Frame(id) => {
-                if let Some(awaited) = self.front.awaited.remove(id) {
+                if let Some(awaited) = self.sessions.awaited.remove(id) {
                     self.close_client_for_bug(awaited.client);
                 }
             }
@@ -146,7 +146,7 @@ impl Carrier for Core {
             return;
         }
         let client = self.client(to);
-        if let Some(client) = client.and_then(|client| self.front.clients.get_mut(client)) {
+        if let Some(client) = client.and_then(|client| self.sessions.clients.get_mut(client)) {
             client.writes.begin(&request.key);
             self.writers.insert(id.index(), (client.id, request.key.clone()));
         }
@@ -156,7 +156,7 @@ impl Carrier for Core {
         let Some((client, key)) = self.writers.remove(&id.index()) else {
             return;
         };
-        if let Some(client) = self.front.clients.get_mut(client) {
+        if let Some(client) = self.sessions.clients.get_mut(client) {
             client.writes.end(&key);
             if let Some(waited) = &client.waits_for {
                 if client.writes.hold_up(waited) {
@@ -165,14 +165,14 @@ impl Carrier for Core {
                 client.waits_for = None;
             }
         }
-        self.front.mark(client);
+        self.sessions.mark(client);
     }
 }
 
 /// Whether a server takes a request now.
 #[inline]
 fn takes(
-    upstream: &Upstream,
+    upstream: &ServerConnection,
     request: &RequestRef<'_>,
     shared: &Shared,
 ) -> Result<(), (UpstreamError, GetErrors)> {
@@ -185,7 +185,7 @@ fn takes(
 /// What a server refuses is counted, and what it misses by that is kept for it.
 #[cold]
 fn refused(
-    upstream: &Upstream,
+    upstream: &ServerConnection,
     error: UpstreamError,
     request: &RequestRef<'_>,
     invalidations: &Invalidations,
@@ -232,7 +232,7 @@ impl Core {
                     more && dealt.is_some()
                 }
             };
-            self.tell_failures(id);
+            self.report_failures(id);
             if !more {
                 return;
             }
@@ -301,10 +301,10 @@ impl Core {
                         let upstream = self.servers.get_mut(id)?;
                         upstream.return_watched(keys);
                         upstream.reply_done(values)
-                    } else if let ReplyTo::Line { id: gather, part } = entry.tag.to {
+                    } else if let ReplyTo::Line { id: retrieval, part } = entry.tag.to {
                         let values = upstream.take_values();
                         if !given_up {
-                            self.line_replied((gather, part), (kind, body), &values, (&[], gets));
+                            self.line_replied((retrieval, part), (kind, body), &values, (&[], gets));
                         }
                         self.servers.get_mut(id)?.reply_done(values)
                     } else {
@@ -335,11 +335,11 @@ impl Core {
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
         if hits > 1 {
             // All keys of a retrieval lived on one server.
-            self.front.counters.get_hits.add(hits as u64 - 1);
-            self.front.usual_value.learn(body.len() / hits);
+            self.sessions.counters.get_hits.add(hits as u64 - 1);
+            self.sessions.usual_value.learn(body.len() / hits);
         }
         let reply = ReplyRef::Said { kind, bytes: body };
-        walk::deliver(self, &asker(entry, &[]), reply);
+        walk::deliver(self, &target(entry, &[]), reply);
     }
 
     /// The same of keys that a handle watches: it hears of those that are missing, and may have the client wait.
@@ -368,13 +368,13 @@ impl Core {
 
     /// Tells the handle that watches these keys that they are missing. Whether the client has to wait: then `to` is answered later,
     /// as if it had asked for the first of them.
-    fn is_held_back(&mut self, missing: &[&[u8]], asked: Asked, to: ReplyTo) -> bool {
+    fn is_held_back(&mut self, missing: &[&[u8]], asked: PendingRequest, to: ReplyTo) -> bool {
         let (Some(handle), Some(first)) = (self.calls.worker.watching(asked.watcher), missing.first()) else {
             return false;
         };
         let client = self
             .client(to)
-            .and_then(|client| self.front.clients.get_mut(client));
+            .and_then(|client| self.sessions.clients.get_mut(client));
         let (mut alone, mut from) = (None, 0);
         if let Some(client) = client {
             client.multiplexes |= client.queue.len() > 1;
@@ -394,26 +394,28 @@ impl Core {
 
     /// All keys of a retrieval have been answered. If some are missing that a handle watches, the client may have to wait.
     fn end_gather(&mut self, id: MultigetId) {
-        let gather = self.front.gathers.get_mut(id);
-        let Some((missing, gather)) = gather.and_then(|gather| Some((gather.take_missing()?, gather))) else {
+        let retrieval = self.sessions.multigets.get_mut(id);
+        let Some((missing, retrieval)) =
+            retrieval.and_then(|retrieval| Some((retrieval.take_missing()?, retrieval)))
+        else {
             return;
         };
-        let asked = Asked {
+        let asked = PendingRequest {
             to: ReplyTo::Nobody,
-            op: gather.op,
+            op: retrieval.op,
             expect: ReplyFormat::Retrieval,
             quiet: false,
-            watcher: gather.watcher,
+            watcher: retrieval.watcher,
             keys: 0,
         };
         let Some(key) = missing.first() else { return };
         // Before the task begins: it may answer at once.
-        gather.wait_again();
+        retrieval.wait_again();
         let keys: Vec<&[u8]> = missing.keys().collect();
         if !self.is_held_back(&keys, asked, ReplyTo::Key { id, key })
-            && let Some(gather) = self.front.gathers.get_mut(id)
+            && let Some(retrieval) = self.sessions.multigets.get_mut(id)
         {
-            gather.answered_one(key, &[]);
+            retrieval.answered_one(key, &[]);
         }
     }
 
@@ -425,27 +427,31 @@ impl Core {
         values: &[ValueAt],
         (keys, gets): (&[u8], GetErrors),
     ) {
-        let Some(gather) = self.front.gathers.get_mut(id) else {
+        let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
         let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
         if is_answer {
-            if !keys.is_empty() && values.len() < gather.keys_of(part) {
-                gather.note_missing(part, values, keys);
+            if !keys.is_empty() && values.len() < retrieval.keys_of(part) {
+                retrieval.note_missing(part, values, keys);
             }
-            gather.answered(part, values, body);
+            retrieval.answered(part, values, body);
         } else {
             // An error: its keys, as its pool has it.
             if gets == GetErrors::Error {
-                gather.fail_with_line(body);
+                retrieval.fail_with_line(body);
             } else {
-                self.front.counters.masked_get_errors.add(1);
+                self.sessions.counters.masked_get_errors.add(1);
             }
-            gather.missed(part);
+            retrieval.missed(part);
         }
-        let calls = gather.take_calls(part);
-        self.front.count_gathered(id);
-        let op = self.front.gathers.get(id).map_or(Op::Get, |gather| gather.op);
+        let calls = retrieval.take_calls(part);
+        self.sessions.count_gathered(id);
+        let op = self
+            .sessions
+            .multigets
+            .get(id)
+            .map_or(Op::Get, |retrieval| retrieval.op);
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
@@ -464,28 +470,28 @@ impl Core {
                     bytes: protocol::encode::response::END,
                 }
             };
-            walk::deliver(self, &Asker::of_call(call, op), reply);
+            walk::deliver(self, &ReplyTarget::of_call(call, op), reply);
         }
         if !keys.is_empty() {
             self.end_gather(id);
         }
-        self.front.settle(id);
+        self.sessions.finish_multiget(id);
     }
 
     /// Tells whoever waits for them of the requests that a server failed.
     #[inline]
-    pub(super) fn tell_failures(&mut self, id: ServerId) {
+    pub(super) fn report_failures(&mut self, id: ServerId) {
         if self
             .servers
             .get(id)
             .is_some_and(|upstream| !upstream.failures.is_empty())
         {
-            self.tell_all_failures(id);
+            self.report_all_failures(id);
         }
     }
 
     #[cold]
-    fn tell_all_failures(&mut self, id: ServerId) {
+    fn report_all_failures(&mut self, id: ServerId) {
         let Some(upstream) = self.servers.get_mut(id) else {
             return;
         };
@@ -507,7 +513,7 @@ impl Core {
                 if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
                 } else {
-                    walk::deliver(core, &asker(entry, note), ReplyRef::Failed { error, gets });
+                    walk::deliver(core, &target(entry, note), ReplyRef::Failed { error, gets });
                 }
             }
         };
@@ -518,23 +524,27 @@ impl Core {
 
     /// A server did not answer one line of a retrieval: misses, or an error, and other ways for keys that have them.
     fn line_failed(&mut self, (id, part): (MultigetId, u32), (error, gets): (UpstreamError, GetErrors)) {
-        let Some(gather) = self.front.gathers.get_mut(id) else {
+        let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
-        let (op, nobody_else) = (gather.op, gather.misses_of(part) > 0);
+        let (op, nobody_else) = (retrieval.op, retrieval.misses_of(part) > 0);
         if nobody_else {
-            self.front.counters.failures.count(error);
+            self.sessions.counters.failures.count(error);
             if gets == GetErrors::Error {
-                gather.fail(error);
+                retrieval.fail(error);
             } else {
-                self.front.counters.masked_get_errors.add(1);
+                self.sessions.counters.masked_get_errors.add(1);
             }
         }
-        gather.missed(part);
-        for (_, call) in gather.take_calls(part) {
-            walk::deliver(self, &Asker::of_call(call, op), ReplyRef::Failed { error, gets });
+        retrieval.missed(part);
+        for (_, call) in retrieval.take_calls(part) {
+            walk::deliver(
+                self,
+                &ReplyTarget::of_call(call, op),
+                ReplyRef::Failed { error, gets },
+            );
         }
-        self.front.settle(id);
+        self.sessions.finish_multiget(id);
     }
 
     /// Invalidations have been kept, or not: whoever waits for that goes on.
@@ -552,7 +562,7 @@ impl Core {
                     self.calls.reply_to_task(id, place, Reply::Failed { error, gets });
                 }
                 Waiter::Client { to, quiet } => {
-                    let asker = Asker {
+                    let target = ReplyTarget {
                         to,
                         op: Op::Delete,
                         expect: ReplyFormat::Delete,
@@ -563,15 +573,15 @@ impl Core {
                         true => (Kind::NotFound, protocol::encode::response::NOT_FOUND),
                         false => (Kind::ServerError, UpstreamError::NotSpooled.line()),
                     };
-                    self.answer(&asker, ReplyRef::Said { kind, bytes });
+                    self.answer(&target, ReplyRef::Said { kind, bytes });
                 }
             }
         }
     }
 }
 
-const fn asker<'a>(entry: &Entry, note: &'a [u8]) -> Asker<'a> {
-    Asker {
+const fn target<'a>(entry: &Entry, note: &'a [u8]) -> ReplyTarget<'a> {
+    ReplyTarget {
         to: entry.tag.to,
         op: entry.tag.op,
         expect: entry.tag.expect,

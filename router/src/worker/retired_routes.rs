@@ -7,7 +7,7 @@ use crate::clock::Micros;
 use crate::route::{Handle, Route};
 
 #[derive(Default)]
-pub(super) struct Trees {
+pub(super) struct RetiredRoutes {
     /// The handles in use, and those of earlier trees that requests may wait in.
     current: Vec<Weak<dyn Route>>,
     earlier: Vec<Weak<dyn Route>>,
@@ -15,7 +15,7 @@ pub(super) struct Trees {
     left_at: Option<Micros>,
 }
 
-impl Trees {
+impl RetiredRoutes {
     /// Another tree, made of these, has taken the place of the one in use.
     pub(super) fn replaced<'h>(&mut self, handles: impl Iterator<Item = &'h Handle>) {
         let before = std::mem::replace(&mut self.current, handles.map(Rc::downgrade).collect());
@@ -40,12 +40,12 @@ impl Trees {
 mod tests {
     use std::rc::Rc;
 
-    use super::{Micros, Trees};
+    use super::{Micros, RetiredRoutes};
     use crate::route::null;
 
     #[test]
     fn a_tree_is_left_when_nobody_waits_in_it_or_for_what_it_sent() {
-        let mut trees = Trees::default();
+        let mut trees = RetiredRoutes::default();
         let (first, second) = (null::handle(), null::handle());
         trees.replaced([&first].into_iter());
         let waits = Rc::clone(&first);

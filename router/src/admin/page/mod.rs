@@ -56,9 +56,9 @@ pub(crate) async fn status(
 ) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
     let mut told = describe(&admin.shared, &recorder);
-    told["change"] = super::change::told(&admin);
+    told["change"] = super::change::to_json(&admin);
     told["members"] = super::members(&admin.shared);
-    told["database"] = super::changes::told(&admin);
+    told["database"] = super::changes::to_json(&admin);
     (kind, format!("{told:#}\n")).into_response()
 }
 

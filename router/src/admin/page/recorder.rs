@@ -20,7 +20,7 @@ use crate::counters::ConnectionCounters;
 use crate::counters::histogram::Totals;
 use crate::health::ServerState;
 use crate::route::config::Config;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::settings::Shared;
 use crate::stats;
 use crate::upstream::open::connection;
@@ -341,7 +341,7 @@ async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
         tick.tick().await;
         let now = clock::unix().as_secs();
         let config = shared.config.load_full();
-        let servers: BTreeMap<&str, &Arc<Destination>> = config
+        let servers: BTreeMap<&str, &Arc<Server>> = config
             .servers()
             .map(|(_, server)| (server.name.as_str(), server))
             .collect();
@@ -358,7 +358,7 @@ async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
         let due = servers
             .iter()
             .filter(|(name, _)| !silent_until.contains_key(**name) && (all_are_due || is_new(name)));
-        let due: Vec<Arc<Destination>> = due.map(|(_, server)| Arc::clone(server)).collect();
+        let due: Vec<Arc<Server>> = due.map(|(_, server)| Arc::clone(server)).collect();
         for some in due.chunks(ASKED_AT_ONCE) {
             let mut asked = JoinSet::new();
             for server in some {
@@ -384,7 +384,7 @@ enum Answer {
     Nothing,
 }
 
-async fn ask(server: &Destination, shared: &Shared) -> Answer {
+async fn ask(server: &Server, shared: &Shared) -> Answer {
     let Ok(mut connection) = connection(server, &shared.settings.tls, PATIENCE).await else {
         return Answer::Nothing;
     };

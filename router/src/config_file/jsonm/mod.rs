@@ -49,7 +49,7 @@ pub(crate) fn expand(
         }
         expander.value(source, &Scope::default())
     };
-    run(&mut expander).map_err(Failed::told)
+    run(&mut expander).map_err(Failed::into_error)
 }
 
 /// Why an expansion failed, and where: the innermost place last.
@@ -71,7 +71,7 @@ impl Failed {
         self
     }
 
-    fn told(self) -> ConfigError {
+    fn into_error(self) -> ConfigError {
         let mut path = String::new();
         for place in self.path.iter().rev() {
             if !path.is_empty() && !place.starts_with('[') {

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use super::task::{Subrequest, first, join_all};
 use super::{
-    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, at_once,
+    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, ready_reply,
 };
 use crate::route::config::check::Children;
 use crate::wire::failure::UpstreamError;
@@ -67,7 +67,7 @@ impl Route for AllRoute {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let asked = cx.ask_all(&self.children, &request);
         match self.pick {
-            Pick::Nobodys | Pick::First => at_once(Reply::nothing(&request)),
+            Pick::Nobodys | Pick::First => ready_reply(Reply::nothing(&request)),
             Pick::Worst => {
                 Box::pin(
                     async move { worst(join_all(asked).await).unwrap_or_else(|| Reply::nothing(&request)) },
@@ -91,7 +91,7 @@ impl Route for AllRoute {
         )
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
 

@@ -181,7 +181,7 @@ impl Route for BigValueRoute {
         Some(format!("BigValueRoute: in pieces above {} bytes", self.terms.threshold).into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target])
     }
 }

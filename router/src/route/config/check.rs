@@ -17,7 +17,7 @@ pub(crate) use crate::config_file::error::{ConfigError, REMARKS, unknown};
 use crate::config_file::runtime_vars;
 use crate::discovery::table::Query;
 use crate::pending_deletes::replayers::ReplicatedPool;
-use crate::route::hash::ring::Ring;
+use crate::route::hash::ring::KeyRing;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FOREIGN, HANDLES, children_of};
 
@@ -43,7 +43,7 @@ pub(crate) struct Checker<'v> {
     /// How each pool is hashed, as far as the route told.
     pub placed: BTreeMap<String, HashSettings>,
     /// The rings of each pool: several if it is hashed in several ways.
-    pub rings: BTreeMap<String, Vec<Arc<Ring>>>,
+    pub rings: BTreeMap<String, Vec<Arc<KeyRing>>>,
     /// Pools that a route has the servers of, to ask them otherwise than by their hash.
     pub listed: BTreeSet<String>,
     /// Whether keys are hashed by a part of them that they do not show themselves.

@@ -29,9 +29,9 @@ use crate::config_file::DEFAULT_PREFIX;
 use crate::discovery::Resolver;
 use crate::discovery::table::Query;
 use crate::pending_deletes::replayers::{Recipients, ReplicatedPool};
-use crate::route::hash::ring::Ring;
+use crate::route::hash::ring::KeyRing;
 use crate::route::{Blueprint, big_value, cut_off, lease, logging, operation, read_after, root};
-use crate::server::{Address, Destination};
+use crate::server::{Address, Server};
 use check::{Checker, ConfigError};
 use defaults::Defaults;
 pub(crate) use definition::{Definition, ServerList};
@@ -57,7 +57,7 @@ pub(crate) struct Config {
 
 /// Servers that hold keys of several of these pools, not all of them under the same ring.
 fn mixed(pools: &[PoolView]) -> AHashSet<Address> {
-    let mut rings: AHashMap<&Address, Option<&Arc<Ring>>> = AHashMap::new();
+    let mut rings: AHashMap<&Address, Option<&Arc<KeyRing>>> = AHashMap::new();
     let mut mixed = AHashSet::new();
     for view in pools {
         let ring = view.ring();
@@ -154,14 +154,14 @@ impl Config {
     }
 
     /// Says in the log what was left out.
-    pub(crate) fn tell_ignored(&self) {
+    pub(crate) fn log_ignored(&self) {
         for what in &self.ignored {
             warn!(what, "a part of the configuration has no effect");
         }
     }
 
     /// Every server, with its pool's name.
-    pub(crate) fn servers(&self) -> impl Iterator<Item = (&str, &Arc<Destination>)> {
+    pub(crate) fn servers(&self) -> impl Iterator<Item = (&str, &Arc<Server>)> {
         self.pools.iter().flat_map(|view| {
             let servers = view.pool.servers.iter();
             servers.map(|server| (view.pool.name.as_str(), server))
@@ -205,7 +205,7 @@ impl Config {
         let here: HashMap<_, _> = self.pools.iter().map(|view| (&view.pool.name, view)).collect();
         let added = new.pools.iter().flat_map(|after| {
             let before = here.get(&after.pool.name).map(|view| &view.pool.servers);
-            let is_known = |server: &Destination| {
+            let is_known = |server: &Server| {
                 let mut before = before.into_iter().flatten();
                 before.any(|known| known.address == server.address)
             };

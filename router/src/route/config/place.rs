@@ -10,7 +10,7 @@ use crate::config_file::error::ConfigError;
 use crate::route::hash;
 use crate::route::hash::bucket::Buckets;
 use crate::route::hash::placing::Placing;
-use crate::route::hash::ring::Ring;
+use crate::route::hash::ring::KeyRing;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Built, error, null, transition};
 
@@ -126,7 +126,7 @@ impl<'v> Checker<'v> {
             pool.only(&here, &settings)
         };
         let addresses = pool.servers.iter().map(|server| server.address.clone());
-        let ring = Ring::new(&settings, &pool.topology(&settings), addresses).map_err(wrong)?;
+        let ring = KeyRing::new(&settings, &pool.topology(&settings), addresses).map_err(wrong)?;
         let (placing, ring) = (Arc::clone(ring.placing()), Arc::new(ring));
         self.rings
             .entry(pool.name.clone())

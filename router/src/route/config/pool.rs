@@ -10,16 +10,16 @@ use crate::config_file::error::ConfigError;
 use crate::health::eject::Ejecting;
 use crate::pending_deletes::replayers::ReplicatedPool;
 use crate::route::hash::placing::Placing;
-use crate::route::hash::ring::Ring;
+use crate::route::hash::ring::KeyRing;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FailureDomain};
-use crate::server::Destination;
+use crate::server::Server;
 
 /// A pool, checked.
 #[derive(Clone)]
 pub(crate) struct Pool {
     pub name: String,
-    pub servers: Vec<Arc<Destination>>,
+    pub servers: Vec<Arc<Server>>,
     /// What hashes know its children by: more than there are servers if routes stand among them.
     pub(super) names: Vec<String>,
     pub(super) weights: Option<Vec<Weight>>,
@@ -96,12 +96,12 @@ pub(crate) struct PoolView {
     pub hashed: Option<HashSettings>,
     /// Who owns them at the moment: without the servers that are out of the ring, and once for each way in which the pool
     /// is hashed. Empty if any server may hold any key, or nobody can say.
-    pub rings: Vec<Arc<Ring>>,
+    pub rings: Vec<Arc<KeyRing>>,
 }
 
 impl PoolView {
     /// Its ring, if it can be said whose its keys are.
-    pub(crate) fn ring(&self) -> Option<&Arc<Ring>> {
+    pub(crate) fn ring(&self) -> Option<&Arc<KeyRing>> {
         let (first, others) = self.rings.split_first()?;
         others.iter().all(|ring| ring.is_same(first)).then_some(first)
     }

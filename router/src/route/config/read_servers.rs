@@ -12,7 +12,7 @@ use super::pool_settings::{SecurityMechanism, TlsSettings};
 use crate::config_file::error::ConfigError;
 use crate::discovery::table::{Query, literal};
 use crate::route::Blueprint;
-use crate::server::{Address, Destination, GetErrors, Listed, Source};
+use crate::server::{Address, GetErrors, Listed, Server, Source};
 use crate::tls::{ServerTls, Verification};
 
 /// What is the same for all servers of a pool.
@@ -31,7 +31,7 @@ pub(super) struct PoolDefaults {
 
 /// What stands in a pool's list of servers: one of them, or what stands for one.
 pub(super) enum Listing {
-    Server(Arc<Destination>),
+    Server(Arc<Server>),
     Route(Blueprint),
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Servers {
     pub all: Vec<Listing>,
     /// Whether there are names among them that stand for now more, now fewer.
     pub vary: bool,
-    by_name: AHashMap<String, Arc<Destination>>,
+    by_name: AHashMap<String, Arc<Server>>,
     /// As DNS announces them.
     weights: Vec<Option<u16>>,
 }
@@ -173,17 +173,17 @@ impl<'v> Checker<'v> {
     }
 
     /// Has `host` asked for, unless it is an address.
-    fn wonder(&mut self, host: &str) {
+    fn want_address(&mut self, host: &str) {
         if literal(host).is_none() {
             self.queries.insert(Query::Host(host.to_owned()));
         }
     }
 
-    fn server(&mut self, found: ServerEntry, alike: &PoolDefaults) -> Result<Destination, ConfigError> {
+    fn server(&mut self, found: ServerEntry, alike: &PoolDefaults) -> Result<Server, ConfigError> {
         let at = match &found.address {
             Address::Tcp(address) => match address.rsplit_once(':') {
                 Some((host, port)) => {
-                    self.wonder(host);
+                    self.want_address(host);
                     // Ports have been read before.
                     self.defaults
                         .names
@@ -209,7 +209,7 @@ impl<'v> Checker<'v> {
             let prepared = self.defaults.secure.prepare(&tls.files);
             prepared.map_err(ConfigError::here)?;
         }
-        Ok(Destination {
+        Ok(Server {
             name: found.name,
             address: found.address,
             at,

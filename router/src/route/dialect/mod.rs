@@ -21,7 +21,7 @@ use client::Version;
 
 use super::task::WorkerContext;
 use super::{Explanation, Handle, Route, RouteContext, Step, TaskContext};
-use crate::server::Destination;
+use crate::server::Server;
 use crate::upstream::limited::{self, Lack};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::ServerId;
@@ -111,7 +111,7 @@ impl Lane {
     async fn learn(
         &self,
         direct: &Handle,
-        server: &Destination,
+        server: &Server,
         request: &OwnedRequest,
         cx: &TaskContext,
     ) -> Result<Dialect, Reply> {
@@ -138,12 +138,7 @@ impl Lane {
     }
 
     /// Has the server carry out a meta request that it may not understand as it is.
-    pub(super) async fn ask(
-        &self,
-        server: &Destination,
-        request: &Rc<OwnedRequest>,
-        cx: &TaskContext,
-    ) -> Reply {
+    pub(super) async fn ask(&self, server: &Server, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let direct: Handle = Rc::new(Direct(self.connection));
         let dialect = match self.learn(&direct, server, request, cx).await {
             Ok(dialect) => dialect,
@@ -165,7 +160,7 @@ impl Lane {
         &self,
         claims: Claims,
         direct: &Handle,
-        server: &Destination,
+        server: &Server,
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Reply {

@@ -21,7 +21,7 @@ const EVERY_KEY: &[u8] = b"";
 
 /// Those of the whole process.
 #[derive(Debug, Default)]
-pub(crate) struct Strays {
+pub(crate) struct GutterWrites {
     /// All that most requests look at.
     exist: AtomicBool,
     keys: Mutex<Keys>,
@@ -58,7 +58,7 @@ impl Keys {
     }
 }
 
-impl Strays {
+impl GutterWrites {
     /// Goes on with what an earlier process `found` in the file, and keeps the keys there from now on.
     pub(crate) fn keep_in(&self, file: KeySet, found: FoundKeys) {
         let mut keys = self.keys.lock();
@@ -121,7 +121,7 @@ impl Strays {
 
 #[cfg(test)]
 mod tests {
-    use super::{STRAYS_MAX, Strays};
+    use super::{GutterWrites, STRAYS_MAX};
     use crate::pending_deletes::spool::key_set::KeySet;
     use crate::wire::request::Op;
 
@@ -129,7 +129,7 @@ mod tests {
     fn keys_in_the_gutter_are_known_after_a_restart() {
         let folder = tempfile::tempdir().expect("a folder");
         let start = || {
-            let strays = Strays::default();
+            let strays = GutterWrites::default();
             let (file, found) = KeySet::open(folder.path(), "gutter", false).expect("a file");
             strays.keep_in(file, found);
             strays
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_key_that_strays_again_while_it_is_deleted_remains_one() {
-        let strays = Strays::default();
+        let strays = GutterWrites::default();
         assert_eq!(strays.find(b"k"), None);
         assert!(strays.add(b"k"));
         let first = strays.find(b"k").expect("it has strayed");
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn beyond_the_bound_no_key_is_taken_for_one_that_is_none() {
-        let strays = Strays::default();
+        let strays = GutterWrites::default();
         for key in 0..STRAYS_MAX {
             assert!(strays.add(key.to_string().as_bytes()));
         }

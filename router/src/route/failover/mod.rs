@@ -381,7 +381,7 @@ impl Route for FailoverRoute {
         Some("FailoverRoute: the next one after an error".into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let chosen = self.children[0].chosen(request.hashed);
         let mut turns = self.settings.policy.turns(request.hashed, &self.failures, chosen);
         let children = std::iter::from_fn(|| turns.next(|_| false));

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use cluster::{HashKind, PlacementError, Topology, Weight};
 
 use super::{HashSettings, Placing};
-use crate::server::{Address, Destination};
+use crate::server::{Address, Server};
 
 /// Who owns the keys of a pool: its servers without those that are out of the ring.
 #[derive(Debug, Clone)]
-pub(crate) struct Ring {
+pub(crate) struct KeyRing {
     placing: Arc<Placing>,
     /// Equal where every key has the same place in the list.
     checksum: (u64, u64),
@@ -19,7 +19,7 @@ pub(crate) struct Ring {
     servers: Vec<(String, Weight, Address)>,
 }
 
-impl Ring {
+impl KeyRing {
     /// The servers of `topology` are at `addresses`.
     pub(crate) fn new(
         settings: &HashSettings,
@@ -62,7 +62,7 @@ impl Ring {
     }
 
     /// Its servers in the order of the placing, found among `servers`.
-    pub(crate) fn servers_of(&self, servers: &[Arc<Destination>]) -> Option<Vec<Arc<Destination>>> {
+    pub(crate) fn servers_of(&self, servers: &[Arc<Server>]) -> Option<Vec<Arc<Server>>> {
         let by_address: HashMap<_, _> = servers.iter().map(|server| (&server.address, server)).collect();
         let at = |address| by_address.get(address).copied().cloned();
         self.addresses().map(at).collect()
@@ -100,15 +100,15 @@ impl Ring {
 mod tests {
     use cluster::{HashKind, Server};
 
-    use super::{HashSettings, Ring};
+    use super::{HashSettings, KeyRing};
     use crate::server::Address;
 
-    fn ring(hash: &str, servers: &[&str]) -> Ring {
+    fn ring(hash: &str, servers: &[&str]) -> KeyRing {
         let kind: HashKind = hash.parse().unwrap();
         let settings = HashSettings::of(kind);
         let topology = cluster::Topology::new(kind, servers.iter().copied().map(Server::new));
         let addresses = servers.iter().map(|name| Address::Tcp(format!("{name}:1")));
-        Ring::new(&settings, &topology, addresses).unwrap()
+        KeyRing::new(&settings, &topology, addresses).unwrap()
     }
 
     #[test]

@@ -497,7 +497,7 @@ impl Route for LeaseRoute {
         Some("LeaseRoute".into())
     }
 
-    fn may_ask(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target])
     }
 }

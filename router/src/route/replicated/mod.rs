@@ -39,10 +39,10 @@ use super::task::{Subrequest, join_all};
 use super::{Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::discovery::round_trips::RoundTrip;
 use crate::hot_keys;
-use crate::pending_deletes::{Replica, stale_flags};
+use crate::pending_deletes::{ServerBacklog, stale_flags};
 use crate::route::config::amounts::Share;
 use crate::route::config::check::{Checker, ConfigError, Pool};
-use crate::server::{Destination, GetErrors};
+use crate::server::{GetErrors, Server};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef, Value};
@@ -83,8 +83,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
         ));
     }
     let read_others = settings.read_others.map_or(READ_OTHERS, |share| share.0);
-    let round_trip =
-        |server: &Arc<Destination>| checker.defaults().round_trips.to(&server.address.to_string());
+    let round_trip = |server: &Arc<Server>| checker.defaults().round_trips.to(&server.address.to_string());
     let round_trips: Vec<RoundTrip> = pool.servers.iter().map(round_trip).collect();
     let replicated = pool.replicated();
     for (index, server) in pool.servers.iter().enumerate() {
@@ -104,7 +103,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
     let replicas = pool.blueprints();
     let route = Blueprint::new(move |builder| {
         let members = replicas.iter().zip(&servers).zip(&round_trips);
-        let members = members.map(|((replica, server), round_trip)| Member {
+        let members = members.map(|((replica, server), round_trip)| ReplicaServer {
             handle: builder.once(replica),
             replica: builder.invalidations.replica(server),
             gets: server.get_errors,
@@ -136,16 +135,16 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
 }
 
 /// A server of the pool.
-struct Member {
+struct ReplicaServer {
     handle: Handle,
-    replica: Arc<Replica>,
+    replica: Arc<ServerBacklog>,
     gets: GetErrors,
     round_trip: RoundTrip,
     /// It was found to know the meta commands when so many of the worker's connections had ended.
     knows_meta: Cell<Option<u64>>,
 }
 
-impl Member {
+impl ReplicaServer {
     fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
         cx.ask(&self.handle, request)
     }
@@ -280,21 +279,21 @@ impl Found {
 
 /// The servers of a pool, and whom a key prefers.
 struct Replicas {
-    members: Box<[Member]>,
+    members: Box<[ReplicaServer]>,
     preference: Preference,
 }
 
 impl Replicas {
     /// The server that `key` prefers of those that may be read and that it prefers less than `below`; and how much.
-    fn next(&self, key: &[u8], below: u64) -> Option<(u64, &Member)> {
+    fn next(&self, key: &[u8], below: u64) -> Option<(u64, &ReplicaServer)> {
         let draws = self.preference.draws(key).zip(&self.members);
         let readable = draws.filter(|(draw, member)| *draw < below && member.replica.is_readable());
         readable.max_by_key(|(draw, _)| *draw)
     }
 
     /// All servers in the key's order, those that may not be read last.
-    fn order(&self, key: &[u8]) -> Vec<&Member> {
-        let mut ranks: Vec<(bool, u64, &Member)> = self
+    fn order(&self, key: &[u8]) -> Vec<&ReplicaServer> {
+        let mut ranks: Vec<(bool, u64, &ReplicaServer)> = self
             .preference
             .draws(key)
             .zip(&self.members)
@@ -344,7 +343,7 @@ impl ReplicatedPoolRoute {
     async fn enqueue(
         &self,
         request: &OwnedRequest,
-        missed: &[&Member],
+        missed: &[&ReplicaServer],
         cx: &TaskContext,
     ) -> Result<(), Reply> {
         let owed = missed
@@ -380,7 +379,7 @@ impl ReplicatedPoolRoute {
         };
         let asked = others.iter().map(|member| member.ask(&delete, cx)).collect();
         let replies = join_all(asked).await;
-        let missed: Vec<&Member> = others
+        let missed: Vec<&ReplicaServer> = others
             .iter()
             .zip(&replies)
             .filter_map(|(member, reply)| reply.failed().then_some(*member))
@@ -449,7 +448,7 @@ impl ReplicatedPoolRoute {
             .iter()
             .zip(members)
             .filter(|(reply, _)| reply.failed() && (is_done(&said) || may_have_done(reply)));
-        let missed: Vec<&Member> = missed.map(|(_, member)| member).collect();
+        let missed: Vec<&ReplicaServer> = missed.map(|(_, member)| member).collect();
         let kept = self.enqueue(request, &missed, cx).await;
         let said = self.answer(said, kept);
         if said.as_ref().may_be_claim() && request.expect == ReplyFormat::Retrieval {
@@ -461,8 +460,8 @@ impl ReplicatedPoolRoute {
     /// What the first of `members` has that answers; those before it are `missed`.
     async fn look<'m>(
         &self,
-        members: &mut Vec<&'m Member>,
-        missed: &mut Vec<&'m Member>,
+        members: &mut Vec<&'m ReplicaServer>,
+        missed: &mut Vec<&'m ReplicaServer>,
         request: &OwnedRequest,
         cx: &TaskContext,
     ) -> Result<Found, Reply> {
@@ -483,8 +482,8 @@ impl ReplicatedPoolRoute {
     /// What the leader will refuse by all appearances. It is asked alone, and says so in its own words.
     async fn write_alone<'m>(
         &self,
-        members: &[&'m Member],
-        mut missed: Vec<&'m Member>,
+        members: &[&'m ReplicaServer],
+        mut missed: Vec<&'m ReplicaServer>,
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Reply {
@@ -508,7 +507,7 @@ impl ReplicatedPoolRoute {
     async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let mut members = self.replicas.order(&request.key);
         // Those that do not hear of what the others do.
-        let mut missed: Vec<&Member> = Vec::new();
+        let mut missed: Vec<&ReplicaServer> = Vec::new();
         if request.op != Op::Set {
             match self.look(&mut members, &mut missed, request, cx).await {
                 Ok(found) if found.refuses(request) => {
@@ -538,7 +537,7 @@ impl ReplicatedPoolRoute {
             missed.push(leader);
             (leader, _) = others.remove(0);
         };
-        let (others, claims): (Vec<&Member>, Vec<Claim>) = others
+        let (others, claims): (Vec<&ReplicaServer>, Vec<Claim>) = others
             .into_iter()
             .filter_map(|(member, claim)| Some((member, claim?)))
             .unzip();
@@ -572,7 +571,7 @@ impl ReplicatedPoolRoute {
     /// The server that the key prefers of those nearby, or any of them if it is hot; nothing if that is its leader.
     fn nearest(&self, key: &[u8], is_hot: bool) -> Option<usize> {
         let members = &self.replicas.members;
-        let micros = |member: &Member| match member.replica.is_readable() {
+        let micros = |member: &ReplicaServer| match member.replica.is_readable() {
             true => member.round_trip.micros(),
             false => None,
         };
@@ -614,7 +613,7 @@ impl ReplicatedPoolRoute {
 }
 
 /// Those whose outcome is a failure.
-fn failed<'m, T>(members: &[&'m Member], outcomes: Vec<Result<T, Reply>>) -> Vec<&'m Member> {
+fn failed<'m, T>(members: &[&'m ReplicaServer], outcomes: Vec<Result<T, Reply>>) -> Vec<&'m ReplicaServer> {
     let both = members.iter().zip(outcomes);
     both.filter_map(|(member, outcome)| outcome.is_err().then_some(*member))
         .collect()
@@ -675,7 +674,7 @@ impl Route for ReplicatedPoolRoute {
         Some("ReplicatedPoolRoute: every server, the leader first".into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let order = self.replicas.order(request.key).into_iter();
         Some(order.map(|member| &member.handle).collect())
     }

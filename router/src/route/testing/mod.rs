@@ -11,16 +11,16 @@ use std::sync::Arc;
 use stage::TestCall;
 
 use super::task::WorkerContext;
-use super::walk::{Calls, begin};
+use super::walk::{RequestTable, begin};
 use super::{Builder, Explanation, Handle};
 use crate::arena::Arena;
-use crate::counters::{DestinationCounters, Registry};
+use crate::counters::{Registry, ServerCounters};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::config::Config;
 use crate::route::config::defaults::Defaults;
-use crate::server::{Address, Destination};
-use crate::upstream::Upstream;
-use crate::upstream::connection::Limits;
+use crate::server::{Address, Server};
+use crate::upstream::ServerConnection;
+use crate::upstream::connection::UpstreamConfig;
 use crate::wire::ids::ReplyTo;
 use crate::wire::ids::ServerId;
 use crate::wire::request::{OwnedRequest, RequestRef};
@@ -28,11 +28,11 @@ use crate::wire::request::{OwnedRequest, RequestRef};
 /// A tree over servers that record.
 pub(crate) struct Recording {
     root: Handle,
-    calls: RefCell<Calls>,
+    calls: RefCell<RequestTable>,
     worker: Rc<WorkerContext>,
     /// A hash of the next client's address.
     from: Cell<u64>,
-    destinations: Vec<(ServerId, Arc<Destination>)>,
+    destinations: Vec<(ServerId, Arc<Server>)>,
 }
 
 impl Recording {
@@ -46,22 +46,22 @@ impl Recording {
         let config = Config::check(source, defaults, 1).expect("a good configuration");
         let ready = Arc::new(Readiness::default());
         let mut servers = Arena::new();
-        let mut destinations: Vec<(ServerId, Arc<Destination>)> = Vec::new();
-        let limits = Limits {
+        let mut destinations: Vec<(ServerId, Arc<Server>)> = Vec::new();
+        let limits = UpstreamConfig {
             timeouts_until_tko: 3,
             max_inflight: 10,
             tls: crate::tls::Tls::default(),
         };
-        let mut connect = |destination: &Arc<Destination>, lane: usize| {
+        let mut connect = |destination: &Arc<Server>, lane: usize| {
             if let Some((id, _)) = destinations.iter().find(|(_, known)| known == destination) {
                 return *id;
             }
             let id = servers.insert_with(|id: ServerId| {
-                let waker = SocketWaker::new(Token::Upstream(id.index()), &ready);
-                Upstream::new(
+                let waker = SocketWaker::new(Token::Server(id.index()), &ready);
+                ServerConnection::new(
                     Arc::clone(destination),
                     lane,
-                    Arc::new(DestinationCounters::default()),
+                    Arc::new(ServerCounters::default()),
                     Arc::default(),
                     waker,
                     &limits,
@@ -70,7 +70,7 @@ impl Recording {
             destinations.push((id, Arc::clone(destination)));
             id
         };
-        let calls = Calls::new(WorkerContext::new(
+        let calls = RequestTable::new(WorkerContext::new(
             &Registry::default(),
             Arc::default(),
             Arc::default(),

@@ -7,7 +7,7 @@ use protocol::{Response, responses};
 
 use super::Recording;
 use crate::route::task::PendingWrite;
-use crate::route::walk::{Asker, Calls, Carrier, deliver, run_tasks};
+use crate::route::walk::{ReplyTarget, RequestSink, RequestTable, deliver, run_tasks};
 use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::ReplyTo;
@@ -18,7 +18,7 @@ use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 /// Requests being carried out. Those of clients go to a `Probe`, everything else to a call, a task or nobody.
 pub(super) struct TestCall<'t> {
     tree: &'t Recording,
-    calls: std::cell::RefMut<'t, Calls>,
+    calls: std::cell::RefMut<'t, RequestTable>,
     says: &'t [(&'t str, &'t [&'t str])],
     turns: HashMap<String, usize>,
     sent: VecDeque<Sent>,
@@ -35,8 +35,8 @@ struct Sent {
     op: crate::wire::request::Op,
 }
 
-impl Carrier for TestCall<'_> {
-    fn calls(&mut self) -> &mut Calls {
+impl RequestSink for TestCall<'_> {
+    fn calls(&mut self) -> &mut RequestTable {
         &mut self.calls
     }
 
@@ -80,8 +80,8 @@ impl Carrier for TestCall<'_> {
         Ok(())
     }
 
-    fn answer(&mut self, asker: &Asker<'_>, reply: ReplyRef<'_>) {
-        if matches!(asker.to, ReplyTo::Probe) {
+    fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
+        if matches!(target.to, ReplyTo::Probe) {
             self.told.push(format!("=> {}", tell(reply)));
         }
     }
@@ -155,14 +155,14 @@ impl<'t> TestCall<'t> {
             let Some(sent) = self.sent.pop_front() else { break };
             busy = true;
             let said = reply(self.says(&sent), sent.expect);
-            let asker = Asker {
+            let target = ReplyTarget {
                 to: sent.to,
                 op: sent.op,
                 expect: sent.expect,
                 quiet: false,
                 note: &[],
             };
-            deliver(self, &asker, said.as_ref());
+            deliver(self, &target, said.as_ref());
         }
         busy |= !self.calls.is_idle();
         if !busy && let Some(at) = self.tree.worker.next_timer() {

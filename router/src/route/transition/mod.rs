@@ -27,9 +27,10 @@ use cluster::transition::{LEASE, Phase};
 
 use super::copy::{Found, Place, claim, fetch, look};
 use super::{
-    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, at_once, server,
+    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, ready_reply,
+    server,
 };
-use crate::route::hash::ring::Ring;
+use crate::route::hash::ring::KeyRing;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 pub(crate) use moving::{Moving, MovingCounters, Transitions};
@@ -44,7 +45,12 @@ const CLAIM_LOOK: Duration = Duration::from_millis(4);
 const CLAIM_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The route to a pool whose servers change; `new` goes by the ring `after`.
-pub(crate) fn blueprint(new: Blueprint, after: Arc<Ring>, phase: Phase, moving: &Arc<Moving>) -> Blueprint {
+pub(crate) fn blueprint(
+    new: Blueprint,
+    after: Arc<KeyRing>,
+    phase: Phase,
+    moving: &Arc<Moving>,
+) -> Blueprint {
     let moving = Arc::clone(moving);
     let servers = moving.servers.iter();
     let old: Vec<Blueprint> = servers
@@ -75,7 +81,7 @@ struct TransitionRoute {
     new: Handle,
     /// Asks `new`, and sees to it that the claim ends.
     ends_claim: Handle,
-    after: Arc<Ring>,
+    after: Arc<KeyRing>,
     moving: Arc<Moving>,
 }
 
@@ -310,7 +316,7 @@ impl Route for TransitionRoute {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let Some(old) = self.old_owner(&request.hashed).cloned() else {
-            return at_once(Reply::nothing(&request));
+            return ready_reply(Reply::nothing(&request));
         };
         match (request.op, request.expect) {
             (Op::Get, ReplyFormat::Retrieval) => Box::pin(self.get(old, request, cx)),
@@ -331,7 +337,7 @@ impl Route for TransitionRoute {
         Some(format!("servers change ({}): {what}", self.phase.name()).into())
     }
 
-    fn may_ask(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let mut asked = vec![&self.new];
         asked.extend(self.old_owner(request.hashed));
         Some(asked)

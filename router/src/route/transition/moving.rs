@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use crate::clock;
 use crate::route::config::pool::PoolView;
-use crate::route::hash::ring::Ring;
-use crate::server::Destination;
+use crate::route::hash::ring::KeyRing;
+use crate::server::Server;
 
 /// Keys remembered that an old owner could not be told to forget. Beyond that, writes that miss it are errors, as they are
 /// while nothing changes.
@@ -40,9 +40,9 @@ pub(crate) struct MovingCounters {
 
 /// A pool whose servers change.
 pub(crate) struct Moving {
-    pub before: Arc<Ring>,
+    pub before: Arc<KeyRing>,
     /// The servers of `before`, in its order.
-    pub servers: Vec<Arc<Destination>>,
+    pub servers: Vec<Arc<Server>>,
     pub counters: Arc<MovingCounters>,
     /// Keys that the old owner may still have although they were written since.
     missed: Mutex<HashSet<Bytes>>,
@@ -83,7 +83,7 @@ impl Moving {
     }
 
     /// The place of a key's old owner, if it has another one in `after`.
-    pub(crate) fn old_owner(&self, key: &[u8], after: &Ring) -> Option<usize> {
+    pub(crate) fn old_owner(&self, key: &[u8], after: &KeyRing) -> Option<usize> {
         let place = self.before.placing().owner(key);
         (self.servers[place].address != *after.owner(key)).then_some(place)
     }
@@ -104,7 +104,7 @@ impl Moving {
     }
 
     /// The old owners that have missed something.
-    pub(crate) fn behind(&self) -> Vec<Arc<Destination>> {
+    pub(crate) fn behind(&self) -> Vec<Arc<Server>> {
         let places: HashSet<usize> = self
             .missed
             .lock()

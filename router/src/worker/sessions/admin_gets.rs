@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::clock;
 use crate::route::Explanation;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::stats;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
@@ -191,7 +191,7 @@ fn pretty(value: &Value) -> String {
 }
 
 /// The servers a request may reach, first choice first, each once.
-pub(crate) fn destinations(core: &Core, op: Op, key: &[u8]) -> Vec<Arc<Destination>> {
+pub(crate) fn destinations(core: &Core, op: Op, key: &[u8]) -> Vec<Arc<Server>> {
     plan(core, op, key).servers().to_vec()
 }
 

@@ -8,7 +8,7 @@ use protocol::meta::KeyScratch;
 use protocol::{AdminVerb, Delete, Key, ProtocolError, Request, Step};
 
 use super::flight::is_large;
-use super::session::Speaks;
+use super::session::ClientProtocol;
 use super::{admin_gets, local, merged_stats, multiget_send, relay};
 use crate::route::walk;
 use crate::wire::ids::ClientId;
@@ -33,15 +33,15 @@ impl Core {
     pub(crate) fn requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
         loop {
-            let Some(client) = self.front.clients.get_mut(id) else {
+            let Some(client) = self.sessions.clients.get_mut(id) else {
                 return ReadOutcome::Closing;
             };
             if used > 0 && used == input.len() && client.rest.is_none() {
                 return ReadOutcome::Waiting { used, additional: 0 };
             }
             let is_ahead = client.is_ahead();
-            let needs_turn = !client.has_turn && is_large(client.next_reply(self.front.first_reply));
-            let Speaks::Text(decoder) = &mut client.speaks else {
+            let needs_turn = !client.has_turn && is_large(client.next_reply(self.sessions.first_reply));
+            let ClientProtocol::Text(decoder) = &mut client.speaks else {
                 return self.other_requests(id, input);
             };
             if is_ahead {
@@ -52,7 +52,7 @@ impl Core {
                 return ReadOutcome::Paused { used };
             }
             if needs_turn {
-                match self.front.is_its_turn(id) {
+                match self.sessions.is_its_turn(id) {
                     true => continue,
                     false => return ReadOutcome::Paused { used },
                 }
@@ -82,9 +82,9 @@ impl Core {
                     consumed,
                 } => {
                     used += consumed;
-                    self.front.counters.rejects.add(1);
+                    self.sessions.counters.protocol_errors.add(1);
                     if reply {
-                        self.front
+                        self.sessions
                             .answer_now(id, |out| out.extend_from_slice(error.reply()));
                     }
                 }
@@ -93,8 +93,8 @@ impl Core {
                     if let Some(error) = error
                         && error != ProtocolError::HttpRequest
                     {
-                        self.front.counters.rejects.add(1);
-                        self.front
+                        self.sessions.counters.protocol_errors.add(1);
+                        self.sessions
                             .answer_now(id, |out| out.extend_from_slice(error.reply()));
                     }
                     return ReadOutcome::Closing;
@@ -106,7 +106,7 @@ impl Core {
     /// Whether a request would overtake a write of the same client about the same key: one that reaches its servers only
     /// after another question. A client reads what it wrote, whatever the route.
     fn has_to_wait(&mut self, id: ClientId, request: &Request<'_>) -> bool {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
         };
         if client.writes.is_empty() {
@@ -142,11 +142,13 @@ impl Core {
             }
             Request::Admin(admin) if admin.verb == AdminVerb::CacheMemlimit => self.cache_memlimit(id, admin),
             Request::Admin(admin) if relay::is_relayed(admin) => self.relay(id, admin),
-            Request::MetaNoop => self.front.answer_now(id, |out| out.extend_from_slice(b"MN\r\n")),
+            Request::MetaNoop => self
+                .sessions
+                .answer_now(id, |out| out.extend_from_slice(b"MN\r\n")),
             request => {
                 let said = local::answer(self, request);
                 if !request.noreply() {
-                    self.front.answer_now(id, |out| out.extend_from_slice(&said));
+                    self.sessions.answer_now(id, |out| out.extend_from_slice(&said));
                 }
             }
         }
@@ -164,12 +166,12 @@ impl Core {
             && admin_gets::is_question(key)
         {
             let said = admin_gets::block(self, key, *with_cas);
-            return self.front.answer_now(id, |out| {
+            return self.sessions.answer_now(id, |out| {
                 out.extend_from_slice(&said);
                 out.extend_from_slice(protocol::encode::response::END);
             });
         }
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         if client.hung_up && matches!(single, KeyRequest::Get { touch: None, .. }) {
@@ -179,14 +181,14 @@ impl Core {
         let to = if single.noreply() {
             ReplyTo::Nobody
         } else {
-            let seq = client.queue.park(raw.len());
-            if is_large(client.next_reply(self.front.first_reply)) {
-                self.front.expect_reply(id);
+            let seq = client.queue.reserve_reply_slot(raw.len());
+            if is_large(client.next_reply(self.sessions.first_reply)) {
+                self.sessions.expect_reply(id);
             }
             ReplyTo::Client { id, seq }
         };
         let request = RequestRef::spelled(single, key, from, raw);
-        self.front.counters.requests.count(request.op, 1);
+        self.sessions.counters.requests.count(request.op, 1);
         self.calls.worker.hot_keys.seen(key);
         // Whose a write is that nobody hears of is not said by whom it answers.
         self.serving = single.noreply().then_some(id);

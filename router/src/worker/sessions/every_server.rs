@@ -45,7 +45,7 @@ pub(super) const FLUSH_DENIED: &[u8] = b"Command disabled";
 impl Core {
     /// Counts a wish to flush, and tells whether it is granted.
     pub(super) fn may_flush(&self) -> bool {
-        self.front.counters.flushes.add(1);
+        self.sessions.counters.flushes.add(1);
         let may = self.settings.flush != FlushPolicy::Deny;
         if !may {
             static TOLD: Once = Once::new();
@@ -59,7 +59,7 @@ impl Core {
     pub(super) fn flush_all(&mut self, id: ClientId, flush: &protocol::FlushAll) {
         if !self.may_flush() {
             if !flush.noreply {
-                self.front.answer_now(id, |out| {
+                self.sessions.answer_now(id, |out| {
                     out.extend_from_slice(b"SERVER_ERROR ");
                     out.extend_from_slice(FLUSH_DENIED);
                     out.extend_from_slice(b"\r\n");
@@ -105,7 +105,7 @@ impl Core {
             .and_then(|text| text.parse::<usize>().ok());
         let Some(limit) = limit else {
             return self
-                .front
+                .sessions
                 .answer_now(id, |out| out.extend_from_slice(lines::ERROR));
         };
         let share = limit.div_ceil(self.every_server().len().max(1)).to_string();
@@ -124,7 +124,7 @@ impl Core {
 
     /// The next place in a client's queue.
     pub(super) fn place(&mut self, id: ClientId) -> ReplyTo {
-        let place = self.front.park(id, 0);
+        let place = self.sessions.reserve_reply_slot(id, 0);
         place.map_or(ReplyTo::Nobody, |seq| ReplyTo::Client { id, seq })
     }
 

@@ -106,7 +106,7 @@ impl List {
         }
     }
 
-    fn told(self) -> Reply {
+    fn into_reply(self) -> Reply {
         let mut text = Vec::new();
         for (name, words) in self.lines {
             text.extend_from_slice(&name);
@@ -133,7 +133,7 @@ pub(super) fn merged(replies: Vec<Reply>) -> Reply {
     let list = List::of(&replies);
     match (list, worst(replies)) {
         (None, Some(said)) => said,
-        (list, _) => list.unwrap_or_default().told(),
+        (list, _) => list.unwrap_or_default().into_reply(),
     }
 }
 

@@ -28,32 +28,32 @@ use crate::arena::Arena;
 use crate::counters::WorkerCounters;
 use crate::pending_deletes::Invalidations;
 use crate::pending_deletes::ack::{Ack, AckQueue, Waiter};
-use crate::route::walk::Asker;
+use crate::route::walk::ReplyTarget;
 use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};
 use crate::wire::request::{Op, ReplyFormat};
-use binary::conversation::Awaited;
+use binary::conversation::PendingFrame;
 use binary::reply;
 use flight::Flight;
-use session::{Buffers, Usual};
+use session::{Buffers, TypicalSize};
 
 /// All that waits for answers in one worker.
 pub(crate) struct Sessions {
     pub clients: Arena<Client, ClientTag>,
-    pub gathers: Arena<Multiget, MultigetTag>,
+    pub multigets: Arena<Multiget, MultigetTag>,
     /// What clients of the binary protocol wait for.
-    pub awaited: Arena<Awaited, FrameTag>,
+    pub awaited: Arena<PendingFrame, FrameTag>,
     /// Used retrievals, whose room is used again.
-    pub spare_gathers: Vec<Multiget>,
+    pub spare_multigets: Vec<Multiget>,
     /// Clients with something to be sent.
     pub dirty: Vec<ClientId>,
     pub buffers: Buffers,
     /// The usual size of the values that retrievals of several keys get.
-    pub usual_value: Usual,
+    pub usual_value: TypicalSize,
     /// The usual size of the first reply to a client.
-    pub first_reply: Usual,
+    pub first_reply: TypicalSize,
     /// The large replies on their way.
     pub flight: Flight,
     pub counters: Arc<WorkerCounters>,
@@ -64,7 +64,7 @@ pub(crate) struct Sessions {
 /// Values gathered for a client count as its memory from here on: those of most are gone before anybody could look.
 const GATHERED_COUNTED_BYTES: usize = 64 * 1024;
 /// Used retrievals that are kept.
-const SPARE_GATHERS: usize = 64;
+const SPARE_MULTIGETS: usize = 64;
 
 impl Sessions {
     pub(crate) fn new(
@@ -75,13 +75,13 @@ impl Sessions {
         let keeps = || (Arc::clone(invalidations), Arc::clone(ack_queue));
         Self {
             clients: Arena::new(),
-            gathers: Arena::new(),
+            multigets: Arena::new(),
             awaited: Arena::new(),
-            spare_gathers: Vec::new(),
+            spare_multigets: Vec::new(),
             dirty: Vec::new(),
             buffers: Buffers::default(),
-            usual_value: Usual::UNKNOWN,
-            first_reply: Usual::UNKNOWN,
+            usual_value: TypicalSize::UNKNOWN,
+            first_reply: TypicalSize::UNKNOWN,
             flight: Flight::default(),
             counters,
             keeps: invalidations.stand_for_deletes().then(keeps),
@@ -89,8 +89,8 @@ impl Sessions {
     }
 
     /// A place in a client's queue. `None` if the client is gone.
-    pub(crate) fn park(&mut self, client: ClientId, cost: usize) -> Option<u32> {
-        Some(self.clients.get_mut(client)?.queue.park(cost))
+    pub(crate) fn reserve_reply_slot(&mut self, client: ClientId, cost: usize) -> Option<u32> {
+        Some(self.clients.get_mut(client)?.queue.reserve_reply_slot(cost))
     }
 
     /// Fills a place in a client's queue with a reply of about `len_bytes`.
@@ -164,13 +164,13 @@ impl Sessions {
     pub(crate) fn answer_client(
         &mut self,
         (id, seq): (ClientId, u32),
-        asker: &Asker<'_>,
+        target: &ReplyTarget<'_>,
         reply: ReplyRef<'_>,
     ) {
         match reply {
             ReplyRef::Said { kind, bytes } => {
-                count(&self.counters, asker.op, kind);
-                let hidden = asker.quiet && kind.hidden_when_quiet(asker.expect);
+                count(&self.counters, target.op, kind);
+                let hidden = target.quiet && kind.hidden_when_quiet(target.expect);
                 self.answer((id, seq), bytes.len(), |out| {
                     if !hidden {
                         out.extend_from_slice(bytes);
@@ -178,25 +178,25 @@ impl Sessions {
                 });
             }
             ReplyRef::Failed { error, gets } => {
-                if !self.waits_until_kept(asker, error) {
-                    self.refuse((id, seq), asker, (error, gets));
+                if !self.waits_until_kept(target, error) {
+                    self.refuse((id, seq), target, (error, gets));
                 }
             }
         }
     }
 
     /// Whether the client of a delete is answered later, when what a server missed of it is kept.
-    fn waits_until_kept(&self, asker: &Asker<'_>, error: UpstreamError) -> bool {
+    fn waits_until_kept(&self, target: &ReplyTarget<'_>, error: UpstreamError) -> bool {
         let Some((invalidations, ack_queue)) = &self.keeps else {
             return false;
         };
-        let is_kept = asker.expect == ReplyFormat::Delete && error.leaves_pending();
+        let is_kept = target.expect == ReplyFormat::Delete && error.leaves_pending();
         if is_kept {
             invalidations.when_kept(Ack {
                 ack_queue: Arc::clone(ack_queue),
                 waiter: Waiter::Client {
-                    to: asker.to,
-                    quiet: asker.quiet,
+                    to: target.to,
+                    quiet: target.quiet,
                 },
             });
         }
@@ -208,17 +208,17 @@ impl Sessions {
     fn refuse(
         &mut self,
         (id, seq): (ClientId, u32),
-        asker: &Asker<'_>,
+        target: &ReplyTarget<'_>,
         (error, gets): (UpstreamError, GetErrors),
     ) {
         self.counters.failures.count(error);
-        if reads(asker.expect) && gets == GetErrors::Miss {
+        if reads(target.expect) && gets == GetErrors::Miss {
             self.counters.masked_get_errors.add(1);
             self.counters.get_misses.add(1);
-            let hidden = asker.quiet && Kind::Miss.hidden_when_quiet(asker.expect);
-            self.answer((id, seq), asker.note.len(), |out| {
+            let hidden = target.quiet && Kind::Miss.hidden_when_quiet(target.expect);
+            self.answer((id, seq), target.note.len(), |out| {
                 if !hidden {
-                    nothing(asker.op, asker.expect, asker.note, out);
+                    nothing(target.op, target.expect, target.note, out);
                 }
             });
         } else {
@@ -229,9 +229,9 @@ impl Sessions {
     }
 
     /// Gives a client of the binary protocol its answer.
-    pub(crate) fn answer_frame(&mut self, id: FrameId, asker: &Asker<'_>, reply: ReplyRef<'_>) {
+    pub(crate) fn answer_frame(&mut self, id: FrameId, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         if let ReplyRef::Failed { error, .. } = reply
-            && self.waits_until_kept(asker, error)
+            && self.waits_until_kept(target, error)
         {
             return;
         }
@@ -241,7 +241,7 @@ impl Sessions {
         let mut len_bytes = 0;
         match reply {
             ReplyRef::Said { kind, bytes } => {
-                count(&self.counters, asker.op, kind);
+                count(&self.counters, target.op, kind);
                 len_bytes = bytes.len();
             }
             ReplyRef::Failed { error, gets } => {
@@ -259,7 +259,7 @@ impl Sessions {
 
     /// Gives one key of a retrieval its answer.
     pub(crate) fn answer_key(&mut self, id: MultigetId, key: u32, reply: ReplyRef<'_>) {
-        let Some(gather) = self.gathers.get_mut(id) else {
+        let Some(retrieval) = self.multigets.get_mut(id) else {
             return;
         };
         let block: &[u8] = match reply {
@@ -270,27 +270,27 @@ impl Sessions {
                 .strip_suffix(protocol::encode::response::END)
                 .unwrap_or_default(),
             ReplyRef::Said { bytes, .. } => {
-                gather.fail_with_line(bytes);
+                retrieval.fail_with_line(bytes);
                 &[]
             }
             ReplyRef::Failed { error, gets } => {
                 self.counters.failures.count(error);
                 if gets == GetErrors::Error {
-                    gather.fail(error);
+                    retrieval.fail(error);
                 } else {
                     self.counters.masked_get_errors.add(1);
                 }
                 &[]
             }
         };
-        gather.answered_one(key, block);
-        self.settle(id);
+        retrieval.answered_one(key, block);
+        self.finish_multiget(id);
     }
 
     /// A reply that nobody waits for.
-    pub(crate) fn unheard(&self, asker: &Asker<'_>, reply: ReplyRef<'_>) {
+    pub(crate) fn unheard(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match reply {
-            ReplyRef::Said { kind, .. } => count(&self.counters, asker.op, kind),
+            ReplyRef::Said { kind, .. } => count(&self.counters, target.op, kind),
             ReplyRef::Failed { error, .. } => self.counters.failures.count(error),
         }
         if reply.severity() > severity(Kind::Miss) {
@@ -299,64 +299,64 @@ impl Sessions {
     }
 
     /// Sends a retrieval's answer off if it is complete.
-    pub(crate) fn settle(&mut self, id: MultigetId) {
-        if !self.gathers.get(id).is_some_and(Multiget::is_complete) {
+    pub(crate) fn finish_multiget(&mut self, id: MultigetId) {
+        if !self.multigets.get(id).is_some_and(Multiget::is_complete) {
             return;
         }
-        let Some(gather) = self.gathers.remove(id) else {
+        let Some(retrieval) = self.multigets.remove(id) else {
             return;
         };
-        self.flight.end(gather.expected);
-        if gather.counted > 0
-            && let Some(client) = self.clients.get_mut(gather.client)
+        self.flight.end(retrieval.expected);
+        if retrieval.counted > 0
+            && let Some(client) = self.clients.get_mut(retrieval.client)
         {
-            client.gathered -= gather.counted;
+            client.gathered -= retrieval.counted;
         }
-        if gather.failed() {
+        if retrieval.failed() {
             self.counters.replies.count(Kind::ServerError);
-            if gather.continues
-                && let Some(client) = self.clients.get_mut(gather.client)
+            if retrieval.continues
+                && let Some(client) = self.clients.get_mut(retrieval.client)
             {
                 client.rest = None;
             }
         } else {
-            self.counters.get_hits.add(gather.hits as u64);
-            self.counters.get_misses.add(gather.misses());
-            if let Some(len_bytes) = gather.len_bytes().checked_div(gather.hits) {
+            self.counters.get_hits.add(retrieval.hits as u64);
+            self.counters.get_misses.add(retrieval.misses());
+            if let Some(len_bytes) = retrieval.len_bytes().checked_div(retrieval.hits) {
                 self.usual_value.learn(len_bytes);
-                if let Some(client) = self.clients.get_mut(gather.client) {
+                if let Some(client) = self.clients.get_mut(retrieval.client) {
                     client.value.learn(len_bytes);
                 }
             }
         }
-        let whom = (gather.client, gather.seq);
-        self.answer(whom, gather.len_bytes(), |out| {
-            if gather.tags.is_empty() {
-                gather.write(out);
+        let whom = (retrieval.client, retrieval.seq);
+        self.answer(whom, retrieval.len_bytes(), |out| {
+            if retrieval.tags.is_empty() {
+                retrieval.write(out);
             } else {
-                reply::quiet_gets(out, &gather);
+                reply::quiet_gets(out, &retrieval);
             }
         });
-        if self.spare_gathers.len() < SPARE_GATHERS {
-            self.spare_gathers.push(gather);
+        if self.spare_multigets.len() < SPARE_MULTIGETS {
+            self.spare_multigets.push(retrieval);
         }
     }
 
     /// Counts the values that wait for others as their client's memory. Nobody keeps them for a client that is gone.
     pub(crate) fn count_gathered(&mut self, id: MultigetId) {
-        let Some(gather) = self.gathers.get_mut(id) else {
+        let Some(retrieval) = self.multigets.get_mut(id) else {
             return;
         };
-        if gather.len_bytes() <= GATHERED_COUNTED_BYTES {
+        if retrieval.len_bytes() <= GATHERED_COUNTED_BYTES {
             return;
         }
-        match self.clients.get_mut(gather.client) {
+        match self.clients.get_mut(retrieval.client) {
             Some(client) => {
-                client.gathered += gather.len_bytes() - gather.counted;
-                gather.counted = gather.len_bytes();
-                mark(&mut self.dirty, client, gather.client);
+                client.gathered += retrieval.len_bytes() - retrieval.counted;
+                retrieval.counted = retrieval.len_bytes();
+                mark(&mut self.dirty, client, retrieval.client);
             }
-            None => gather.discard(),
+            None => retrieval.discard(),
         }
     }
 }

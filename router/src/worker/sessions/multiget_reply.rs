@@ -94,7 +94,7 @@ struct Part {
 /// Why the whole retrieval fails.
 #[derive(Debug, Clone)]
 enum Failure {
-    Upstream(UpstreamError),
+    ServerConnection(UpstreamError),
     Line(Vec<u8>),
 }
 
@@ -267,7 +267,7 @@ impl Multiget {
 
     /// The whole retrieval fails.
     pub(crate) fn fail(&mut self, error: UpstreamError) {
-        self.error.get_or_insert(Failure::Upstream(error));
+        self.error.get_or_insert(Failure::ServerConnection(error));
     }
 
     /// The same, with a line that a server or route gave.
@@ -313,7 +313,7 @@ impl Multiget {
     /// Why the whole retrieval fails, if it does.
     pub(crate) fn failure(&self) -> Option<ReplyRef<'_>> {
         self.error.as_ref().map(|error| match error {
-            Failure::Upstream(error) => ReplyRef::Failed {
+            Failure::ServerConnection(error) => ReplyRef::Failed {
                 error: *error,
                 gets: GetErrors::Error,
             },
@@ -333,7 +333,7 @@ impl Multiget {
     /// Appends the answer: the values in the order asked, and END if they are the last; or why not.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match &self.error {
-            Some(Failure::Upstream(error)) => out.extend_from_slice(error.line()),
+            Some(Failure::ServerConnection(error)) => out.extend_from_slice(error.line()),
             Some(Failure::Line(line)) => out.extend_from_slice(line),
             None => {
                 out.reserve(self.data.len() + 5);
@@ -357,20 +357,20 @@ mod tests {
 
     /// Asks for keys 0.. in parts given as digits, answers the parts in `order` with the keys that hit.
     fn gathered(parts: &[&str], order: &[(usize, &str)]) -> String {
-        let mut gather = Multiget::new(Id::nobody(), 0, Op::Get);
+        let mut retrieval = Multiget::new(Id::nobody(), 0, Op::Get);
         let keys = parts.iter().map(|part| part.len()).sum::<usize>();
         for _ in 0..keys {
-            gather.key();
+            retrieval.key();
         }
         for part in parts {
-            let opened = gather.open_part();
+            let opened = retrieval.open_part();
             for key in part.chars() {
-                gather.add(opened, key.to_digit(10).expect("a digit"), None);
+                retrieval.add(opened, key.to_digit(10).expect("a digit"), None);
             }
         }
-        gather.close();
+        retrieval.close();
         for (part, hits) in order {
-            assert!(!gather.is_complete());
+            assert!(!retrieval.is_complete());
             let mut body = String::new();
             let mut values = Vec::new();
             for hit in hits.chars() {
@@ -383,11 +383,11 @@ mod tests {
                 });
             }
             body.push_str("END\r\n");
-            gather.answered(u32::try_from(*part).expect("short"), &values, body.as_bytes());
+            retrieval.answered(u32::try_from(*part).expect("short"), &values, body.as_bytes());
         }
-        assert!(gather.is_complete());
+        assert!(retrieval.is_complete());
         let mut out = Vec::new();
-        gather.write(&mut out);
+        retrieval.write(&mut out);
         String::from_utf8(out).expect("ascii")
     }
 

@@ -9,11 +9,11 @@ use bytes::BufMut;
 use protocol::{Get, Key, encode};
 
 use super::multiget_keys::{Batch, Rest};
-use super::session::Usual;
+use super::session::TypicalSize;
 use super::{Multiget, admin_gets};
 use crate::route::walk::{self};
 use crate::upstream::connection::OpenLine;
-use crate::upstream::{Asked, Upstream};
+use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::ReplyTo;
 use crate::wire::ids::{CallId, ClientId, MultigetId, ServerId, Watcher};
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
@@ -32,16 +32,16 @@ const TOUCH_LINE_ROOM_BYTES: usize = "gats -9223372036854775808 \r\n".len() + Ke
 
 /// Begins a retrieval of several keys.
 pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize) {
-    let client = core.front.clients.get(id);
+    let client = core.sessions.clients.get(id);
     if get.touch.is_none() && client.is_none_or(|client| client.hung_up) {
         return;
     }
     let value = usual_value(core, id);
     let (keys, rest) = get.keys.split(portion_keys(value));
     let expected = value.times(keys.len());
-    let is_its_turn = core.front.flight.takes(expected);
+    let is_its_turn = core.sessions.flight.takes(expected);
     let rest = if is_its_turn { rest } else { Some(get.keys) };
-    let Some(client) = core.front.clients.get_mut(id) else {
+    let Some(client) = core.sessions.clients.get_mut(id) else {
         return;
     };
     if let Some(rest) = rest {
@@ -60,14 +60,14 @@ pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize
         ask_for(core, id, &Get { keys, ..*get }, portion);
     } else {
         client.awaits_turn = true;
-        core.front.flight.wait(id, expected);
+        core.sessions.flight.wait(id, expected);
     }
 }
 
 /// Asks for the next portion, or has it wait for its turn.
 pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     let value = usual_value(core, id);
-    let Some(client) = core.front.clients.get_mut(id) else {
+    let Some(client) = core.sessions.clients.get_mut(id) else {
         return;
     };
     let Some(rest) = client.rest.take() else {
@@ -75,16 +75,16 @@ pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     };
     let most = portion_keys(value);
     let expected = value.times(most.min(rest.keys.as_keys().len()));
-    if !core.front.flight.takes(expected) {
+    if !core.sessions.flight.takes(expected) {
         client.rest = Some(rest);
         client.awaits_turn = true;
-        return core.front.flight.wait(id, expected);
+        return core.sessions.flight.wait(id, expected);
     }
     portion(core, id, rest, value);
 }
 
 /// Asks for as much of the rest of a retrieval as may be on its way at a time.
-fn portion(core: &mut Core, id: ClientId, rest: Rest, value: Usual) {
+fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
     let Rest {
         with_cas,
         touch,
@@ -92,7 +92,7 @@ fn portion(core: &mut Core, id: ClientId, rest: Rest, value: Usual) {
     } = rest;
     let (keys, rest) = keys.split(portion_keys(value));
     let continues = rest.is_some();
-    let Some(client) = core.front.clients.get_mut(id) else {
+    let Some(client) = core.sessions.clients.get_mut(id) else {
         return;
     };
     client.rest = rest.map(|keys| Rest {
@@ -114,14 +114,14 @@ fn portion(core: &mut Core, id: ClientId, rest: Rest, value: Usual) {
 }
 
 /// The size of the values that a client may be expected to get.
-pub(super) fn usual_value(core: &Core, id: ClientId) -> Usual {
-    let others = core.front.usual_value.at_least(NEW_CLIENTS_VALUE_LEN_BYTES);
-    let client = core.front.clients.get(id);
+pub(super) fn usual_value(core: &Core, id: ClientId) -> TypicalSize {
+    let others = core.sessions.usual_value.at_least(NEW_CLIENTS_VALUE_LEN_BYTES);
+    let client = core.sessions.clients.get(id);
     client.map_or(others, |client| client.value.or(others))
 }
 
 /// Keys that a retrieval may have on their ways at a time, if its values are of this size.
-pub(super) fn portion_keys(value: Usual) -> usize {
+pub(super) fn portion_keys(value: TypicalSize) -> usize {
     value.fitting(PORTION_LEN_BYTES).clamp(1, PORTION_KEYS_MAX)
 }
 
@@ -149,23 +149,23 @@ fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
     };
     ask(core, opened, get);
     let Opened { id, seq, .. } = opened;
-    let Some(gather) = core.front.gathers.get_mut(id) else {
+    let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
         return;
     };
-    gather.continues = continues;
-    gather.expected = core.front.flight.begin(expected);
-    let watcher = core.calls.worker.watching(gather.watcher);
+    retrieval.continues = continues;
+    retrieval.expected = core.sessions.flight.begin(expected);
+    let watcher = core.calls.worker.watching(retrieval.watcher);
     let is_held_back = watcher.is_some_and(|watcher| watcher.holds_back());
     if let [only] = *core.lines
         && !is_held_back
         && !continues
-        && gather.expected == 0
-        && gather.is_one_line()
+        && retrieval.expected == 0
+        && retrieval.is_one_line()
     {
         core.lines.clear();
         core.end_line(only, ReplyTo::Client { id: client, seq });
-        if let Some(gather) = core.front.gathers.remove(id) {
-            core.front.spare_gathers.push(gather);
+        if let Some(retrieval) = core.sessions.multigets.remove(id) {
+            core.sessions.spare_multigets.push(retrieval);
         }
         return;
     }
@@ -183,23 +183,23 @@ pub(super) struct Opened {
 
 /// Begins a retrieval without keys.
 pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Option<Opened> {
-    let seq = core.front.park(client, cost)?;
-    let from = core.front.clients.get(client).map_or(0, |client| client.from);
-    let gather = match core.front.spare_gathers.pop() {
-        Some(mut gather) => {
-            gather.renew(client, seq, op);
-            gather
+    let seq = core.sessions.reserve_reply_slot(client, cost)?;
+    let from = core.sessions.clients.get(client).map_or(0, |client| client.from);
+    let retrieval = match core.sessions.spare_multigets.pop() {
+        Some(mut retrieval) => {
+            retrieval.renew(client, seq, op);
+            retrieval
         }
         None => Multiget::new(client, seq, op),
     };
-    let id = core.front.gathers.insert_with(|_| gather);
+    let id = core.sessions.multigets.insert_with(|_| retrieval);
     Some(Opened { id, seq, from })
 }
 
 /// Sends keys on their ways: those for one server share a line, which stands open.
 pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_>) {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
-    core.front.counters.requests.count(op, get.keys.len() as u64);
+    core.sessions.counters.requests.count(op, get.keys.len() as u64);
     let root = Rc::clone(&core.root);
     core.batch = Some(Batch {
         id,
@@ -208,7 +208,7 @@ pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_
         key: 0,
     });
     for key in get.keys {
-        let Some(number) = core.front.gathers.get_mut(id).map(Multiget::key) else {
+        let Some(number) = core.sessions.multigets.get_mut(id).map(Multiget::key) else {
             break;
         };
         if let Some(batch) = &mut core.batch {
@@ -217,8 +217,8 @@ pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_
         let bytes = key.as_bytes();
         if admin_gets::is_question(bytes) {
             let block = admin_gets::block(core, bytes, get.with_cas);
-            if let Some(gather) = core.front.gathers.get_mut(id) {
-                gather.answered_one(number, &block);
+            if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
+                retrieval.answered_one(number, &block);
             }
             continue;
         }
@@ -232,13 +232,13 @@ pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_
 
 /// No more keys come: what stands open is sent.
 pub(super) fn close(core: &mut Core, id: MultigetId) {
-    if let Some(gather) = core.front.gathers.get_mut(id) {
-        gather.close();
+    if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
+        retrieval.close();
     }
     while let Some(server) = core.lines.pop() {
         core.close_line(server);
     }
-    core.front.settle(id);
+    core.sessions.finish_multiget(id);
 }
 
 /// A bug has ended the asking for a retrieval. The lines that stand open are sent, as servers may have been asked for keys that
@@ -251,9 +251,9 @@ pub(crate) fn abandon(core: &mut Core, batch: Batch) {
 impl Core {
     /// Has the clients go on whose turn it is.
     pub(crate) fn take_turns(&mut self) {
-        while let Some(id) = self.front.flight.next() {
+        while let Some(id) = self.sessions.flight.next() {
             // It may have left.
-            if let Some(client) = self.front.clients.get_mut(id) {
+            if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.awaits_turn = false;
                 if let Some(rest) = client.rest.take() {
                     let value = usual_value(self, id);
@@ -268,23 +268,24 @@ impl Core {
 
     /// Adds the key at hand to its server's line, beginning one if there is none.
     pub(crate) fn add_to_line(&mut self, server: ServerId, key: &[u8], batch: Batch, call: Option<CallId>) {
-        let (Some(gather), Some(upstream)) =
-            (self.front.gathers.get_mut(batch.id), self.servers.get_mut(server))
-        else {
+        let (Some(retrieval), Some(upstream)) = (
+            self.sessions.multigets.get_mut(batch.id),
+            self.servers.get_mut(server),
+        ) else {
             return;
         };
         let line = match upstream.open_line {
             Some(line) => line,
             None => {
-                let part = gather.open_part();
+                let part = retrieval.open_part();
                 self.lines.push(server);
                 begin_line(upstream, batch, part)
             }
         };
-        gather.add(line.part, batch.key, call);
+        retrieval.add(line.part, batch.key, call);
         let watcher = self.calls.worker.watcher.get();
         if watcher != Watcher::NOBODY {
-            gather.watcher = watcher;
+            retrieval.watcher = watcher;
         }
         let out = upstream.out();
         out.put_u8(b' ');
@@ -310,13 +311,13 @@ impl Core {
         let Some(line) = upstream.open_line.take() else {
             return;
         };
-        let gather = self.front.gathers.get(line.of);
-        let op = gather.map_or(Op::Get, |gather| gather.op);
-        let watcher = gather.map_or(Watcher::NOBODY, |gather| gather.watcher);
-        let keys = gather.map_or(0, |gather| gather.keys_of(line.part));
+        let retrieval = self.sessions.multigets.get(line.of);
+        let op = retrieval.map_or(Op::Get, |retrieval| retrieval.op);
+        let watcher = retrieval.map_or(Watcher::NOBODY, |retrieval| retrieval.watcher);
+        let keys = retrieval.map_or(0, |retrieval| retrieval.keys_of(line.part));
         upstream.note_keys(line.keys_at);
         upstream.out().put_slice(encode::CRLF);
-        let asked = Asked {
+        let asked = PendingRequest {
             to,
             op,
             expect: ReplyFormat::Retrieval,
@@ -330,7 +331,7 @@ impl Core {
 }
 
 /// Begins a line for a part of a retrieval, up to its first key.
-fn begin_line(upstream: &mut Upstream, batch: Batch, part: u32) -> OpenLine {
+fn begin_line(upstream: &mut ServerConnection, batch: Batch, part: u32) -> OpenLine {
     let verb: &[u8] = match batch.op {
         Op::Gats => b"gats",
         Op::Gat => b"gat",

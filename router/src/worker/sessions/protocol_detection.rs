@@ -7,7 +7,7 @@ use protocol::binary::MAGIC;
 
 use super::binary::conversation::Conversation;
 use super::dispatch::ReadOutcome;
-use super::session::Speaks;
+use super::session::ClientProtocol;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
 
@@ -28,43 +28,48 @@ impl ReadOutcome {
 impl Core {
     /// [`Core::requests`] for them.
     pub(super) fn other_requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return ReadOutcome::Closing;
         };
         match std::mem::take(&mut client.speaks) {
-            Speaks::Binary(mut talk) => {
+            ClientProtocol::Binary(mut talk) => {
                 let outcome = self.frames(id, &mut talk, input);
-                if let Some(client) = self.front.clients.get_mut(id) {
-                    client.speaks = Speaks::Binary(talk);
+                if let Some(client) = self.sessions.clients.get_mut(id) {
+                    client.speaks = ClientProtocol::Binary(talk);
                 }
                 outcome
             }
-            Speaks::Stranger => self.log_in_by_text(id, input),
-            Speaks::New | Speaks::Text(_) => match input.first().map(|first| self.greet(*first)) {
-                None => ReadOutcome::Waiting {
-                    used: 0,
-                    additional: 1,
-                },
-                Some(None) => ReadOutcome::Closing,
-                Some(Some(speaks)) => {
-                    if let Some(client) = self.front.clients.get_mut(id) {
-                        client.speaks = speaks;
+            ClientProtocol::Unauthenticated => self.log_in_by_text(id, input),
+            ClientProtocol::New | ClientProtocol::Text(_) => {
+                match input.first().map(|first| self.greet(*first)) {
+                    None => ReadOutcome::Waiting {
+                        used: 0,
+                        additional: 1,
+                    },
+                    Some(None) => ReadOutcome::Closing,
+                    Some(Some(speaks)) => {
+                        if let Some(client) = self.sessions.clients.get_mut(id) {
+                            client.speaks = speaks;
+                        }
+                        self.requests(id, input)
                     }
-                    self.requests(id, input)
                 }
-            },
+            }
         }
     }
 
     /// What a client speaks whose first byte is this. `None`: not here.
-    fn greet(&self, first: u8) -> Option<Speaks> {
+    fn greet(&self, first: u8) -> Option<ClientProtocol> {
         let must_log_in = self.shared.users.is_some();
         let limits = self.settings.limits;
         match first {
-            MAGIC => Some(Speaks::Binary(Box::new(Conversation::new(limits, must_log_in)))),
+            MAGIC => Some(ClientProtocol::Binary(Box::new(Conversation::new(
+                limits,
+                must_log_in,
+            )))),
             _ if self.settings.enable_sasl => None,
-            _ if must_log_in => Some(Speaks::Stranger),
-            _ => Some(Speaks::Text(RequestDecoder::new(limits))),
+            _ if must_log_in => Some(ClientProtocol::Unauthenticated),
+            _ => Some(ClientProtocol::Text(RequestDecoder::new(limits))),
         }
     }
 
@@ -72,17 +77,17 @@ impl Core {
     fn log_in_by_text(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
         loop {
-            let Some(client) = self.front.clients.get_mut(id) else {
+            let Some(client) = self.sessions.clients.get_mut(id) else {
                 return ReadOutcome::Closing;
             };
-            client.speaks = Speaks::Stranger;
+            client.speaks = ClientProtocol::Unauthenticated;
             if client.is_ahead() {
                 return ReadOutcome::Paused { used };
             }
             let reply = match text::attempt(&input[used..]) {
                 Attempt::NeedMore { additional } => return ReadOutcome::Waiting { used, additional },
                 Attempt::HangUp => {
-                    self.front.counters.rejects.add(1);
+                    self.sessions.counters.protocol_errors.add(1);
                     return ReadOutcome::Closing;
                 }
                 Attempt::Refused { reply, consumed } => {
@@ -97,17 +102,17 @@ impl Core {
                     used += consumed;
                     let users = self.shared.users.as_ref();
                     if users.is_none_or(|users| users.allow(user, password)) {
-                        self.front.counters.logins.add(1);
-                        client.speaks = Speaks::Text(RequestDecoder::new(self.settings.limits));
-                        self.front
+                        self.sessions.counters.logins.add(1);
+                        client.speaks = ClientProtocol::Text(RequestDecoder::new(self.settings.limits));
+                        self.sessions
                             .answer_now(id, |out| out.extend_from_slice(text::STORED));
                         return self.requests(id, &input[used..]).after(used);
                     }
-                    self.front.counters.logins_refused.add(1);
+                    self.sessions.counters.logins_refused.add(1);
                     text::FAILED
                 }
             };
-            self.front.answer_now(id, |out| out.extend_from_slice(reply));
+            self.sessions.answer_now(id, |out| out.extend_from_slice(reply));
         }
     }
 }

@@ -13,7 +13,7 @@ use protocol::{Admin, AdminVerb};
 use tokio::sync::mpsc;
 
 use crate::health::ServerState;
-use crate::server::Destination;
+use crate::server::Server;
 use crate::tls::Tls;
 use crate::upstream::open::connection;
 use crate::wire::ids::ClientId;
@@ -53,7 +53,7 @@ impl Core {
     pub(super) fn relay(&mut self, id: ClientId, admin: &Admin<'_>) {
         let mut seen = ahash::AHashSet::new();
         let upstreams = self.servers.iter().map(|(_, upstream)| upstream);
-        let servers: Vec<Arc<Destination>> = upstreams
+        let servers: Vec<Arc<Server>> = upstreams
             .filter(|upstream| !upstream.retired && seen.insert(&upstream.destination.address))
             .map(|upstream| Arc::clone(&upstream.destination))
             .filter(|server| {
@@ -61,13 +61,13 @@ impl Core {
                 !matches!(state, ServerState::SoftTko | ServerState::HardTko)
             })
             .collect();
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let runtime = match self.shared.background.get() {
             Some(runtime) if client.queue.is_empty() => runtime,
             _ => {
-                return self.front.answer_now(id, |out| {
+                return self.sessions.answer_now(id, |out| {
                     out.extend_from_slice(b"SERVER_ERROR wait for the replies before\r\n");
                 });
             }
@@ -98,7 +98,7 @@ impl Core {
 
     /// Gives a client what has come for it, as far as it reads.
     pub(crate) fn go_on_relaying(&mut self, id: ClientId) {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let mut cx = Context::from_waker(&client.waker);
@@ -111,13 +111,13 @@ impl Core {
                 Poll::Pending => break,
             }
         }
-        self.front.mark(id);
+        self.sessions.mark(id);
     }
 }
 
 /// Lists what every server has, one after the other, as one list.
 async fn dump(
-    servers: Vec<Arc<Destination>>,
+    servers: Vec<Arc<Server>>,
     tls: Tls,
     line: Bytes,
     end: &'static [u8],
@@ -136,7 +136,7 @@ async fn dump(
     let _ = tell.send(last.into()).await;
 }
 
-async fn watch(server: Arc<Destination>, tls: Tls, line: Bytes, tell: mpsc::Sender<Bytes>) {
+async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, tell: mpsc::Sender<Bytes>) {
     if let Some(Err(error)) = while_heard(&tell, relay(&server, &tls, &line, None, &tell)).await {
         let end = format!("SERVER_ERROR {}: {error}\r\n", server.name);
         let _ = tell.send(end.into()).await;
@@ -155,7 +155,7 @@ async fn while_heard<T>(tell: &mpsc::Sender<Bytes>, conversation: impl Future<Ou
 
 /// Hands on the lines of one server's answer, up to its `end`, or for ever.
 async fn relay(
-    server: &Destination,
+    server: &Server,
     tls: &Tls,
     line: &[u8],
     end: Option<&[u8]>,

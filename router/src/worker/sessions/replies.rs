@@ -56,7 +56,7 @@ impl ReplyQueue {
     }
 
     /// A place for the reply to a request of `cost` bytes.
-    pub(crate) fn park(&mut self, cost: usize) -> u32 {
+    pub(crate) fn reserve_reply_slot(&mut self, cost: usize) -> u32 {
         let cost = u32::try_from(cost).unwrap_or(u32::MAX);
         self.cost += cost as usize;
         let at =
@@ -120,7 +120,7 @@ impl ReplyQueue {
         if self.places.is_empty() {
             write(out);
         } else {
-            let number = self.park(0);
+            let number = self.reserve_reply_slot(0);
             self.fill(number, out, write);
         }
     }
@@ -190,7 +190,7 @@ mod tests {
         let mut out = Vec::new();
         for step in story.chars() {
             match step {
-                'p' => places.push(queue.park(10)),
+                'p' => places.push(queue.reserve_reply_slot(10)),
                 '=' => queue.push(&mut out, |out| out.push(b'=')),
                 digit => {
                     let place = places[digit.to_digit(10).expect("a digit") as usize];
@@ -230,10 +230,10 @@ mod tests {
     fn what_was_put_by_does_not_pile_up_on_a_client_that_never_idles() {
         let mut queue = ReplyQueue::default();
         let mut out = Vec::new();
-        let mut blocked = queue.park(0);
+        let mut blocked = queue.reserve_reply_slot(0);
         for _ in 0..10_000 {
-            let early = queue.park(0);
-            let next = queue.park(0);
+            let early = queue.reserve_reply_slot(0);
+            let next = queue.reserve_reply_slot(0);
             queue.fill(early, &mut out, |out| out.extend_from_slice(&[b'x'; 1000]));
             queue.fill(blocked, &mut out, |_| {});
             blocked = next;
@@ -241,8 +241,8 @@ mod tests {
         }
         assert!(queue.stash.len() < 2 * super::STASH_TIDY_BYTES + 2000);
         let mut queue = ReplyQueue::default();
-        let first = queue.park(0);
-        let empty = queue.park(0);
+        let first = queue.reserve_reply_slot(0);
+        let empty = queue.reserve_reply_slot(0);
         queue.fill(empty, &mut out, |_| {});
         queue.fill(first, &mut out, |_| {});
         assert!(queue.is_empty());

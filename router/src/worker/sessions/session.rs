@@ -34,13 +34,13 @@ const BUFFERS_KEPT: usize = 256;
 
 /// How a client is talked to. Its first byte decides, for as long as it is there.
 #[derive(Debug, Default)]
-pub(crate) enum Speaks {
+pub(crate) enum ClientProtocol {
     /// It has said nothing yet.
     #[default]
     New,
     Text(RequestDecoder),
     /// Text, once it has said who it is.
-    Stranger,
+    Unauthenticated,
     Binary(Box<Conversation>),
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Client {
     pub socket: Socket,
     pub ready: Arc<SocketWaker>,
     pub waker: Waker,
-    pub speaks: Speaks,
+    pub speaks: ClientProtocol,
     /// The beginning of a request whose rest has not come; or, while paused, requests not looked at yet.
     pub input: BytesMut,
     pub writes: Writes,
@@ -71,7 +71,7 @@ pub(crate) struct Client {
     pub dirty: bool,
     /// Is not read, because it does not read or is far ahead of its replies.
     pub paused: bool,
-    /// The window in which it last sent something: see `Linger::sent`.
+    /// The window in which it last sent something: see `batch_delay`.
     pub sent_in: u32,
     /// Will not be read any more: closes when everything it is owed has been sent.
     pub closing: bool,
@@ -83,9 +83,9 @@ pub(crate) struct Client {
     /// It has sent a request before it had the reply to the last: there may be many users behind it.
     pub multiplexes: bool,
     /// The usual size of its replies.
-    pub usual: Usual,
+    pub usual: TypicalSize,
     /// The same of the values that its retrievals of several keys get.
-    pub value: Usual,
+    pub value: TypicalSize,
     /// The next portion of its retrieval, or its next request, waits for its turn: see [`Flight`](super::flight::Flight).
     pub awaits_turn: bool,
     /// It sends more than servers take: see [`crowding`](crate::worker::crowding).
@@ -105,7 +105,7 @@ impl Client {
             socket,
             waker: Waker::from(Arc::clone(&ready)),
             ready,
-            speaks: Speaks::New,
+            speaks: ClientProtocol::New,
             input: BytesMut::new(),
             writes: Writes::default(),
             waits_for: None,
@@ -122,8 +122,8 @@ impl Client {
             hung_up: false,
             from,
             multiplexes: false,
-            usual: Usual::UNKNOWN,
-            value: Usual::UNKNOWN,
+            usual: TypicalSize::UNKNOWN,
+            value: TypicalSize::UNKNOWN,
             awaits_turn: false,
             has_turn: false,
             is_held_up: false,
@@ -144,7 +144,7 @@ impl Client {
     }
 
     /// How large its next reply may be, in bytes. `first` is the usual size of the first reply to a client.
-    pub(crate) fn next_reply(&self, first: Usual) -> usize {
+    pub(crate) fn next_reply(&self, first: TypicalSize) -> usize {
         self.usual.or(first).len_bytes()
     }
 
@@ -225,9 +225,9 @@ impl Client {
 
 /// The usual size of something, in bytes: a moving average that learns large ones at once and forgets them slowly.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Usual(usize);
+pub(crate) struct TypicalSize(usize);
 
-impl Usual {
+impl TypicalSize {
     /// Before anything has told: rather large, so that little is asked for at first.
     pub(crate) const UNKNOWN: Self = Self(256 * 1024);
 

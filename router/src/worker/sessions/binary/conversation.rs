@@ -1,7 +1,7 @@
 //! What the router remembers of a client of the binary protocol.
 
 use login::Exchange;
-use protocol::Limits;
+use protocol::RequestLimits;
 use protocol::binary::{RequestDecoder, Tag};
 
 use super::request::Spelling;
@@ -11,7 +11,7 @@ use crate::wire::ids::ClientId;
 #[derive(Debug)]
 pub(crate) struct Conversation {
     pub(super) decoder: RequestDecoder,
-    pub(super) limits: Limits,
+    pub(super) limits: RequestLimits,
     /// What a client that has yet to say who it is has said so far.
     pub(super) login: Option<Exchange>,
     pub(super) spelling: Spelling,
@@ -19,7 +19,7 @@ pub(crate) struct Conversation {
 
 /// A reply that a client waits for, and what it has to repeat.
 #[derive(Debug)]
-pub(crate) struct Awaited {
+pub(crate) struct PendingFrame {
     pub client: ClientId,
     pub seq: u32,
     pub tag: Tag,
@@ -28,11 +28,11 @@ pub(crate) struct Awaited {
 }
 
 impl Conversation {
-    pub(crate) fn new(limits: Limits, must_log_in: bool) -> Self {
+    pub(crate) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
         // Nothing that a stranger sends is worth keeping.
         let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
         Self {
-            decoder: RequestDecoder::new(Limits {
+            decoder: RequestDecoder::new(RequestLimits {
                 value_len_bytes,
                 ..limits
             }),

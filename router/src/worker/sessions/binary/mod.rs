@@ -25,7 +25,7 @@ use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
-use conversation::{Awaited, Conversation};
+use conversation::{Conversation, PendingFrame};
 
 /// What becomes of a client after a frame.
 enum After {
@@ -43,19 +43,16 @@ impl Core {
             if used == input.len() {
                 break ReadOutcome::Waiting { used, additional: 0 };
             }
-            if self.front.clients.get(id).is_none_or(Client::is_ahead) {
+            if self.sessions.clients.get(id).is_none_or(Client::is_ahead) {
                 break ReadOutcome::Paused { used };
             }
             if self.crowding.is_full && input.len() - used >= LARGE_REQUEST_BYTES {
                 self.hold_up(id);
                 break ReadOutcome::Paused { used };
             }
-            if self
-                .front
-                .clients
-                .get(id)
-                .is_some_and(|client| !client.has_turn && is_large(client.next_reply(self.front.first_reply)))
-                && !self.front.is_its_turn(id)
+            if self.sessions.clients.get(id).is_some_and(|client| {
+                !client.has_turn && is_large(client.next_reply(self.sessions.first_reply))
+            }) && !self.sessions.is_its_turn(id)
             {
                 break ReadOutcome::Paused { used };
             }
@@ -67,7 +64,7 @@ impl Core {
                     break ReadOutcome::Paused { used };
                 }
                 used += consumed;
-                let client = self.front.clients.get(id);
+                let client = self.sessions.clients.get(id);
                 if matches!(request.command, Command::Get { .. })
                     && client.is_none_or(|client| client.hung_up)
                 {
@@ -97,7 +94,7 @@ impl Core {
                     consumed,
                 } if talk.admits(tag) => {
                     used += consumed;
-                    self.front.counters.rejects.add(1);
+                    self.sessions.counters.protocol_errors.add(1);
                     if let Some(key) = outdated {
                         let delete = Request {
                             tag,
@@ -108,7 +105,8 @@ impl Core {
                             self.detach(&delete, key.as_bytes());
                         }
                     }
-                    self.front.answer_now(id, |out| encode::error(out, tag, status));
+                    self.sessions
+                        .answer_now(id, |out| encode::error(out, tag, status));
                     continue;
                 }
                 Step::Request {
@@ -119,11 +117,12 @@ impl Core {
                 Step::Close { answer: Some(answer) } => (Some(answer), "the lengths in a frame cannot be"),
                 Step::Close { answer: None } => (None, "something else than a frame"),
             };
-            self.front.counters.rejects.add(1);
+            self.sessions.counters.protocol_errors.add(1);
             let opcode = answer.map(|(tag, _)| tag.opcode);
             info!(why, opcode, "client of the binary protocol closed");
             if let Some((tag, status)) = answer {
-                self.front.answer_now(id, |out| encode::error(out, tag, status));
+                self.sessions
+                    .answer_now(id, |out| encode::error(out, tag, status));
             }
             break ReadOutcome::Closing;
         };
@@ -133,7 +132,7 @@ impl Core {
 
     /// See [`Core::has_to_wait`].
     fn overtakes(&mut self, id: ClientId, command: &Command<'_>) -> bool {
-        let Some(client) = self.front.clients.get_mut(id) else {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
         };
         let (writes, key) = (&client.writes, command.key().map(Key::as_bytes));
@@ -160,8 +159,8 @@ impl Core {
                 multiget_send::portion_keys(multiget_send::usual_value(self, id)),
             ),
         };
-        if let Some(gather) = self.front.gathers.get_mut(opened.id) {
-            gather.tags.push(tag);
+        if let Some(retrieval) = self.sessions.multigets.get_mut(opened.id) {
+            retrieval.tags.push(tag);
         }
         multiget_send::ask(self, opened, get);
         if room <= 1 {
@@ -181,15 +180,15 @@ impl Core {
     fn frame(&mut self, id: ClientId, talk: &mut Conversation, request: &Request<'_>, cost: usize) -> After {
         let Request { tag, command, .. } = *request;
         match command {
-            Command::Noop => self.front.answer_now(id, |out| encode::done(out, tag, 0)),
+            Command::Noop => self.sessions.answer_now(id, |out| encode::done(out, tag, 0)),
             Command::Version => {
                 let version = self.settings.version_string.as_bytes();
-                self.front
+                self.sessions
                     .answer_now(id, |out| encode::text(out, tag, Status::Ok, version));
             }
             Command::Quit => {
                 if !tag.is_quiet() {
-                    self.front.answer_now(id, |out| encode::done(out, tag, 0));
+                    self.sessions.answer_now(id, |out| encode::done(out, tag, 0));
                 }
                 return After::Close;
             }
@@ -199,12 +198,12 @@ impl Core {
             }
             Command::Stats { group } => {
                 let said = local::stats(self, group);
-                self.front
+                self.sessions
                     .answer_now(id, |out| reply::statistics(out, tag, &said));
             }
             Command::FlushAll { .. } if !self.may_flush() => {
                 // The status is memcached's under `-F`.
-                self.front.answer_now(id, |out| {
+                self.sessions.answer_now(id, |out| {
                     encode::text(out, tag, Status::AuthFailure, every_server::FLUSH_DENIED);
                 });
             }
@@ -227,7 +226,7 @@ impl Core {
             | Command::Arith(_) => match (command.key(), talk.spelling.translate(request)) {
                 (Some(key), Some(single)) => self.ask_one(id, tag, (&single, key.as_bytes()), cost),
                 _ => self
-                    .front
+                    .sessions
                     .answer_now(id, |out| encode::error(out, tag, Status::InvalidArguments)),
             },
         }
@@ -238,12 +237,14 @@ impl Core {
     fn ask_one(&mut self, id: ClientId, tag: Tag, (single, key): (&KeyRequest<'_>, &[u8]), cost: usize) {
         if reply::reads(tag) && admin_gets::is_question(key) {
             let said = admin_gets::block(self, key, true);
-            return self.front.answer_now(id, |out| reply::item(out, tag, key, &said));
+            return self
+                .sessions
+                .answer_now(id, |out| reply::item(out, tag, key, &said));
         }
-        let from = self.front.clients.get(id).map_or(0, |client| client.from);
+        let from = self.sessions.clients.get(id).map_or(0, |client| client.from);
         let to = self.awaited(id, tag, key, cost);
         let request = RequestRef::new(single, key, from);
-        self.front.counters.requests.count(request.op, 1);
+        self.sessions.counters.requests.count(request.op, 1);
         self.calls.worker.hot_keys.seen(key);
         let root = Rc::clone(&self.root);
         walk::begin(self, &root, &request, to, false);
@@ -251,20 +252,20 @@ impl Core {
 
     /// A place for the answer to a request of `cost` bytes.
     fn awaited(&mut self, client: ClientId, tag: Tag, key: &[u8], cost: usize) -> ReplyTo {
-        let Some(seq) = self.front.park(client, cost) else {
+        let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
             return ReplyTo::Nobody;
         };
-        let first_reply = self.front.first_reply;
-        let client_waits = self.front.clients.get(client);
+        let first_reply = self.sessions.first_reply;
+        let client_waits = self.sessions.clients.get(client);
         if client_waits.is_some_and(|client| is_large(client.next_reply(first_reply))) {
-            self.front.expect_reply(client);
+            self.sessions.expect_reply(client);
         }
         let key = if tag.wants_key() {
             key.into()
         } else {
             Box::default()
         };
-        ReplyTo::Frame(self.front.awaited.insert_with(|_| Awaited {
+        ReplyTo::Frame(self.sessions.awaited.insert_with(|_| PendingFrame {
             client,
             seq,
             tag,
@@ -279,24 +280,28 @@ impl Core {
         if users.is_none() && !self.settings.accept_any_login {
             // Once: what helps this client helps the next.
             static TOLD: Once = Once::new();
-            let client = self.front.clients.get(id).and_then(|client| client.socket.peer());
+            let client = self
+                .sessions
+                .clients
+                .get(id)
+                .and_then(|client| client.socket.peer());
             TOLD.call_once(|| warn!(?client, "{}", login::UNEXPECTED));
             let unknown = |out: &mut Vec<u8>| encode::error(out, tag, Status::UnknownCommand);
-            return self.front.answer_now(id, unknown);
+            return self.sessions.answer_now(id, unknown);
         }
         // Whoever is in stays in, whatever becomes of another try.
         let mut another = Exchange::default();
         let verdict = talk.login.as_mut().unwrap_or(&mut another).step(command, users);
         match verdict {
             Verdict::Allowed => {
-                self.front.counters.logins.add(1);
+                self.sessions.counters.logins.add(1);
                 *talk = Conversation::new(talk.limits, false);
             }
-            Verdict::Refused => self.front.counters.logins_refused.add(1),
+            Verdict::Refused => self.sessions.counters.logins_refused.add(1),
             Verdict::Continue(_) | Verdict::Offered => {}
         }
         let (status, text) = verdict.reply();
-        self.front
+        self.sessions
             .answer_now(id, |out| encode::text(out, tag, status, text));
     }
 }

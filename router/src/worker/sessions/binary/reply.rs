@@ -5,7 +5,7 @@ use protocol::encode::CRLF;
 use protocol::meta::SetMode;
 use protocol::{Response, ResponseDecoder, ResponseStep};
 
-use super::Awaited;
+use super::PendingFrame;
 use crate::server::GetErrors;
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::worker::sessions::Multiget;
@@ -19,15 +19,15 @@ pub(in crate::worker::sessions) const fn reads(tag: Tag) -> bool {
 }
 
 /// Appends the answer to a request, if it has one: a quiet one hides success, or a miss.
-pub(in crate::worker::sessions) fn answer(out: &mut Vec<u8>, awaited: &Awaited, reply: ReplyRef<'_>) {
-    let Awaited { tag, ref key, .. } = *awaited;
+pub(in crate::worker::sessions) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<'_>) {
+    let PendingFrame { tag, ref key, .. } = *awaited;
     write(out, tag, key, reply);
 }
 
 /// Appends the answers to quiet gets that travelled as one.
-pub(in crate::worker::sessions) fn quiet_gets(out: &mut Vec<u8>, gather: &Multiget) {
-    let failure = gather.failure();
-    for (tag, block) in gather.tags.iter().zip(gather.blocks()) {
+pub(in crate::worker::sessions) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
+    let failure = retrieval.failure();
+    for (tag, block) in retrieval.tags.iter().zip(retrieval.blocks()) {
         if !block.is_empty() {
             item(out, *tag, b"", block);
         } else if let Some(failure) = failure {

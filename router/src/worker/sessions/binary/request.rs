@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use protocol::binary::{Command, Request};
 use protocol::encode::meta as encode;
 use protocol::meta::{self, Base64Scratch, MetaKey, SetMode};
-use protocol::{ArithVerb, Exptime, Limits, RequestDecoder, Step};
+use protocol::{ArithVerb, Exptime, RequestDecoder, RequestLimits, Step};
 
 use crate::wire::request::KeyRequest;
 
@@ -35,7 +35,8 @@ impl Spelling {
             request,
             MetaKey::sendable(key, &mut Base64Scratch::new()).ok()?,
         );
-        let Step::Request { request: line, .. } = RequestDecoder::new(Limits::default()).next(&self.0) else {
+        let Step::Request { request: line, .. } = RequestDecoder::new(RequestLimits::default()).next(&self.0)
+        else {
             debug_assert!(false, "what we spell is a request");
             return None;
         };
@@ -128,7 +129,7 @@ fn sendable(exptime: Exptime) -> Exptime {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use protocol::Limits;
+    use protocol::RequestLimits;
     use protocol::binary::{RequestDecoder, Step};
 
     use super::Spelling;
@@ -141,7 +142,7 @@ mod tests {
         frame.extend([0; 11]);
         frame.push(cas);
         let frame = [&frame, extras, key, value].concat();
-        let Step::Request { request, .. } = RequestDecoder::new(Limits::default()).next(&frame) else {
+        let Step::Request { request, .. } = RequestDecoder::new(RequestLimits::default()).next(&frame) else {
             panic!("no request: {}", frame.escape_ascii());
         };
         let mut line = BytesMut::new();
