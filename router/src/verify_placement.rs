@@ -1,4 +1,4 @@
-//! `router --like CLIENT KEY`: whether keys are looked for where a client puts them, proven on one that it has stored. The
+//! `router --verify-placement CLIENT KEY`: whether keys are looked for where a client puts them, proven on one that it has stored. The
 //! servers are asked who has it.
 
 use std::io;

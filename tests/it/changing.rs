@@ -274,7 +274,7 @@ fn a_change_costs_no_hits_with_memcacheds() {
 fn what_a_killed_router_was_copying_is_a_miss_to_the_next() {
     let folder = TempDir::new().expect("a scratch folder");
     let state = folder.path().display().to_string();
-    let args = ["--state", &state, "--warm-rate", "1"];
+    let args = ["--state", &state, "--migration-rate", "1"];
     let (servers, mut router) = start(Program::CacheNode, 4, &args);
     let (old, new) = (&servers[..4], &servers[4]);
     let names: Vec<String> = (0..500).map(|key| format!("key-{key}")).collect();
@@ -310,7 +310,7 @@ fn a_full_server_is_given_nothing_that_it_would_not_keep() {
     let node = || Process::start(Program::CacheNode, &["-m", "4", "-t", "1"]);
     let nodes: Vec<Process> = (0..3).map(|_| node()).collect();
     let list = tests::cluster::server_list(&nodes);
-    let router = Process::start(Program::Router, &["--sharded", &list, "--warm-rate", "300"]);
+    let router = Process::start(Program::Router, &["--sharded", &list, "--migration-rate", "300"]);
     let value = "v".repeat(1000);
     let fill = |client: &mut Client, keys: std::ops::Range<usize>| {
         let sets = keys.map(|key| format!("set key-{key} 0 0 1000 noreply\r\n{value}\r\n"));

@@ -30,7 +30,16 @@ fn network() -> Option<Network> {
 #[track_caller]
 fn node(machine: &Machine, listen: &str, seeds: &str) -> Process {
     let args = [
-        "-l", listen, "-p", "11211", "-m", "64", "-t", "1", "--join", seeds,
+        "-l",
+        listen,
+        "-p",
+        "11211",
+        "-m",
+        "64",
+        "-t",
+        "1",
+        "--gossip-seed",
+        seeds,
     ];
     machine.on(|| Process::try_start(Program::CacheNode, &args).expect("a node"))
 }
@@ -48,7 +57,7 @@ fn replicas_nearby_are_read() {
         "route": {"type": "ReplicatedPoolRoute", "pool": "main", "read": "nearest"}
     }"#;
     here.on(|| {
-        let router = Process::start_router(folder.path(), config, &["-t", "1", "--join", SEEDS]);
+        let router = Process::start_router(folder.path(), config, &["-t", "1", "--gossip-seed", SEEDS]);
         let addresses = [1, 2, 3].map(|number| SocketAddr::from(([10, 0, 0, number], 11211)));
         let names = addresses.map(|address| address.to_string());
         has_servers(&router, names.to_vec());
@@ -103,7 +112,7 @@ fn a_machine_may_get_its_address_late_and_another_one_later() {
     let Some(mut network) = network() else { return };
     let [here, moves] = [1, 2].map(|number| network.machine(number, NO_TIME));
     let _seed = node(&here, "0.0.0.0", SEEDS);
-    let router = here.on(|| Process::start(Program::Router, &["-t", "1", "--join", SEEDS]));
+    let router = here.on(|| Process::start(Program::Router, &["-t", "1", "--gossip-seed", SEEDS]));
     moves.run("ip address flush dev eth0");
     let _moving = node(&moves, "0.0.0.0", SEEDS);
     moves.run("ip address add 10.0.0.2/24 dev eth0");
@@ -121,7 +130,7 @@ fn who_was_cut_off_is_found_again() {
     let [here, there] = [1, 2].map(|number| network.machine(number, NO_TIME));
     // All of it by IPv6 this time.
     let _nodes = [&here, &there].map(|machine| node(machine, "::", "fd00::1"));
-    let router = here.on(|| Process::start(Program::Router, &["-t", "1", "--join", "fd00::1"]));
+    let router = here.on(|| Process::start(Program::Router, &["-t", "1", "--gossip-seed", "fd00::1"]));
     let is = |state| here.on(|| has_state(&router, "[fd00::2]:11211", &[state]));
     is("alive");
     network.cut(&there);

@@ -31,6 +31,7 @@ mod eviction;
 mod expiry;
 mod failover;
 mod flash;
+mod former_names;
 mod garbage;
 mod greedy;
 mod handles;

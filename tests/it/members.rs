@@ -20,7 +20,7 @@ const NOBODY: &str = "127.0.0.1:1";
 
 /// A cache node that looks for `seed`.
 fn node(seed: &str, args: &[&str]) -> Process {
-    let joins = ["-m", "64", "-t", "1", "--join", seed];
+    let joins = ["-m", "64", "-t", "1", "--gossip-seed", seed];
     Process::start(Program::CacheNode, &[&joins, args].concat())
 }
 
@@ -30,7 +30,10 @@ fn seed(node: &Process) -> String {
 }
 
 fn router(seed: &str, args: &[&str]) -> Process {
-    Process::start(Program::Router, &[&["-t", "1", "--join", seed], args].concat())
+    Process::start(
+        Program::Router,
+        &[&["-t", "1", "--gossip-seed", seed], args].concat(),
+    )
 }
 
 fn names(nodes: &[&Process]) -> Vec<String> {
@@ -204,7 +207,7 @@ fn a_stock_memcached_is_announced_as_long_as_it_answers() {
     let first = node(NOBODY, &[]);
     let mut memcached = Process::start(Program::Memcached, &[]);
     let (at, seed) = (seed(&memcached), seed(&first));
-    let args = ["--announce", &at, "--join", &seed];
+    let args = ["--announce", &at, "--gossip-seed", &seed];
     let _agent = Process::try_start(Program::CacheNode, &args).expect("it starts");
     let router = router(&seed, &[]);
     has_servers(&router, names(&[&first, &memcached]));

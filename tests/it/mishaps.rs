@@ -275,7 +275,7 @@ fn a_router_that_was_killed_and_is_back_holds_nothing_up() {
         router(
             &args
                 .into_iter()
-                .chain(["--lost-router-after", "1h"])
+                .chain(["--router-dead-after", "1h"])
                 .collect::<Vec<_>>(),
         )
     };

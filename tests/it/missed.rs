@@ -141,7 +141,14 @@ fn a_delete_that_is_kept_is_acknowledged_and_outlives_the_router() {
     };
     let folder = TempDir::new().expect("a scratch folder");
     let (list, state) = (server_list(&servers), folder.path().display().to_string());
-    let args = ["--sharded", &list, "--state", &state, "--read-lease", "0ms"];
+    let args = [
+        "--sharded",
+        &list,
+        "--state",
+        &state,
+        "--replica-read-lease",
+        "0ms",
+    ];
     let mut router = Process::start(Program::Router, &args);
     let mut client = Client::connect(router.addr());
     for index in 0..KEYS {
@@ -181,7 +188,7 @@ fn what_one_router_of_a_cluster_deleted_no_other_reads() {
         &list,
         "--coordinator",
         &url,
-        "--lost-router-after",
+        "--router-dead-after",
         "3s",
     ];
     let mut writer = Process::start(Program::Router, &args);

@@ -211,8 +211,10 @@ fn a_clients_placement_is_proven_on_a_key_that_it_has_stored() {
     let as_dalli = Process::start(Program::Router, &["--sharded", &servers, "--hash", "dalli"]);
     let mut client = Client::connect(as_dalli.addr());
     let like = |name: &str, key: &str| {
-        let (code, said, complaint) =
-            run_to_end(Program::Router, &["--sharded", &servers, "--like", name, key]);
+        let (code, said, complaint) = run_to_end(
+            Program::Router,
+            &["--sharded", &servers, "--verify-placement", name, key],
+        );
         (code == Some(0), said + &complaint)
     };
     let mut elsewhere = Vec::new();

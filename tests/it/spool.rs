@@ -23,7 +23,7 @@ use tests::{
 use crate::skipped;
 
 /// Only one router: no need to wait for others.
-const ALONE: &[&str] = &["--read-lease", "0ms"];
+const ALONE: &[&str] = &["--replica-read-lease", "0ms"];
 
 fn keys(count: usize) -> Vec<String> {
     (0..count).map(|index| format!("key-{index}")).collect()
@@ -262,7 +262,7 @@ impl Drop for Mounted {
 
 #[test]
 fn a_replica_back_after_a_long_time_is_paid_at_the_rate_it_was_given() {
-    let replicas = Replicas::start(2, 1, &["--read-lease", "0ms", "--replay-rate", "10000"]);
+    let replicas = Replicas::start(2, 1, &["--replica-read-lease", "0ms", "--replay-rate", "10000"]);
     let keys = keys(20_000);
     let mut client = replicas.client(0);
     set_all(&mut client, &keys);
@@ -330,7 +330,7 @@ fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
 
 #[test]
 fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
-    let replicas = Replicas::start(3, 2, &["--read-lease", "600ms"]);
+    let replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     let keys = keys(60);
     let (mut here, mut there) = (replicas.client(0), replicas.client(1));
     set_all(&mut here, &keys);
@@ -360,7 +360,7 @@ fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
             &list,
             "--spool",
             spool.to_str().expect("plain"),
-            "--read-lease",
+            "--replica-read-lease",
             "600ms",
         ],
     );
@@ -389,7 +389,7 @@ fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
 
 #[test]
 fn other_routers_heed_a_router_that_was_started_again_with_invalidations_pending() {
-    let mut replicas = Replicas::start(3, 2, &["--read-lease", "600ms"]);
+    let mut replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     let keys = keys(60);
     set_all(&mut replicas.client(0), &keys);
     replicas.fault(0, 2, Fault::Cut);
@@ -410,7 +410,7 @@ fn other_routers_heed_a_router_that_was_started_again_with_invalidations_pending
 
 #[test]
 fn what_a_lost_router_owed_is_forgiven_by_an_operator() {
-    let mut replicas = Replicas::start(3, 2, &["--read-lease", "600ms"]);
+    let mut replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     replicas.fault(0, 2, Fault::Cut);
     replicas.client(0).set("k", "new");
     replicas.kill_router(0);

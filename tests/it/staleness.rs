@@ -60,7 +60,12 @@ fn plan(seed: u64) -> Plan {
         0 => (Layout::Sharded, 1, Agreement::None, &[]),
         1 => (Layout::Sharded, 3, Agreement::Etcd, &["--on-partition", "miss"]),
         2 => (Layout::Sharded, 3, Agreement::First, &["--on-partition", "miss"]),
-        _ => (Layout::Replicated, 2, Agreement::None, &["--read-lease", "400ms"]),
+        _ => (
+            Layout::Replicated,
+            2,
+            Agreement::None,
+            &["--replica-read-lease", "400ms"],
+        ),
     };
     let newest = match Program::CurrentMemcached.locate() {
         Ok(_) => Program::CurrentMemcached,
@@ -75,7 +80,7 @@ fn plan(seed: u64) -> Plan {
         _ => (newest, &[]),
     };
     // What such servers cannot copy is read at its old server for so long.
-    let args = args.iter().chain(&["--warm-for", "3s"]);
+    let args = args.iter().chain(&["--migration-timeout", "3s"]);
     Plan {
         layout,
         server,

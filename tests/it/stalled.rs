@@ -96,7 +96,7 @@ fn check(pool: &str, program: Program) {
         "2",
         "--state",
         &state,
-        "--read-lease",
+        "--replica-read-lease",
         "0ms",
         "--server-timeout",
         "300ms",

@@ -44,7 +44,7 @@ pub struct Config {
     /// quarter of `-m`, between 64 and 512 MiB; from 8 GiB on a sixteenth. So 250 clients of a node of 1 GiB can get an
     /// item of the largest size at once.
     pub connection_memory_bytes: u64,
-    /// How the node announces itself to a cluster (`--join`). Default none.
+    /// How the node announces itself to a cluster (`--gossip-seed`). Default none.
     pub gossip: Option<Gossip>,
     /// Folder that keeps the items from a clean stop to the next start (`--persist`, `-e`). Default none: every start is
     /// cold.
@@ -106,7 +106,7 @@ pub struct Config {
 /// How a node joins a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossip {
-    /// Members to ask first, `HOST[:PORT]` (`--join`).
+    /// Members to ask first, `HOST[:PORT]` (`--gossip-seed`).
     pub seeds: Vec<String>,
     /// Name of the cluster (`--cluster`). Default `default`.
     pub cluster: String,

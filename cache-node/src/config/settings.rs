@@ -181,10 +181,10 @@ pub(super) struct Settings {
     /// host and client port (11211 if you leave it out). One that runs is enough. The list may include this node, so all
     /// nodes can have the same list.
     ///
-    /// Example: --join cache1,cache2:11212
-    #[arg(long, value_name = "HOST[:PORT],...", value_delimiter = ',', help_heading = heading::CLUSTER)]
+    /// Example: --gossip-seed cache1,cache2:11212
+    #[arg(long = "gossip-seed", alias = "join", value_name = "HOST[:PORT],...", value_delimiter = ',', help_heading = heading::CLUSTER)]
     join: Option<Vec<String>>,
-    /// Name of the cluster that --join joins [default: default]
+    /// Name of the cluster that --gossip-seed joins [default: default]
     ///
     /// Example: --cluster sessions
     #[arg(long, value_name = "NAME", help_heading = heading::CLUSTER, hide_short_help = true)]
@@ -201,7 +201,7 @@ pub(super) struct Settings {
     /// Use this to add a memcached to the cluster. Run this process beside it. Routers see the server as long as it
     /// answers.
     ///
-    /// Example: --join cache1 --announce 127.0.0.1:11211
+    /// Example: --gossip-seed cache1 --announce 127.0.0.1:11211
     #[arg(long, value_name = "HOST:PORT", help_heading = heading::CLUSTER, hide_short_help = true)]
     announce: Option<String>,
     /// How long a member of a cluster keeps serving after a signal to stop [default: 60s]
@@ -437,14 +437,14 @@ impl Settings {
             return match needs_it.into_iter().find(|(_, is_said)| *is_said) {
                 Some((what, _)) => Err(bad(
                     what,
-                    "needs --join; add --join HOST with another member of the cluster",
+                    "needs --gossip-seed; add --gossip-seed HOST with another member of the cluster",
                 )),
                 None => Ok(None),
             };
         };
         if config.listen.is_empty() && self.announce.is_none() {
             return Err(bad(
-                "join",
+                "gossip-seed",
                 "other members cannot reach a Unix socket; add -l ADDRESS",
             ));
         }

@@ -16,8 +16,9 @@ use crate::node::Node;
 use crate::store::StoreCounters;
 use crate::watch::WatchCounts;
 
-/// Metrics that have two names: the present one and a former one that dashboards use.
+/// Metrics that have two names: a former one that dashboards use, and the present one.
 static FORMER_NAMES: &[(&str, &str)] = &[
+    ("cache_node_gossip_alone", "cache_node_gossip_isolated"),
     ("cache_node_items_lost_total", "cache_node_items_removed_total"),
     ("cache_node_items_moved_total", "cache_node_items_relocated_total"),
     (

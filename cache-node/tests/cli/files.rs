@@ -125,7 +125,10 @@ fn a_check_opens_what_a_start_opens() {
         (&["-Y", &at("none")], Some(2)),
         (&["-Y", &at("good")], Some(0)),
         (&["-Z", "-o", &certificate], Some(2)),
-        (&["--join", "127.0.0.1", "--cluster-key", &at("none")], Some(2)),
+        (
+            &["--gossip-seed", "127.0.0.1", "--cluster-key", &at("none")],
+            Some(2),
+        ),
         (&["--persist", &at("file")], Some(2)),
         (&["--persist", &at("new/folder")], Some(0)),
         (&["-s", &at("file")], Some(2)),

@@ -130,19 +130,28 @@ impl Exposition {
     /// The lines of `text` that tell a renamed metric, by its former name.
     fn former(&self, text: &str) -> String {
         let mut lines = String::new();
-        for line in text.lines() {
+        let split = |line| -> (&str, &str, &str) {
             let (about, rest) = ["# HELP ", "# TYPE "]
                 .iter()
-                .find_map(|about| line.strip_prefix(about).map(|rest| (*about, rest)))
+                .find_map(|about| str::strip_prefix(line, about).map(|rest| (*about, rest)))
                 .unwrap_or(("", line));
             let (name, rest) = rest.split_at(rest.find(['{', ' ']).unwrap_or(rest.len()));
-            let Some((former, _)) = self.renamed.iter().find(|(_, now)| *now == name) else {
-                continue;
-            };
-            let _ = match about {
-                "# HELP " => writeln!(lines, "{about}{former} Renamed to {name}"),
-                _ => writeln!(lines, "{about}{former}{rest}"),
-            };
+            (about, name, rest)
+        };
+        let is_renamed = |name: &str| self.renamed.iter().any(|(_, now)| *now == name);
+        let renamed: Vec<_> = text
+            .lines()
+            .map(split)
+            .filter(|(_, name, _)| is_renamed(name))
+            .collect();
+        // The lines of one metric have to stand together, and a metric may have had several names.
+        for (former, now) in self.renamed {
+            for (about, _, rest) in renamed.iter().filter(|(_, name, _)| name == now) {
+                let _ = match *about {
+                    "# HELP " => writeln!(lines, "{about}{former} Renamed to {now}"),
+                    _ => writeln!(lines, "{about}{former}{rest}"),
+                };
+            }
         }
         lines
     }

@@ -200,8 +200,8 @@ groups:
           runbook_url: ops/runbook/RoutersUseDifferentServers.md
       - alert: GossipAlone
         expr: |
-          max by (cluster, instance) (router_gossip_alone) == 1
-            or max by (cluster, instance) (cache_node_gossip_alone) == 1
+          max by (cluster, instance) (router_gossip_isolated) == 1
+            or max by (cluster, instance) (cache_node_gossip_isolated) == 1
         for: 1m
         labels: { severity: warning }
         annotations:

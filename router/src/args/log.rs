@@ -12,6 +12,24 @@ const LEVELS: [(LevelFilter, &[&str]); 6] = [
     (LevelFilter::TRACE, &["trace", "all"]),
 ];
 
+/// Modules that had another name: the old one, and the one now.
+const FORMER_MODULES: [(&str, &str); 6] = [
+    ("router::reload", "router::control"),
+    ("router::membership", "router::control::cluster_loop"),
+    ("router::announcing", "router::stale_server_marks"),
+    ("router::transfer", "router::old_values"),
+    ("router::invalidation", "router::pending_deletes"),
+    ("router::source", "router::config_file"),
+];
+
+fn present_name(module: &str) -> String {
+    let renamed = |(old, now): &(&str, &str)| Some(format!("{now}{}", module.strip_prefix(old)?));
+    FORMER_MODULES
+        .iter()
+        .find_map(renamed)
+        .unwrap_or_else(|| module.to_owned())
+}
+
 /// Reads `LEVEL` or `MODULE=LEVEL,…,LEVEL`. Nothing is `info`.
 ///
 /// # Errors
@@ -20,7 +38,7 @@ pub(crate) fn levels(text: &str) -> Result<Targets, String> {
     let (mut default, mut modules) = (LevelFilter::INFO, Vec::new());
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         match word.split_once('=') {
-            Some((module, named)) => modules.push((module.trim().to_owned(), level(named)?)),
+            Some((module, named)) => modules.push((present_name(module.trim()), level(named)?)),
             None => default = level(word)?,
         }
     }
@@ -59,6 +77,14 @@ mod tests {
             .with_target("router::upstream", LevelFilter::DEBUG)
             .with_default(LevelFilter::WARN);
         assert_eq!(levels("router::upstream=debug, warning"), Ok(by_module));
+    }
+
+    #[test]
+    fn a_module_is_found_by_its_former_name() {
+        assert_eq!(
+            levels("router::reload=debug,router::invalidation::replayer=trace"),
+            levels("router::control=debug,router::pending_deletes::replayer=trace")
+        );
     }
 
     #[test]

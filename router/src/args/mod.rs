@@ -160,14 +160,14 @@ pub struct Options {
     pub hash_skip_prefix: Option<String>,
     /// Find servers through these cluster members
     ///
-    /// Members are cache nodes or routers that were started with --join. Name them by host and client port (11211 if you
+    /// Members are cache nodes or routers that were started with --gossip-seed. Name them by host and client port (11211 if you
     /// leave it out). One that runs is enough. If no other option names servers, the router uses all servers of the
     /// cluster as one sharded pool.
     ///
-    /// Example: --join cache1,cache2:11212
-    #[arg(long, value_name = "HOST,...", value_delimiter = ',', help_heading = heading::SERVERS)]
+    /// Example: --gossip-seed cache1,cache2:11212
+    #[arg(long = "gossip-seed", alias = "join", value_name = "HOST,...", value_delimiter = ',', help_heading = heading::SERVERS)]
     pub join: Vec<String>,
-    /// Name of the cluster, for --join and --coordinator
+    /// Name of the cluster, for --gossip-seed and --coordinator
     ///
     /// Example: --cluster sessions
     #[arg(long, default_value = "default", value_parser = gossip::cluster_name, value_name = "NAME")]
@@ -303,16 +303,16 @@ pub struct Options {
     /// Copying ends earlier when everything has been copied. 0s moves keys without their values. Use 0s if several
     /// routers without --coordinator share a pool.
     ///
-    /// Example: --warm-for 2h
-    #[arg(long, default_value = "30m", value_parser = amount::time, value_name = "TIME")]
+    /// Example: --migration-timeout 2h
+    #[arg(long = "migration-timeout", alias = "warm-for", default_value = "30m", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub warm_for: Duration,
     /// Items per second that are copied from each server [default: 30% of the time]
     ///
     /// This limits the copying in the background. Items that clients request are copied at once.
     ///
-    /// Example: --warm-rate 5000
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
+    /// Example: --migration-rate 5000
+    #[arg(long = "migration-rate", alias = "warm-rate", value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub warm_rate: Option<u32>,
     /// Keys that the router may delete after a change of servers [default: all]
@@ -328,8 +328,8 @@ pub struct Options {
     ///
     /// A server is missing if it does not answer, and DNS, Kubernetes, etcd or gossip no longer list it.
     ///
-    /// Example: --replace-after 2m
-    #[arg(long, default_value = "10m", value_parser = amount::time, value_name = "TIME")]
+    /// Example: --absent-server-timeout 2m
+    #[arg(long = "absent-server-timeout", alias = "replace-after", default_value = "10m", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub replace_after: Duration,
     /// How long the server lists of several routers may differ
@@ -478,8 +478,8 @@ pub struct Options {
     pub on_partition: OnPartition,
     /// How long a router that disappeared delays changes of servers
     ///
-    /// Example: --lost-router-after 30s
-    #[arg(long, default_value = "60s", value_parser = amount::time, value_name = "TIME")]
+    /// Example: --router-dead-after 30s
+    #[arg(long = "router-dead-after", alias = "lost-router-after", default_value = "60s", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::ROUTERS, hide_short_help = true)]
     pub lost_router_after: Duration,
     /// How often routers without a coordinator check each other's pending deletes
@@ -487,8 +487,8 @@ pub struct Options {
     /// This applies to replicated pools. The first write of an outage waits for up to this time. Use the same value for
     /// all routers of a pool. 0ms means that there is only one router.
     ///
-    /// Example: --read-lease 0ms
-    #[arg(long, default_value = "300ms", value_parser = amount::time, value_name = "TIME")]
+    /// Example: --replica-read-lease 0ms
+    #[arg(long = "replica-read-lease", alias = "read-lease", default_value = "300ms", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::ROUTERS, hide_short_help = true)]
     pub read_lease: Duration,
 
@@ -721,8 +721,8 @@ pub struct Options {
     /// Use this before you put a router in front of existing servers. The router asks the servers of --sharded for
     /// the key.
     ///
-    /// Example: --sharded 10.0.0.1:11211,10.0.0.2:11211 --like pymemcache user:4711
-    #[arg(long, num_args = 2, value_names = ["CLIENT", "KEY"], requires = "sharded")]
+    /// Example: --sharded 10.0.0.1:11211,10.0.0.2:11211 --verify-placement pymemcache user:4711
+    #[arg(long = "verify-placement", alias = "like", num_args = 2, value_names = ["CLIENT", "KEY"], requires = "sharded")]
     #[arg(help_heading = heading::CHECKS, hide_short_help = true)]
     pub like: Option<Vec<String>>,
     /// Print the share of keys that a new configuration moves, and exit

@@ -176,7 +176,7 @@ worker_counters! {
         "Gets that shared the request of another client (CoalesceRoute)";
     background_dropped "router_detached_dropped_total" ["background_dropped"]
         "Background requests that were dropped because too many were in progress";
-    suspended_requests "router_tasks" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
+    suspended_requests "router_suspended_requests" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
     dev_null "" ["dev_null_requests"] "Requests that a NullRoute answered";
     flushes "" ["cmd_flush"] "Times a client flushed all servers";
     get_hits "" ["get_hits"] "Keys that were requested and found";

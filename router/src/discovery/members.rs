@@ -17,7 +17,7 @@ const QUIET: Duration = Duration::from_secs(1);
 /// How this router takes part in gossip.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gossip {
-    /// Members to ask first: `--join`.
+    /// Members to ask first: `--gossip-seed`.
     pub seeds: Vec<String>,
     /// The secret of `--cluster-key`; empty without.
     pub key: Vec<u8>,
@@ -48,7 +48,7 @@ impl Clusters {
     /// The servers of a cluster, which is joined for it; once they are known, as soon as they change.
     pub(super) async fn members(&self, cluster: &str) -> Result<Answer, String> {
         if self.gossip.seeds.is_empty() {
-            return Err("gossip+NAME needs --join HOST:PORT, with the address of a member".to_owned());
+            return Err("gossip+NAME needs --gossip-seed HOST:PORT, with the address of a member".to_owned());
         }
         let (mut changes, told) = {
             let mut joined = self.joined.lock();

@@ -1,6 +1,5 @@
 //! The page /metrics. This folder declares every metric with its description. The names of mcrouter_exporter are
-//! there too,
-//! so that its dashboards keep working.
+//! there too, so that its dashboards keep working.
 
 mod by;
 mod clients;
@@ -20,7 +19,7 @@ use crate::counters::ConnectionCounters;
 use crate::settings::Shared;
 use by::By;
 
-/// Metrics that had another name before 0.2: the old name and the new name. The page has both.
+/// Metrics that had another name: the old name and the new name. The page has both.
 #[rustfmt::skip]
 static FORMER_NAMES: &[(&str, &str)] = &[
     ("router_debt_keys", "router_invalidations_pending"),
@@ -35,7 +34,7 @@ static FORMER_NAMES: &[(&str, &str)] = &[
     ("router_replica_marked", "router_replica_stale"),
     ("router_replica_unwitnessed_total", "router_replica_reads_without_quorum_total"),
     ("router_lingers_total", "router_batch_delays_total"),
-    ("router_composite_requests", "router_tasks"),
+    ("router_composite_requests", "router_suspended_requests"),
     ("router_background_dropped_total", "router_detached_dropped_total"),
     ("router_masked_get_errors_total", "router_get_errors_as_misses_total"),
     ("router_unreported_errors_total", "router_detached_errors_total"),
@@ -43,6 +42,10 @@ static FORMER_NAMES: &[(&str, &str)] = &[
     ("router_lease_tokens_redirected_total", "router_lease_tokens_rerouted_total"),
     ("router_dns_names_unknown", "router_dns_names_unresolved"),
     ("router_config_bad", "router_config_rejected"),
+    ("router_tasks", "router_suspended_requests"),
+    ("router_change_phase", "router_resize_phase"),
+    ("router_moving_requests_total", "router_resize_requests_total"),
+    ("router_gossip_alone", "router_gossip_isolated"),
 ];
 
 /// The counters of each server by its name, with one entry per thread.

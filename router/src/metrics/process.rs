@@ -43,11 +43,11 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
             "Servers that may still hold old values of moved keys. Clients do not read these values";
         gauge "router_differing_routers" = shared.server_lists.differing_routers(),
             "Routers that use the same servers with another server list, for longer than --rollout-time";
-        gauge "router_change_phase" = *shared.change.phase.lock() as u64,
+        gauge "router_resize_phase" = *shared.change.phase.lock() as u64,
             "Phase of the current change of servers: 0 none, 1 fence, 2 pull, 3 settle";
         gauge "router_change_needs_force" = u8::from(shared.delays().iter().any(|delay| delay.needs_force)),
             "1 while a change of servers waits for an operator to confirm it with \"force\": true";
-        counter "router_moving_requests_total" by "answer" =
+        counter "router_resize_requests_total" by "answer" =
             [("new", &moving.new), ("old", &moving.old), ("miss", &moving.nobody)].map(|(by, count)| (by, count.load(Relaxed))),
             "Gets of keys that are moving: answered by the new server, by the old server, or missed";
         counter "router_copies_total" by "outcome" =

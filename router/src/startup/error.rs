@@ -14,7 +14,7 @@ use crate::tls::TlsError;
 pub(crate) enum StartError {
     #[error("{0}")]
     Config(#[from] ConfigError),
-    #[error("no servers: add --sharded, --replicated, --embedded, --config or --join")]
+    #[error("no servers: add --sharded, --replicated, --embedded, --config or --gossip-seed")]
     NothingToDo,
     #[error("--embedded {given}: expected 1 to 64 nodes")]
     EmbeddedCount { given: usize },

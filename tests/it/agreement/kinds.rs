@@ -74,7 +74,7 @@ fn a_change_is_taken_back_by_another_router_than_began_it() {
     let servers = nodes(4);
     // Copying all of it takes minutes.
     let all = server_list(&servers[..3]);
-    let routers = routers(&["--sharded", &all, "--warm-rate", "1"]);
+    let routers = routers(&["--sharded", &all, "--migration-rate", "1"]);
     let mut clients = routers.each_ref().map(|router| Client::connect(router.addr()));
     write(&mut clients[0], "first");
     post(
@@ -137,7 +137,7 @@ fn several_pools_change_at_the_same_time() {
     });
     fs::write(&config, written.to_string()).expect("the config is written");
     let config = config.to_str().expect("a plain path");
-    let routers = routers(&["--config", config, "--warm-rate", "1"]);
+    let routers = routers(&["--config", config, "--migration-rate", "1"]);
     let mut client = Client::connect(routers[1].addr());
     for index in 0..KEYS {
         client.set(&format!("m-{index}"), "v");

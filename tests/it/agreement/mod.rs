@@ -95,7 +95,7 @@ fn two_routers_agree_through_etcd_which_may_be_killed() {
         return crate::skipped("routers that agree", "no etcd or no memcached");
     };
     let coordinators = [etcd.url(), etcd.url(), etcd.url()];
-    let more = ["--cluster", "test", "--lost-router-after", "3s"];
+    let more = ["--cluster", "test", "--router-dead-after", "3s"];
     let mut routers = Routers::start(Program::Memcached, 4, &coordinators, &more);
     check(&routers);
 

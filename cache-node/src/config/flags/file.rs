@@ -277,7 +277,7 @@ fn flag_words(flag: &Arg, given: &Given, meaning: Option<Meaning>) -> Result<Vec
             on.then(|| format!("--{long}")).into_iter().collect()
         }
         _value => {
-            let is_list = matches!(long, "listen" | "join" | "extended");
+            let is_list = matches!(long, "listen" | "gossip-seed" | "extended");
             if values.len() > 1 && !is_list {
                 return Err(format!("{name}: expected one value, not a list"));
             }

@@ -505,9 +505,9 @@ tests:
   # A node that hears of nobody, and a router that does.
   - interval: 15s
     input_series:
-      - series: 'cache_node_gossip_alone{cluster="main", instance="a:1"}'
+      - series: 'cache_node_gossip_isolated{cluster="main", instance="a:1"}'
         values: '1x20'
-      - series: 'router_gossip_alone{cluster="main", instance="r:1"}'
+      - series: 'router_gossip_isolated{cluster="main", instance="r:1"}'
         values: '0x20'
     alert_rule_test:
       - eval_time: 45s
