@@ -242,6 +242,8 @@ pub(crate) struct TaskContext {
     task: TaskId,
     /// Whose request it is.
     pub client: Option<ClientId>,
+    /// The same, if that client waits for each reply before it asks again.
+    pub client_in_turn: Option<ClientId>,
     subrequests: Subrequests,
     worker: Rc<WorkerContext>,
 }
@@ -256,6 +258,7 @@ impl TaskContext {
         Self {
             task,
             client,
+            client_in_turn: None,
             subrequests: Rc::clone(subrequests),
             worker: Rc::clone(worker),
         }

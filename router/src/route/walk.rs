@@ -95,6 +95,11 @@ pub(crate) trait RequestSink {
         None
     }
 
+    /// Whether a client waits for each reply before it asks again.
+    fn asks_in_turn(&mut self, _client: ClientId) -> bool {
+        true
+    }
+
     /// A client's request has hit a bug, and nobody will answer it.
     fn close_for_bug(&mut self, _to: ReplyTo) {}
 
@@ -683,8 +688,10 @@ pub(crate) fn begin_task<C: RequestSink>(
     }
     let (worker, subrequests) = (Rc::clone(&calls.worker), Rc::default());
     let client = sink.client(to);
+    let asks_in_turn = client.is_some_and(|client| sink.asks_in_turn(client));
     let id = sink.calls().tasks.insert_with(|id| {
-        let cx = TaskContext::new(id, client, &subrequests, &worker);
+        let mut cx = TaskContext::new(id, client, &subrequests, &worker);
+        cx.client_in_turn = client.filter(|_| asks_in_turn);
         Task {
             answer: Some(Rc::clone(handle).task(tried, Rc::clone(&request), cx)),
             subrequests,

@@ -127,6 +127,13 @@ impl RequestSink for Core {
         }
     }
 
+    fn asks_in_turn(&mut self, client: ClientId) -> bool {
+        self.sessions.clients.get_mut(client).is_some_and(|client| {
+            client.multiplexes |= client.queue.len() > 1;
+            !client.multiplexes
+        })
+    }
+
     fn close_for_bug(&mut self, to: ReplyTo) {
         match to {
             ReplyTo::Client { id, .. } => self.close_client_for_bug(id),
@@ -372,21 +379,15 @@ impl Core {
         let (Some(handle), Some(first)) = (self.calls.worker.watching(asked.watcher), missing.first()) else {
             return false;
         };
-        let client = self
-            .client(to)
-            .and_then(|client| self.sessions.clients.get_mut(client));
-        let (mut alone, mut from) = (None, 0);
-        if let Some(client) = client {
-            client.multiplexes |= client.queue.len() > 1;
-            alone = (!client.multiplexes).then_some(client.id);
-            from = client.from;
-        }
-        if handle.missed(missing, alone) {
+        let client = self.client(to);
+        if handle.missed(missing, client.filter(|client| self.asks_in_turn(*client))) {
             return false;
         }
         let Some(request) = OwnedRequest::retrieval(asked.op == Op::Gets, first) else {
             return false;
         };
+        let client = client.and_then(|client| self.sessions.clients.get(client));
+        let from = client.map_or(0, |client| client.from);
         let request = Rc::new(OwnedRequest { from, ..request });
         walk::begin_task(self, &handle, Tried::default(), request, (to, asked.quiet));
         true

@@ -223,7 +223,7 @@ impl LeaseRoute {
         cx: TaskContext,
     ) -> Reply {
         let lacking = Lacking::Unanswered(self.guard.hash(&request.key));
-        let Some(wait) = self.ask_guard(lacking, &[&request.key], cx.client) else {
+        let Some(wait) = self.ask_guard(lacking, &[&request.key], cx.client_in_turn) else {
             return failure;
         };
         match self.decided(&wait, &cx).await {
@@ -315,13 +315,16 @@ impl LeaseRoute {
         cx: TaskContext,
     ) -> Reply {
         let is_taken = || {
-            self.guard
-                .is_taken(self.worker.unix_us(), &request.key, self.client(cx.client))
+            self.guard.is_taken(
+                self.worker.unix_us(),
+                &request.key,
+                self.client(cx.client_in_turn),
+            )
         };
         if let Some(value) = self.last_value(&request).filter(|_| is_taken()) {
             return self.stale(value);
         }
-        if let Some(wait) = wait.or_else(|| self.missing(&[&request.key], cx.client)) {
+        if let Some(wait) = wait.or_else(|| self.missing(&[&request.key], cx.client_in_turn)) {
             match self.decided(&wait, &cx).await {
                 Outcome::Miss => {}
                 Outcome::Refused => return self.refusal(&request),
