@@ -219,6 +219,17 @@ fn a_request_for_many_missing_keys_waits_once() {
 }
 
 #[test]
+fn the_claim_of_another_router_is_no_empty_value() {
+    let cluster = Cluster::start("miss");
+    let mut client = cluster.client();
+    client.set("there", "x");
+    Client::connect(cluster.server.addr()).exchange("set claimed 1213355080 0 0\r\n\r\n", "STORED\r\n");
+    client.exchange("get claimed\r\n", "END\r\n");
+    client.exchange("get claimed missing\r\n", "END\r\n");
+    client.exchange("get claimed there\r\n", "VALUE there 0 1\r\nx\r\nEND\r\n");
+}
+
+#[test]
 fn nobody_waits_for_clients_that_never_store() {
     let cluster = Cluster::start("error");
     let mut clients = [(); 4].map(|()| cluster.client());

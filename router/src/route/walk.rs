@@ -358,10 +358,9 @@ pub(crate) fn begin<C: RequestSink>(
         let sent = match watch {
             None => sink.send(server, request, to, quiet),
             Some((_, watcher)) => {
-                let worker = Rc::clone(&calls.worker);
-                worker.watcher.set(watcher);
+                calls.worker.watcher.set(watcher);
                 let sent = sink.send(server, request, to, quiet);
-                worker.watcher.set(Watcher::NOBODY);
+                sink.calls().worker.watcher.set(Watcher::NOBODY);
                 sent
             }
         };

@@ -169,14 +169,24 @@ impl ServerConnection {
     }
 
     /// Notes the keys of the reply at hand, if somebody watches them and some may be missing.
+    #[inline]
     fn note_watched(&mut self, input: &[u8]) {
         self.watched_keys.clear();
-        if let Some((asked, keys)) = self.flight.head()
-            && asked.watcher != Watcher::NOBODY
-            && (asked.keys > 1 || input.first() == Some(&b'E'))
+        // A hit of a single key needs no second look.
+        let may_lack = |asked: &PendingRequest| {
+            let is_single = asked.keys == 1 && !matches!(asked.to, ReplyTo::Line { .. });
+            asked.watcher != Watcher::NOBODY && !(is_single && input.first() == Some(&b'V'))
+        };
+        if self.flight.head_tag().is_some_and(may_lack)
+            && let Some((_, keys)) = self.flight.head()
         {
             self.watched_keys.extend_from_slice(keys);
         }
+    }
+
+    #[inline]
+    pub(crate) const fn has_watched_keys(&self) -> bool {
+        !self.watched_keys.is_empty()
     }
 
     /// The keys that the reply just returned was asked for, if somebody watches them and some may be missing.

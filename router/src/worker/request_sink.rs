@@ -17,7 +17,7 @@ use crate::server::GetErrors;
 use crate::settings::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId, Watcher};
+use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -300,10 +300,13 @@ impl Core {
                     let done = if is_missed {
                         upstream.fail_refused(entry);
                         upstream.one_reply_done().1
-                    } else if entry.tag.watcher != Watcher::NOBODY {
+                    } else if upstream.has_watched_keys() {
                         let (values, keys) = (upstream.take_values(), upstream.take_watched());
                         if !given_up {
-                            self.watched_replied(&entry, (kind, body), &values, (&keys, gets));
+                            let is_line = matches!(entry.tag.to, ReplyTo::Line { .. });
+                            let shown = upstream.shown(entry.tag.expect, body).filter(|_| !is_line);
+                            let reply = shown.as_ref().map_or((kind, body), |(kind, body)| (*kind, body));
+                            self.watched_replied(&entry, reply, &values, (&keys, gets));
                         }
                         let upstream = self.servers.get_mut(id)?;
                         upstream.return_watched(keys);

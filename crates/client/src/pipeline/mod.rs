@@ -276,6 +276,13 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         Some((entry, given_up))
     }
 
+    /// The request whose reply comes next.
+    #[inline]
+    #[must_use]
+    pub fn head_tag(&self) -> Option<&T> {
+        self.entries.front().map(|entry| &entry.tag)
+    }
+
     /// The request whose reply comes next, and its note.
     #[must_use]
     pub fn head(&self) -> Option<(&T, &[u8])> {

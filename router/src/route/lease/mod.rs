@@ -123,7 +123,9 @@ fn blueprint(
             watcher: Cell::default(),
         });
         let handle: Handle = Rc::<LeaseRoute>::clone(&route);
-        route.watcher.set(builder.worker.watch(&handle));
+        if old_values == OldValues::Store && last_values.is_none() {
+            route.watcher.set(builder.worker.watch(&handle));
+        }
         handle
     })
 }
@@ -143,6 +145,7 @@ struct LeaseRoute {
     /// What the task that is about to begin waits for.
     waits: Cell<Option<Arc<Wait>>>,
     worker: Rc<WorkerContext>,
+    /// Nobody, unless only the misses of plain gets matter here.
     watcher: Cell<Watcher>,
 }
 
@@ -408,45 +411,9 @@ impl LeaseRoute {
         }
     }
 
-    fn step_get<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        let (op, expect) = (cx.request.op, cx.request.expect);
-        let fills = match expect {
-            ReplyFormat::Retrieval => true,
-            // A client that asks for a lease of the server's knows whether it is to fill the key.
-            ReplyFormat::MetaGet => !cx.request.asks_for_lease(),
-            _ => false,
-        };
-        let only_misses_matter = self.old_values == OldValues::Store && self.last_values.is_none();
-        match cx.last {
-            None if !fills => self.pass_on(),
-            Some(_) if !fills => Step::Accept,
-            None if only_misses_matter && is_plain(op, expect) => match self.watcher.get() {
-                Watcher::NOBODY => Step::Try(&self.target),
-                watcher => Step::Watch(&self.target, watcher),
-            },
-            None if is_plain(op, expect) => Step::Try(&self.target),
-            None => Step::Try(&self.past_leases),
-            Some(reply) if reply.is_miss() || self.looks_like_a_miss(reply) => {
-                self.waits.take();
-                Step::Task
-            }
-            Some(_) => Step::Accept,
-        }
-    }
-}
-
-/// Whether a request is a classic `get` or `gets`.
-fn is_plain(op: Op, expect: ReplyFormat) -> bool {
-    matches!(op, Op::Get | Op::Gets) && expect == ReplyFormat::Retrieval
-}
-
-/// Whether a request may be the store of a key that was missing.
-const fn is_store(op: Op) -> bool {
-    matches!(op, Op::Set | Op::Add | Op::Cas)
-}
-
-impl Route for LeaseRoute {
-    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+    /// Apart from [`Route::step`], so that a hit does not pay for its size.
+    #[inline(never)]
+    fn decide<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let (op, key) = (cx.request.op, cx.request.key);
         if let Some(values) = &self.last_values {
             self.note(values, cx);
@@ -474,6 +441,53 @@ impl Route for LeaseRoute {
             return Step::Try(&self.past_leases);
         }
         self.pass_on()
+    }
+
+    fn step_get<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let (op, expect) = (cx.request.op, cx.request.expect);
+        let fills = match expect {
+            ReplyFormat::Retrieval => true,
+            // A client that asks for a lease of the server's knows whether it is to fill the key.
+            ReplyFormat::MetaGet => !cx.request.asks_for_lease(),
+            _ => false,
+        };
+        match cx.last {
+            None if !fills => self.pass_on(),
+            Some(_) if !fills => Step::Accept,
+            None if is_plain(op, expect) => Step::Try(&self.target),
+            None => Step::Try(&self.past_leases),
+            Some(reply) if reply.is_miss() || self.looks_like_a_miss(reply) => {
+                self.waits.take();
+                Step::Task
+            }
+            Some(_) => Step::Accept,
+        }
+    }
+}
+
+/// Whether a request is a classic `get` or `gets`.
+fn is_plain(op: Op, expect: ReplyFormat) -> bool {
+    matches!(op, Op::Get | Op::Gets) && expect == ReplyFormat::Retrieval
+}
+
+/// Whether a request may be the store of a key that was missing.
+const fn is_store(op: Op) -> bool {
+    matches!(op, Op::Set | Op::Add | Op::Cas)
+}
+
+impl Route for LeaseRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        match self.watcher.get() {
+            // Most requests: nothing is left to do for them unless they miss.
+            watcher
+                if watcher != Watcher::NOBODY
+                    && cx.last.is_none()
+                    && is_plain(cx.request.op, cx.request.expect) =>
+            {
+                Step::Watch(&self.target, watcher)
+            }
+            _ => self.decide(cx),
+        }
     }
 
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
