@@ -47,6 +47,7 @@ const fn upper(bucket: usize) -> u64 {
 }
 
 impl Histogram {
+    #[inline]
     pub(crate) fn record(&self, micros: u64) {
         self.buckets[bucket(micros)].add(1);
         self.sum.add(micros);

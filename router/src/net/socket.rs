@@ -43,6 +43,7 @@ impl Received {
     ///
     /// The calls here are the system's and nothing around them: the C library's makes each a point where the thread may
     /// be cancelled, which costs more than what is done in user space besides.
+    #[inline]
     fn take(&mut self, socket: impl AsFd, buffer: &mut [u8]) -> io::Result<()> {
         let room = buffer.len();
         let (length, _) = rustix::net::recv(socket, buffer, RecvFlags::empty())?;
@@ -56,6 +57,7 @@ impl Received {
 }
 
 /// Writes once.
+#[inline]
 fn send(socket: impl AsFd, bytes: &[u8]) -> io::Result<usize> {
     Ok(rustix::net::send(socket, bytes, SendFlags::empty())?)
 }
@@ -118,6 +120,7 @@ impl Socket {
         }
     }
 
+    #[inline]
     fn after(&mut self, cx: &mut Context<'_>, length: usize, full: bool) -> io::Result<Read> {
         if length == 0 {
             return Ok(Read::Eof);
@@ -129,6 +132,7 @@ impl Socket {
     }
 
     /// Has the socket wake its owner: `then` if that is to come, `now` if there is something to read already.
+    #[inline]
     fn wait(&mut self, cx: &mut Context<'_>, then: Read, now: Read) -> io::Result<Read> {
         let ready = match self {
             Self::Tcp(stream) => stream.poll_read_ready(cx),
@@ -181,6 +185,7 @@ impl Socket {
     }
 
     /// A socket that takes bytes, as it nearly always does, is written to without arranging to be woken.
+    #[inline]
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = match self {
             Self::Tcp(stream) => stream.try_io(Interest::WRITABLE, || send(&*stream, bytes)),

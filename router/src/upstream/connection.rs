@@ -245,6 +245,7 @@ impl ServerConnection {
     }
 
     /// Queues the request just written.
+    #[inline]
     pub(crate) fn commit(&mut self, asked: PendingRequest, now: Micros) {
         self.has_watchers |= asked.watcher != Watcher::NOBODY;
         self.flight.push(asked, now);

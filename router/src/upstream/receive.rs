@@ -224,6 +224,7 @@ impl ServerConnection {
     }
 
     /// The same where nobody asks which blocks there were: how many.
+    #[inline]
     pub(crate) fn one_reply_done(&mut self) -> (usize, Result<(), &'static str>) {
         let hits = self.flight.clear_values();
         (hits, self.still_agrees())
@@ -237,6 +238,7 @@ impl ServerConnection {
             .then(|| without_placeholders(body, expect))
     }
 
+    #[inline]
     fn still_agrees(&mut self) -> Result<(), &'static str> {
         if std::mem::take(&mut self.lost_count) {
             return Err("a storage command that the server does not support");

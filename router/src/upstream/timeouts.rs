@@ -26,6 +26,7 @@ impl ServerConnection {
     }
 
     /// When [`ServerConnection::on_time`] has something to do, if nothing else happens.
+    #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
         match &self.link {
             ConnectionState::Connecting(_, by) => Some(self.next_late().map_or(*by, |late| late.min(*by))),

@@ -158,6 +158,7 @@ impl Core {
     }
 
     /// Requests that were read into the worker's own room: what is left over moves to the client's.
+    #[inline]
     fn take_scratch(&mut self, id: ClientId, bytes: &[u8]) {
         let consumed = self.requests(id, bytes);
         let Some(client) = self.sessions.clients.get_mut(id) else {
@@ -360,6 +361,7 @@ enum BufferOwner {
     Input,
 }
 
+#[inline]
 fn read(client: &mut Client, scratch: &mut [u8]) -> io::Result<(Read, BufferOwner)> {
     let mut cx = Context::from_waker(&client.waker);
     if client.input.is_empty() {

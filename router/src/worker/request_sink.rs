@@ -342,6 +342,7 @@ impl Core {
     }
 
     /// `hits` are the values in the reply.
+    #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
         if hits > 1 {
             // All keys of a retrieval lived on one server.

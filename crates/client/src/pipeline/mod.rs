@@ -131,6 +131,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
 
     /// Remembers a request whose bytes were just queued. Everything written to [`Pipeline::note`] since the last push
     /// is about it.
+    #[inline]
     pub fn push(&mut self, tag: T, now: At) {
         let note_len = self.notes.end();
         self.entries.push_back(Entry {
@@ -216,17 +217,20 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
     }
 
     /// The VALUE blocks of the reply just returned; [`Pipeline::reply_done`] has to follow.
+    #[inline]
     pub fn take_values(&mut self) -> Vec<ValueAt> {
         std::mem::take(&mut self.values)
     }
 
     /// The reply just returned has been dealt with: the room of its VALUE blocks serves the next.
+    #[inline]
     pub fn reply_done(&mut self, mut values: Vec<ValueAt>) {
         values.clear();
         self.values = values;
     }
 
     /// The same where nobody asks for them: how many there were.
+    #[inline]
     pub fn clear_values(&mut self) -> usize {
         let count = self.values.len();
         self.values.clear();
@@ -234,6 +238,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
     }
 
     /// Notes a VALUE block from `start`; false if its key is none of those still expected.
+    #[inline]
     fn value(&mut self, key: &[u8], note_len: u32, start: usize) -> bool {
         let note = self.notes.head(note_len);
         while self.note_at <= note.len() {
@@ -262,6 +267,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
     }
 
     /// The request at the head, and whether it was given up.
+    #[inline]
     fn pop(&mut self) -> Option<(Entry<T, At>, bool)> {
         let entry = self.entries.pop_front()?;
         self.notes.drop_head(entry.note_len);
@@ -361,12 +367,14 @@ impl Notes {
     /// Dropped bytes that are carried along before they are moved out.
     const SLACK: usize = 64 * 1024;
 
+    #[inline]
     fn end(&mut self) -> u32 {
         let length = self.bytes.len() - self.end;
         self.end = self.bytes.len();
         u32::try_from(length).expect("a command line is shorter than 4 GiB")
     }
 
+    #[inline]
     fn head(&self, length: u32) -> &[u8] {
         &self.bytes[self.head..self.head + length as usize]
     }
@@ -382,6 +390,7 @@ impl Notes {
         self.end -= length;
     }
 
+    #[inline]
     fn drop_head(&mut self, length: u32) {
         self.head += length as usize;
         if self.head == self.bytes.len() {

@@ -95,11 +95,13 @@ impl Placement {
     }
 
     /// The position, in the topology's list, of the server that owns `key`. Allocates nothing for keys memcached allows.
+    #[inline]
     pub fn owner(&self, key: &[u8]) -> usize {
         self.owner_of_part(hashed_part(key))
     }
 
     /// The owner of a key whose hash stop was already dealt with (or has a salt appended): all of `part` is hashed.
+    #[inline]
     pub fn owner_of_part(&self, part: &[u8]) -> usize {
         match &self.scheme {
             Scheme::Rendezvous(scheme) => scheme.owner(part),

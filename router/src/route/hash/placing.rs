@@ -43,6 +43,7 @@ impl Placing {
     }
 
     /// The place of the child that owns `key`.
+    #[inline]
     pub(crate) fn owner(&self, key: &[u8]) -> usize {
         if self.is_plain {
             return self.placement.owner(key);

@@ -116,6 +116,7 @@ impl<'a> RequestRef<'a> {
     }
 
     /// Appends the request for a server: see [`KeyRequest::encode`].
+    #[inline]
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self.body {
             Body::KeyRequest(KeyRequest::Get {
@@ -145,6 +146,7 @@ impl<'a> RequestRef<'a> {
 
     /// Appends what has to be remembered until the reply: see [`KeyRequest::note`]. Of what writes that is the key, as the server
     /// may turn out to have missed it.
+    #[inline]
     pub(crate) fn note(&self, note: &mut Vec<u8>) {
         match self.body {
             Body::KeyRequest(KeyRequest::Get { .. }) => note.extend_from_slice(self.key),

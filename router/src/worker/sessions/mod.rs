@@ -89,6 +89,7 @@ impl Sessions {
     }
 
     /// A place in a client's queue. `None` if the client is gone.
+    #[inline]
     pub(crate) fn reserve_reply_slot(&mut self, client: ClientId, cost: usize) -> Option<u32> {
         Some(self.clients.get_mut(client)?.queue.reserve_reply_slot(cost))
     }
@@ -377,6 +378,7 @@ const fn reads(expect: ReplyFormat) -> bool {
 }
 
 /// Takes note of a reply to a client, in memcached's terms.
+#[inline]
 pub(crate) fn count(counters: &WorkerCounters, op: Op, kind: Kind) {
     counters.replies.count(kind);
     let counter = match (op, kind) {

@@ -288,8 +288,8 @@ impl Core {
             retrieval.watcher = watcher;
         }
         let out = upstream.out();
-        out.put_u8(b' ');
-        out.put_slice(key);
+        out.extend_from_slice(b" ");
+        out.extend_from_slice(key);
         if batch.touch.is_some() && out.len() - line.keys_at + TOUCH_LINE_ROOM_BYTES > TOUCH_LINE_LEN_BYTES {
             self.close_line(server);
         }

@@ -56,6 +56,7 @@ impl ReplyQueue {
     }
 
     /// A place for the reply to a request of `cost` bytes.
+    #[inline]
     pub(crate) fn reserve_reply_slot(&mut self, cost: usize) -> u32 {
         let cost = u32::try_from(cost).unwrap_or(u32::MAX);
         self.cost += cost as usize;
@@ -91,6 +92,7 @@ impl ReplyQueue {
     }
 
     /// Fills the place `number` with what `write` appends. True if bytes reached the output.
+    #[inline]
     pub(crate) fn fill(&mut self, number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let at = number.wrapping_sub(self.first) as usize;
         if at == 0 && !self.places.is_empty() {
