@@ -42,7 +42,7 @@ impl Core {
     }
 
     /// The router's own connection. It needs no login, and counts for no limit.
-    pub(super) fn welcome_own(&mut self, stream: StdUnixStream) {
+    pub(super) fn accept_own(&mut self, stream: StdUnixStream) {
         let Ok(stream) = UnixStream::from_std(stream) else {
             return;
         };

@@ -180,7 +180,7 @@ impl Core {
     }
 
     /// Whether all requests have ended that were begun before the configuration in use.
-    pub(super) fn earlier_trees_are_left(&mut self) -> bool {
+    pub(super) fn retired_routes_are_idle(&mut self) -> bool {
         let oldest = self
             .servers
             .iter()

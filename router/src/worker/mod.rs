@@ -87,8 +87,8 @@ pub(crate) struct Worker {
     control_waker: Arc<SocketWaker>,
     /// Rings for the nearest of its servers' deadlines.
     timer: Timer,
-    bell_waker: Arc<SocketWaker>,
-    bell_at: Option<Micros>,
+    timer_waker: Arc<SocketWaker>,
+    timer_at: Option<Micros>,
     /// When there was last something to do.
     worked_at: Micros,
     /// What became ready and has not been looked at; the first `looked_at` of them have.
@@ -135,8 +135,8 @@ impl Worker {
         let (sender, control) = mpsc::channel();
         let control_waker = SocketWaker::new(Token::Control, &ready);
         let listener_waker = SocketWaker::new(Token::Listener, &ready);
-        let bell_waker = SocketWaker::new(Token::Timer, &ready);
-        let timer = shared.timer.timer(Waker::from(Arc::clone(&bell_waker)));
+        let timer_waker = SocketWaker::new(Token::Timer, &ready);
+        let timer = shared.timer.timer(Waker::from(Arc::clone(&timer_waker)));
         let worker_handle = WorkerHandle {
             sender,
             waker: Waker::from(Arc::clone(&control_waker)),
@@ -159,8 +159,8 @@ impl Worker {
             control,
             control_waker,
             timer,
-            bell_waker,
-            bell_at: None,
+            timer_waker,
+            timer_at: None,
             worked_at: Micros(0),
             tokens: Vec::new(),
             looked_at: 0,
@@ -212,7 +212,7 @@ impl Worker {
                         return Poll::Ready(());
                     }
                 }
-                Token::Timer => self.bell_waker.taken(),
+                Token::Timer => self.timer_waker.taken(),
                 Token::Unfinished => {}
                 Token::Invalidations => self.core.invalidations_kept(),
                 Token::Client(_) | Token::Server(_) => self.core.serve(token, &mut self.scratch),
@@ -263,9 +263,9 @@ impl Worker {
                     let _ = tell.send(have_met);
                 }
                 Control::AreLeft(tell) => {
-                    let _ = tell.send(self.core.earlier_trees_are_left());
+                    let _ = tell.send(self.core.retired_routes_are_idle());
                 }
-                Control::Client(stream) if !self.draining => self.core.welcome_own(stream),
+                Control::Client(stream) if !self.draining => self.core.accept_own(stream),
                 Control::Client(_) => {}
                 Control::Drain => {
                     // Whoever is in the queue already would be turned away with the socket.
@@ -336,10 +336,10 @@ impl Worker {
 
     /// Timers of servers that are due.
     fn on_time(&mut self) {
-        if self.bell_at.is_none_or(|at| at > self.core.now) {
+        if self.timer_at.is_none_or(|at| at > self.core.now) {
             return;
         }
-        self.bell_at = None;
+        self.timer_at = None;
         if self.accept_again.is_some_and(|at| at <= self.core.now) {
             self.accept_again = None;
             self.listener_waker.0.queue();
@@ -359,17 +359,17 @@ impl Worker {
     /// Sets the timer to the nearest deadline, and asks to be polled `again`, or because sockets are left over.
     fn arm(&mut self, again: bool, cx: &mut Context<'_>) {
         let touched = self.core.nearest.take();
-        let nearest = if self.bell_at.is_none() {
+        let nearest = if self.timer_at.is_none() {
             self.core.deadline()
         } else {
             touched
         };
         let nearest = nearer(nearest, self.accept_again);
         if let Some(nearest) = nearest
-            && self.bell_at.is_none_or(|at| nearest < at)
+            && self.timer_at.is_none_or(|at| nearest < at)
         {
             let nearest = nearest.max(self.core.now.after(TICK_MIN));
-            self.bell_at = Some(nearest);
+            self.timer_at = Some(nearest);
             self.timer
                 .ring_at(self.started + Duration::from_micros(nearest.0));
         }
