@@ -9,6 +9,7 @@
 //!
 //! A history takes less than 1 MiB, whatever it is given. It has no clock: callers pass the Unix time.
 
+mod alerts;
 mod file;
 mod marks;
 mod point;
@@ -49,7 +50,8 @@ impl History {
         now / LEVELS[0].seconds != self.last[0]
     }
 
-    /// Takes the figures since the last call. If there are more subjects than fit, the first ones are kept.
+    /// Takes the figures since the last call. If there are more subjects than fit, the first ones are kept. Marks the alerts
+    /// that begin with these figures.
     pub fn record(&mut self, now: u64, points: impl IntoIterator<Item = (Subject, Point)>) {
         self.advance(now);
         let step = self.last[0];
@@ -61,6 +63,9 @@ impl History {
             };
             self.series[index].put(0, step, &point);
             current.push(index);
+            for (tone, text) in alerts::beginning(&self.series[index], &self.last) {
+                self.mark(now, tone, text);
+            }
         }
     }
 

@@ -152,3 +152,30 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn an_alert_is_marked_once_when_its_condition_has_lasted() {
+    let mut history = History::default();
+    for step in 0..500 {
+        // Errors for one minute, which is no alert. Later everything is bad for ten minutes.
+        let is_bad = (400..460).contains(&step);
+        let errors = if is_bad || (100..106).contains(&step) {
+            20.0
+        } else {
+            0.0
+        };
+        let figures = point(1000.0).with(Measure::Errors, errors);
+        let figures = match is_bad {
+            true => figures.with(Measure::Misses, 400.0).with(Measure::Slow, 0.2),
+            false => figures,
+        };
+        let subjects = [Subject::new(Kind::All, ""), subject("a")];
+        history.record(START + 10 * step, subjects.map(|subject| (subject, figures)));
+    }
+    let marks: Vec<_> = history.marks().iter().collect();
+    let steps: Vec<u64> = marks.iter().map(|mark| (mark.at - START) / 10).collect();
+    assert_eq!(steps, [411, 411, 429], "{marks:?}");
+    for (mark, words) in marks.iter().zip(["fail", "hit rate", "a is slow"]) {
+        assert!(mark.text.contains(words), "{marks:?}");
+    }
+}

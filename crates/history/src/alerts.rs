@@ -1,0 +1,53 @@
+//! Alerts that follow from the figures alone. They have the limits of the Prometheus alerts in `ops/prometheus/rules/alerts.yml`.
+
+use crate::marks::Tone;
+use crate::point::{Measure, Point};
+use crate::series::{Kind, LEVELS, Series};
+
+/// Below so many reads per second, a hit rate is chance.
+const READS_MIN: f64 = 10.0;
+/// Steps of the second level in an hour.
+const HOUR: u64 = 3600 / LEVELS[1].seconds;
+
+/// The alerts of a subject that begin with its newest step. `last` has the newest step of each level.
+pub(crate) fn beginning(series: &Series, last: &[u64; LEVELS.len()]) -> Vec<(Tone, String)> {
+    // An alert begins when its condition has held for exactly this time.
+    let begins = |seconds: u64, holds: &dyn Fn(u64, Point) -> Option<bool>| {
+        let steps = seconds / LEVELS[0].seconds;
+        let held = (0..=last[0])
+            .rev()
+            .take_while(|step| last[0] - step <= steps && holds(*step, series.get(0, *step)) == Some(true));
+        held.count() as u64 == steps
+    };
+    let fails = |_, point: Point| Some(point.get(Measure::Errors)? > 0.01 * point.get(Measure::Requests)?);
+    let is_slow = |_, point: Point| Some(point.get(Measure::Slow)? > 0.05);
+    let is_low = |step: u64, point: Point| {
+        let earlier = (step * LEVELS[0].seconds / LEVELS[1].seconds).checked_sub(HOUR)?;
+        Some(hit_rate(point)? < 0.95 * hit_rate(series.get(1, earlier))?)
+    };
+    let mut alerts = Vec::new();
+    match series.subject.kind {
+        Kind::All => {
+            if begins(120, &fails) {
+                alerts.push((Tone::Bad, "Alert: more than 1 % of the requests fail".to_owned()));
+            }
+            if begins(120, &is_low) {
+                alerts.push((
+                    Tone::Warn,
+                    "Alert: the hit rate is lower than an hour ago".to_owned(),
+                ));
+            }
+        }
+        Kind::Server if begins(300, &is_slow) => {
+            alerts.push((Tone::Warn, format!("Alert: {} is slow", series.subject.name)));
+        }
+        Kind::Server | Kind::Pool => {}
+    }
+    alerts
+}
+
+fn hit_rate(point: Point) -> Option<f64> {
+    let hits = point.get(Measure::Hits)?;
+    let reads = hits + point.get(Measure::Misses)?;
+    (reads > READS_MIN).then(|| hits / reads)
+}
