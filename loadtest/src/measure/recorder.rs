@@ -351,7 +351,7 @@ impl Recorder {
     }
 
     /// The hit rate before an event now: of the latest baseline phase since the last event, else of the last 100,000 gets
-    /// since then.
+    /// since then. After an earlier event only the last third of the gets counts, because the first ones contain its dip.
     #[must_use]
     pub fn baseline(&self) -> Option<f64> {
         let epoch = self.epochs.last()?;
@@ -362,6 +362,11 @@ impl Recorder {
             return open.span.totals.hit_rate();
         }
         let steps = usize::try_from(BASELINE_GETS / STEP).unwrap_or(usize::MAX);
+        let steps = match self.epochs.len() {
+            1 => steps,
+            // The last step may have only a few gets.
+            _ => steps.min(epoch.steps.len() / 3 + 1),
+        };
         let last = epoch.steps.iter().rev().take(steps);
         let (hits, all) = last.fold((0, 0), |(hits, all), step| {
             (hits + step.hits, all + step.hits + step.misses)
@@ -587,6 +592,15 @@ mod tests {
         again.event(5_500 * MS);
         drive(&mut again, 2_000, 3);
         assert!(again.windows()[6..8].iter().all(|row| row.predicted == Some(0.5)));
+    }
+
+    #[test]
+    fn the_hit_rate_before_a_second_event_leaves_out_the_dip_of_the_first() {
+        let mut recorder = Recorder::new(1000);
+        recorder.event(0);
+        drive(&mut recorder, 3_000, 2);
+        drive(&mut recorder, 9_000, 10);
+        assert_eq!(recorder.baseline(), Some(0.9));
     }
 
     #[test]
