@@ -15,6 +15,7 @@ const SECOND: Nanos = 1_000_000_000;
 impl Lookaside {
     /// A value came, whatever it was.
     pub fn hit(&mut self, now: Nanos, ticket: Ticket) {
+        self.states[ticket.key as usize].write_failed = false;
         if self.map.fills_itself {
             self.states[ticket.key as usize].home = self.map.home(ticket.key);
         }
@@ -50,6 +51,9 @@ impl Lookaside {
         let mut reason = classify(last, self.map.owner(ticket.key), (now / SECOND) as u32);
         // A node that cannot be reached is as good as empty; what it holds is not the reason.
         if self.map.is_unreachable(ticket.key) && matches!(reason, Reason::Evicted | Reason::Expired) {
+            reason = Reason::NodeCold;
+        }
+        if state.write_failed && reason == Reason::Evicted {
             reason = Reason::NodeCold;
         }
         self.recorder.get(ticket.get, GetEnd::Miss(reason), now);

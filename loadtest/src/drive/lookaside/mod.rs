@@ -62,6 +62,8 @@ struct KeyState {
     expires_at: u32,
     stored: bool,
     deleted: bool,
+    /// A write has failed since the last hit. A router then deletes the key when its server is back, even after a later write.
+    write_failed: bool,
     /// A miss is being filled (closed loop only), and how many fills have ended.
     filling: bool,
     fills: u16,
@@ -410,6 +412,9 @@ impl Core for Lookaside {
     }
 
     fn failed(&mut self, at: At, ticket: Ticket, why: Failure) {
+        if ticket.kind != Kind::Get {
+            self.states[ticket.key as usize].write_failed = true;
+        }
         if ticket.kind == Kind::Fill {
             self.recorder.count(|totals| totals.fill_errors += 1);
             self.fill_ended(ticket.key);

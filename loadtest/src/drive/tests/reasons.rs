@@ -42,6 +42,25 @@ fn however_many_requests_overlap_each_key_misses_once() {
 }
 
 #[test]
+fn a_key_that_is_deleted_because_a_write_failed_does_not_count_as_evicted() {
+    let space = keys(2);
+    let pace = || Pace::Closed { window: 1 };
+    let (mut bench, mut fakes) = begin(client(replay(&[get(0, &space); 3]), space, pace()), pace(), 1);
+    bench.pump(0);
+    bench.hear(0, b"END\r\n", 1);
+    assert!(bench.pump(2)[0].starts_with(b"set "));
+    bench.hear(0, b"SERVER_ERROR unavailable\r\n", 3);
+    bench.core.set_mark(2);
+    let now = run_dry(&mut bench, &mut fakes, 4);
+    // The router replays its pending delete.
+    assert_eq!(fakes[0].items.drain().count(), 1);
+    bench.core.set_mark(u64::MAX);
+    run_dry(&mut bench, &mut fakes, now);
+    let reasons = bench.core.recorder.totals().misses_by_reason;
+    assert_eq!((reasons.node_cold, reasons.evicted), (1, 0));
+}
+
+#[test]
 fn every_miss_after_a_change_has_its_reason() {
     let space = keys(100);
     let rows: Vec<Row> = (0..3)
