@@ -86,8 +86,9 @@ fn a_fall_of_the_hit_rate_has_its_reason_beside_it_and_outlives_a_restart() {
         let rates = hit_rates(admin);
         rates.contains(&0.0).then_some(()).ok_or(format!("{rates:?}"))
     });
+    let page = browser::open(admin);
     drop(readers);
-    if let Some(page) = browser::open(admin) {
+    if let Some(page) = page {
         let figures = browser::figures(&page, "hits");
         let reason = figures
             .iter()
@@ -114,6 +115,11 @@ fn a_fall_of_the_hit_rate_has_its_reason_beside_it_and_outlives_a_restart() {
     let node = Process::start(Program::CacheNode, &persist);
     let rates = hit_rates(node.admin());
     assert!(rates.contains(&1.0) && rates.contains(&0.0), "{rates:?}");
+    if let Some(page) = browser::open(node.admin()) {
+        let figures = browser::figures(&page, "hits");
+        let has = |words: &str| figures.iter().any(|(_, events)| events.contains(words));
+        assert!(has("flush_all") && has("Restarted"), "{figures:?}");
+    }
     let week = history(node.admin(), "week");
     assert_eq!(
         week["marks"].as_array().map(Vec::len),

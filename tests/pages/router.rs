@@ -150,7 +150,11 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
             );
         }
         let now = browser::open(admin).expect("a browser");
-        assert!(now.contains("n1 was replaced"), "{now}");
+        let figures = browser::figures(&now, "hits");
+        let is_marked = figures
+            .iter()
+            .any(|(_, events)| events.contains("n1 was replaced"));
+        assert!(is_marked, "an event is on the chart at once: {figures:?}");
     }
     drop(reader);
     router.signal(Signal::TERM);

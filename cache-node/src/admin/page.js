@@ -26,7 +26,7 @@ const drawContents = ({ contents, evicted_after: ages, evicted_after_seconds: ag
   const table = (id, made, empty) => byId(id).replaceChildren(made || make("p", empty, "dim"));
   const named = (classes, text) => classNames(classes, text).map((name, i) => [name, classes[i]]);
   table("prefixes", contents.prefixes.length && tableOf(["Keys that begin with", "", "Memory", "Items", "Never read"],
-    contents.prefixes.map((one) => [one.prefix ?? "others", barOf(one.memory), share(one.memory), share(one.items), share(one.unread)]), ["", "bars"]), "The memory is empty.");
+    contents.prefixes.map((one) => [one.prefix ?? "other keys", barOf(one.memory), share(one.memory), share(one.items), share(one.unread)]), ["", "bars"]), "The memory is empty.");
   table("sizes", contents.prefixes.length && classTable("Size", named(contents.sizes, sizeText), "memory"), "The memory is empty.");
   table("times", contents.prefixes.length && classTable("Time that is left", [...named(contents.times_left, timeText), ["never expires", contents.never_expire]], "memory"), "The memory is empty.");
   table("ages", ages.length && classTable("Not used for", named(ages, timeText), "items"), "No items were evicted in the last hour.");

@@ -6,6 +6,7 @@
      unit     "percent" (values are 0 to 1), "per second", "seconds", "bytes" or "count"
      times    seconds, rising, one for each value
      clock    true: `times` are Unix times and are shown as local time. Otherwise they count from the start of a run
+     counts   "reads": `times` are numbers of these instead of seconds
      series   [{ name, values, tone, dashed }]. A value may be null: the line has a gap there.
               `tone` is "good", "warn", "bad", "dim" or a number from 0 to 7. The default is the position in the list.
               `off: true` starts switched off. Lines with the same `key` are switched together. The default is the name
@@ -125,6 +126,12 @@ const chart = (() => {
     return labels;
   };
 
+  const countLabels = (from, to, count, name) => {
+    const step = roundStep(Math.max(1, (to - from) / count)), first = Math.ceil(from / step);
+    return Array.from({ length: Math.floor(to / step) - first + 1 }, (_, i) => [(first + i) * step, `${grouped((first + i) * step)} ${name}`]);
+  };
+  const timeText = (spec, at, withDate) => (spec.counts ? `${grouped(at)} ${spec.counts}` : moment(at, spec.clock, withDate));
+
   const nearestTo = (times, at) => {
     let low = 0, high = times.length - 1;
     while (high - low > 1) { const middle = (low + high) >> 1; if (times[middle] < at) low = middle; else high = middle; }
@@ -180,12 +187,15 @@ const chart = (() => {
     };
 
     /* Finds room for the texts of marks, in three rows above the chart. No line crosses a text: when the next marks are near, a
-       text goes to an upper row. A text that finds no room is only in the values at the cursor. Returns [mark, text, row]. */
+       text goes to an upper row. A text that is wider than the room on both sides is shortened.
+       A text that finds no row is only in the values at the cursor. Returns [mark, text, row]. */
     const placeMarks = (marks, x, width) => {
       const free = [0, 0, 0];
       return marks.map((mark, i) => {
         if (self.spec.small || self.spec.compact) return [mark, null, 0];
-        const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), size = text.getComputedTextLength() + 8;
+        const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), room = Math.max(place, width - place) - 8;
+        for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length)}…`;
+        const size = text.getComputedTextLength() + 8;
         const near = marks.slice(i + 1).filter((other) => x(other.at) < place + size).length;
         const rows = [[0, 1, 2], [1, 2, 0], [2, 1, 0]][Math.min(near, 2)];
         const fits = (row, from, to) => from >= free[row] && to <= width && free.slice(0, row).every((end) => place >= end);
@@ -223,7 +233,8 @@ const chart = (() => {
         part(svg, "line", { class: "grid", x1: left, x2: width - right, y1: y(value), y2: y(value) });
         part(svg, "text", { x: left - 6, y: y(value) + 4, "text-anchor": "end" }, name);
       }
-      if (!small) for (const [at, name] of timeLabels(from, to, Math.max(2, (width - left) / 95), spec.clock)) {
+      const labels = spec.counts ? countLabels(from, to, (width - left) / 105, spec.counts) : timeLabels(from, to, Math.max(2, (width - left) / (width < 500 ? 68 : 95)), spec.clock);
+      if (!small) for (const [at, name] of labels) {
         const place = x(at), half = 3.2 * name.length;
         if (place + half <= width && place - half >= left - 20) part(svg, "text", { x: place, y: height - 5, "text-anchor": "middle" }, name);
       }
@@ -268,7 +279,7 @@ const chart = (() => {
       row("th", ["Time", ...lines.map(([line]) => line.name), "Events"]);
       for (const i of inside) {
         if (i % every && ![i - 1, i, i + 1].some((near) => marked.has(near))) continue;
-        row("td", [moment(times[i], spec.clock, true), ...lines.map(([line]) => amount(line.values[i], spec.unit)), (marked.get(i) || []).join("; ")]);
+        row("td", [timeText(spec, times[i], true), ...lines.map(([line]) => amount(line.values[i], spec.unit)), (marked.get(i) || []).join("; ")]);
       }
       table.replaceChildren(made);
     };
@@ -289,7 +300,7 @@ const chart = (() => {
       if (!withValues) return;
       const near = (spec.marks || []).filter((mark) => Math.abs(self.toX(mark.at) - place) < 7);
       const around = (spec.spans || []).filter((span) => times[i] >= span.from && times[i] <= span.to);
-      const lines = shown(), most = 12, time = moment(times[i], spec.clock, self.to - self.from > 86400);
+      const lines = shown(), most = 12, time = timeText(spec, times[i], self.to - self.from > 86400);
       const told = [...near, ...around].map((mark) => mark.text);
       values.replaceChildren(make("b", time), ...told.map((text) => make("div", text)));
       for (const [line, index] of lines.slice(0, most)) {

@@ -15,6 +15,7 @@ const tableOf = (head, rows, classes = []) => {
     cells.forEach((cell, i) => {
       const isCell = cell instanceof HTMLTableCellElement, place = line.appendChild(isCell ? cell : make(tag, cell instanceof Node ? null : cell, classes[i]));
       if (cell instanceof Node && !isCell) place.append(cell);
+      if (head && tag === "td") place.dataset.head = head[i];
     });
   };
   if (head) row("th", head);
@@ -40,8 +41,10 @@ const memoryTable = ({ limits_bytes: limits, hit_rates: rates, misses_per_second
   });
   const less = (one, two) => one < two, more = (one, two) => one > two;
   const rows = [["Hit rate", ...cells(rates, "percent", more)], ["Database reads", ...cells(misses, "per second", less)]];
-  for (const one of prefixes.slice(0, 6)) rows.push([`for keys that begin with ${one.prefix}`, ...cells(one.misses_per_second, "per second", less)]);
-  return tableOf(["Memory", ...limits.map((one, i) => `${amount(one, "bytes")}${i === now ? " (now)" : ""}`)], rows);
+  for (const one of prefixes.slice(0, 6)) rows.push([`Database reads for keys that begin with ${one.prefix}`, ...cells(one.misses_per_second, "per second", less)]);
+  const made = tableOf(["Memory", ...limits.map((one, i) => `${amount(one, "bytes")}${i === now ? " (now)" : ""}`)], rows);
+  made.className = "figures";
+  return made;
 };
 const MEMORY_NOTE = "This is an estimate from the traffic of the last hour. Hit rates are usually right within 3 points.";
 const MEMORY_UNKNOWN = "There is no estimate yet. It needs some minutes of normal traffic.";
@@ -73,7 +76,9 @@ const dashboard = (nameOf, ready) => {
     const known = Math.min(...lines.map((one) => one.requests_per_second.findIndex((value) => value !== null)).filter((i) => i >= 0), steps - 1);
     const from = Math.min(times[known] - 2 * step, last - 20 * step);
     const marks = view.marks.map(({ at, text, tone, times: count }) => ({ at, tone: tone === "plain" ? "" : tone, text: count > 1 ? `${text} (${count} times)` : text }));
-    const common = { times, clock: true, group: "dashboard", marks, from: Math.max(from, first), to: times[steps - 1] };
+    /* An event can be newer than the last figures. */
+    const to = Math.max(times[steps - 1], ...marks.map((mark) => mark.at));
+    const common = { times, clock: true, group: "dashboard", marks, from: Math.max(from, first), to };
     /* Few lines are compared from the start. Of many, the servers begin switched off. */
     const line = (one, i, values, more) => ({ name: nameOf(one), key: `${one.kind} ${one.name}`, values, tone: one.kind === "all" ? "good" : TONES[(i - 1) % 7], dashed: i > 7, off: one.kind === "server" && lines.length > 7, filled: one.kind === "all", ...more });
     for (const [id, [title, unit, field]] of Object.entries(MEASURES)) {

@@ -50,6 +50,9 @@ const drawState = (status) => {
   put("state", words);
   byId("state").className = `state ${tone}`;
   put("alarm", found.map(([, , meaning]) => meaning).join("\n\n"));
+  const limits = new Map(status.pools.flatMap((pool) => pool.servers.map((server) => [server.name, server.memory_limit_bytes])));
+  const isKnown = limits.size && [...limits.values()].every(Boolean);
+  put("memory-note", isKnown ? `of ${amount([...limits.values()].reduce((a, b) => a + b), "bytes")}` : "");
   byId("alarm").hidden = !found.length;
   byId("alarm").className = `card alarm ${tone}`;
   document.title = `${words} · ${status.host}`;
@@ -71,7 +74,7 @@ const memoryOf = ({ name, memory }) => {
   const card = make("section", null, "card"), head = card.appendChild(make("div", null, "head"));
   head.append(make("h2", `What would more or less memory change for pool ${name}?`));
   if (memory.missing) {
-    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached does not know this. The command loadtest forecast --memory estimates it from the traffic.", "dim"));
+    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “loadtest forecast --memory” to estimate it from the traffic.", "dim"));
     return card;
   }
   if (memory.is_per_server) head.append(make("span", "memory of each server", "dim"));
@@ -98,7 +101,7 @@ const drawPools = (status, current) => {
 };
 
 const drawRest = (status, metrics) => {
-  byId("hot").replaceChildren(status.hot_keys.length ? tableOf(["Key", "", "Requests"], status.hot_keys.slice(0, 8).map((hot) => [hot.key, barOf(hot.share), amount(hot.share, "percent")]), ["", "bars"]) : make("p", "No key stands out.", "dim"));
+  byId("hot").replaceChildren(status.hot_keys.length ? tableOf(["Key", "", "Requests"], status.hot_keys.slice(0, 8).map((hot) => [hot.key, barOf(hot.share / status.hot_keys[0].share), amount(hot.share, "percent")]), ["", "bars"]) : make("p", "No key stands out.", "dim"));
   const lacking = status.pools.flatMap((pool) => pool.servers.flatMap((server) => server.lacks.map((lack) => [server.name, lack.what.replaceAll("_", " "), lack.cost])));
   byId("lacks").hidden = !lacking.length;
   byId("lacks-table").replaceChildren(tableOf(["Server", "Lacks", "What that means"], lacking, ["", "text", "text"]));
