@@ -7,16 +7,15 @@ use std::process::Command;
 
 use loadtest::measure::metrics::METRICS;
 
-/// A server joins three warm ones, with a router that copies the items and with one that does not.
+/// A server stops and is replaced, once in a small and once in a larger cluster.
 const SCENARIO: &str = r#"
-name = "join"
+name = "replace"
 [vary]
-"cluster.router.warm" = [false, true]
+"cluster.nodes" = [2, 4]
 [cluster]
-nodes = 3
 router = {}
 [workload]
-keys = 2000
+keys = 300
 lone_get = 0.05
 [load]
 rate = 2000
@@ -29,18 +28,59 @@ name = "before"
 kind = "baseline"
 duration = "2s"
 [[phase]]
-name = "after"
+name = "failure"
 kind = "measure"
-duration = "4s"
+duration = "2s"
+[[phase]]
+name = "replacement"
+kind = "measure"
+duration = "3s"
 [[event]]
-at = "after"
-do = "add_node"
+at = "failure"
+do = "stop_node"
+node = "node2"
+[[event]]
+at = "replacement"
+do = "replace_node"
+node = "node2"
 [[threshold]]
 expr = "mismatches == 0"
 "#;
 
+/// Opens `PAGE` at the width of a phone, unfolds it, and writes down what a reader sees.
+const PHONE: &str = r#"<!doctype html><iframe src="PAGE" width="390" height="800"></iframe><script>
+onload = () => {
+  const page = frames[0].document, all = (selector, from = page) => [...from.querySelectorAll(selector)];
+  const at_first = page.body.innerText, chart = page.querySelector(".chart");
+  all("details").forEach((one) => { one.open = true; });
+  all("button.link").forEach((one) => one.click());
+  document.body.dataset.found = JSON.stringify({
+    at_first,
+    text: page.body.innerText,
+    too_wide: all("html, .scroll").filter((one) => one.scrollWidth > one.clientWidth + 1).map((one) => one.innerText.slice(0, 60)),
+    marks: all("text.mark", chart).map((one) => one.textContent),
+    rows: all("tr", chart).slice(1).map((row) => all("td", row).slice(1).map((cell) => cell.textContent)),
+  }).replace(/[^ -~]|[<>&]/g, (c) => "\\u" + c.charCodeAt(0).toString(16).padStart(4, "0"));
+};
+</script>"#;
+
+/// What [`PHONE`] finds.
+#[derive(Debug, serde::Deserialize)]
+struct Seen {
+    /// The text before and after everything was unfolded.
+    at_first: String,
+    text: String,
+    too_wide: Vec<String>,
+    /// The texts at the marks of the first chart.
+    marks: Vec<String>,
+    /// The values of its lines by time. The last cell has the events.
+    rows: Vec<Vec<String>>,
+}
+
 /// The page as the browser has it after its script ran, without a complaint on the console. `None`: there is no browser.
-fn rendered(page: &Path) -> Option<String> {
+fn rendered(page: &Path) -> Option<Seen> {
+    let phone = page.with_file_name("phone.html");
+    std::fs::write(&phone, PHONE.replace("PAGE", page.file_name()?.to_str()?)).unwrap();
     let profile = tempfile::tempdir().unwrap();
     let mut browser = Command::new("chromium");
     browser.args(["--headless", "--disable-gpu", "--disable-background-networking"]);
@@ -50,40 +90,55 @@ fn rendered(page: &Path) -> Option<String> {
         browser.arg("--no-sandbox");
     }
     browser.arg(format!("--user-data-dir={}", profile.path().display()));
-    browser.args(["--virtual-time-budget=5000", "--dump-dom"]);
-    let output = browser.arg(page).output().ok()?;
+    browser.args([
+        "--allow-file-access-from-files",
+        "--virtual-time-budget=5000",
+        "--dump-dom",
+    ]);
+    let output = browser.arg(phone).output().ok()?;
     let log = String::from_utf8_lossy(&output.stderr);
     let complaints: Vec<&str> = log.lines().filter(|line| line.contains("CONSOLE")).collect();
     assert!(complaints.is_empty(), "{}: {complaints:#?}", page.display());
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+    let dom = String::from_utf8_lossy(&output.stdout);
+    let found = dom.split("data-found=\"").nth(1).expect("the page was read");
+    let found = found.split('"').next().unwrap().replace("&quot;", "\"");
+    Some(serde_json::from_str(&found).unwrap())
 }
 
-/// The texts between the tags, without scripts and styles.
-fn texts(dom: &str) -> String {
-    let mut out = String::new();
-    let mut hidden = "";
-    for part in dom.split('<') {
-        let (tag, text) = part.split_once('>').unwrap_or(("", part));
-        let name = tag.split([' ', '\n']).next().unwrap_or_default();
-        match name {
-            "script" | "style" => hidden = "yes",
-            "/script" | "/style" => hidden = "",
-            _ => {}
-        }
-        if hidden.is_empty() {
-            out += text;
-            out.push('\n');
-        }
+/// Each line of the first chart falls behind the mark of the stop.
+fn has_a_dip_behind_its_mark(rows: &[Vec<String>], lines: usize) {
+    let stop = rows
+        .iter()
+        .position(|row| row.last().unwrap().contains("node2 stopped"));
+    let (before, after) = rows.split_at(stop.expect("the mark") + 1);
+    for line in 0..lines {
+        let rate = |row: &Vec<String>| row[line].trim_end_matches(" %").parse::<f64>().ok();
+        let highest = before.iter().filter_map(rate).fold(0.0, f64::max);
+        let lowest = after.iter().filter_map(rate).fold(100.0, f64::min);
+        assert!(lowest < highest - 5.0, "{rows:?}");
+        assert!(
+            rows.iter()
+                .filter_map(rate)
+                .all(|rate| (0.0..=100.0).contains(&rate)),
+            "{rows:?}"
+        );
     }
-    out
+}
+
+/// Words without the line breaks of a terminal or a page.
+fn flowing(text: &str) -> String {
+    text.replace('`', "")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
-fn the_report_and_the_comparison_of_real_runs_answer_the_three_questions() {
+fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_terminal() {
     let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("join.toml"), SCENARIO).unwrap();
+    std::fs::write(folder.path().join("replace.toml"), SCENARIO).unwrap();
     let run = Command::new(env!("CARGO_BIN_EXE_loadtest"))
-        .args(["run", "join.toml", "--view", "quiet"])
+        .args(["run", "replace.toml", "--view", "quiet"])
         .current_dir(folder.path())
         .output()
         .unwrap();
@@ -107,30 +162,43 @@ fn the_report_and_the_comparison_of_real_runs_answer_the_three_questions() {
     assert_eq!(pages.len(), 2, "{printed}");
     pages.push(runs.join("comparison.html"));
     for page in &pages {
-        let Some(dom) = rendered(page) else {
+        let Some(seen) = rendered(page) else {
             eprintln!("skipped: no chromium on PATH");
             return;
         };
-        let texts = texts(&dom);
-        for words in [
-            "What happened to the hit rate?",
-            "when node4 joined.",
-            "What should I do?",
-            "Hit rate",
-        ] {
-            assert!(
-                texts.contains(words),
-                "{}: no “{words}” in {texts}",
-                page.display()
-            );
-        }
-        assert!(dom.contains("path class=\"line"), "{}: no chart", page.display());
-        let raw = METRICS
-            .iter()
-            .map(|metric| metric.name)
-            .filter(|name| name.contains(['_', '.']));
-        let raw: Vec<&str> = raw.filter(|name| texts.contains(name)).collect();
-        assert!(raw.is_empty(), "{}: {raw:?} in {texts}", page.display());
-        assert!(!texts.contains("NaN") && !texts.contains("undefined"), "{texts}");
+        let is_comparison = page.ends_with("comparison.html");
+        has_a_dip_behind_its_mark(&seen.rows, if is_comparison { 2 } else { 1 });
+        assert_eq!(seen.marks, ["node2 stopped", "node2 was replaced"]);
+        assert!(
+            seen.too_wide.is_empty(),
+            "{}: {:?}",
+            page.display(),
+            seen.too_wide
+        );
+
+        // The terminal has the same answers.
+        let (_, answers) = seen
+            .at_first
+            .split_once("What happened to the hit rate?")
+            .unwrap();
+        let (answers, _) = answers.split_once("What should I do?").unwrap();
+        assert!(answers.contains("The database got"), "{answers}");
+        assert!(
+            flowing(&printed).contains(&flowing(answers)),
+            "{answers}\n{printed}"
+        );
+
+        let text = &seen.text;
+        assert!(
+            text.contains("Hits divided by hits and misses"),
+            "no explanations: {text}"
+        );
+        let raw = METRICS.iter().map(|metric| metric.name);
+        let raw = raw.filter(|name| name.contains(['_', '.']) || name.contains(|c: char| c.is_ascii_digit()));
+        let wrong: Vec<&str> = raw
+            .chain(["NaN", "undefined"])
+            .filter(|name| text.contains(name))
+            .collect();
+        assert!(wrong.is_empty(), "{}: {wrong:?} in {text}", page.display());
     }
 }

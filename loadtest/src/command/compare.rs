@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::refuse;
 use crate::exit::Exit;
 use crate::report::compare::{Comparison, Group, broken};
+use crate::report::table::wrapped;
 use crate::report::{page, read, write};
 
 /// Everything `compare` was asked for.
@@ -48,19 +49,28 @@ pub fn main(args: &CompareArgs) -> Exit {
     }
 }
 
-/// Folders are called `hearth-20261224T121817Z`. Without the time they are easier to read, as long as they still differ.
+/// Folders are called `hearth-20261224T121817Z`. `hearth` or `hearth 12:18:17` is easier to read, as long as the names still differ.
 fn shorten(groups: &mut [Group]) {
-    let short = |name: &str| match name.rsplit_once('-') {
-        Some((name, time)) if time.len() == 16 && time.ends_with('Z') => name.to_owned(),
-        _ => name.to_owned(),
-    };
-    let names: Vec<String> = groups.iter().map(|group| short(&group.name)).collect();
-    let is_unique = |name: &String| names.iter().filter(|other| *other == name).count() == 1;
-    if names.iter().all(is_unique) {
-        groups
-            .iter_mut()
-            .zip(&names)
-            .for_each(|(group, name)| group.name.clone_from(name));
+    let forms: [fn(&str, &str) -> String; 2] = [
+        |name, _| name.to_owned(),
+        |name, time| format!("{name} {}:{}:{}", &time[9..11], &time[11..13], &time[13..15]),
+    ];
+    for form in forms {
+        let short = |name: &str| match name.rsplit_once('-') {
+            Some((name, time)) if time.len() == 16 && time.is_ascii() && time.ends_with('Z') => {
+                form(name, time)
+            }
+            _ => name.to_owned(),
+        };
+        let names: Vec<String> = groups.iter().map(|group| short(&group.name)).collect();
+        let is_unique = |name: &String| names.iter().filter(|other| *other == name).count() == 1;
+        if names.iter().all(is_unique) {
+            groups
+                .iter_mut()
+                .zip(names)
+                .for_each(|(group, name)| group.name = name);
+            return;
+        }
     }
 }
 
@@ -77,7 +87,7 @@ pub(super) fn conclude(groups: &[Group], fail_on: &[String], out: Option<&Path>)
         Err(why) => return refuse(&why, Exit::BadInput),
     };
     for told in &worse {
-        text += &format!("FAILED  {told}\n");
+        text += &format!("FAILED  {}\n", wrapped(told, 72).join("\n        "));
     }
     if let Some(path) = out {
         let page = page::comparison(groups, &comparison);
@@ -107,7 +117,11 @@ mod tests {
             groups.map(|group| group.name)
         };
         assert_eq!(names(["hearth-20261224T121817Z", "my-run"]), ["hearth", "my-run"]);
-        let same = ["resize-20261224T121817Z", "resize-20261224T122817Z"];
+        assert_eq!(
+            names(["resize-20261224T121817Z", "resize-20261224T122817Z"]),
+            ["resize 12:18:17", "resize 12:28:17"]
+        );
+        let same = ["resize-20261224T121817Z", "resize-20261225T121817Z"];
         assert_eq!(names(same), same);
     }
 }

@@ -225,7 +225,7 @@ pub static METRICS: &[Metric] = &[
         "recovery.seconds",
         "Time until the hit rate was back",
         Seconds,
-        "Time from the event until misses stay within 10 % of the usual number for three windows. `never` is infinite",
+        "Time from the event until misses stay within 10 % of the usual number for three windows. “Never” counts as infinite",
         |v| match v.event?.after.recovery {
             Recovery::After { seconds, .. } => Some(seconds),
             Recovery::Never => Some(f64::INFINITY),
@@ -234,7 +234,7 @@ pub static METRICS: &[Metric] = &[
     )
     .of_change()
     .better(Lower),
-    metric("recovery.gets", "Reads until the hit rate was back", Count, "The same as `recovery.seconds`, counted in reads", |v| match v.event?.after.recovery {
+    metric("recovery.gets", "Reads until the hit rate was back", Count, "Reads from the event until the hit rate was back", |v| match v.event?.after.recovery {
         Recovery::After { gets, .. } => count(gets),
         Recovery::Never => Some(f64::INFINITY),
         Recovery::Unknown => None,
@@ -267,7 +267,7 @@ pub static METRICS: &[Metric] = &[
     .of_change()
     .better(Lower),
     metric("misses", "Misses", Count, "Reads of keys that were not in the cache", |v| count(v.span.totals.misses)).better(Lower),
-    metric("misses.compulsory", "Misses: never stored before", Count, "Misses of keys that nobody had stored during this run", |v| {
+    metric("misses.compulsory", "Misses: never stored before", Count, "Misses of keys that no client had stored during this run", |v| {
         count(v.span.totals.misses_by_reason.compulsory)
     }),
     metric("misses.invalidated", "Misses: deleted by a client", Count, "Misses of keys that a client had deleted", |v| {
@@ -282,7 +282,7 @@ pub static METRICS: &[Metric] = &[
     metric("misses.remapped", "Misses: the key had moved to another server", Count, "Misses because the key belongs to another server than when it was stored", |v| {
         count(v.span.totals.misses_by_reason.remapped)
     }),
-    metric("misses.evicted", "Misses: evicted for lack of memory", Count, "Misses of keys that a server had removed to make room for others", |v| {
+    metric("misses.evicted", "Misses: evicted for lack of memory", Count, "Misses of keys that a server had removed to make room for new items", |v| {
         count(v.span.totals.misses_by_reason.evicted)
     }),
     metric("backend.reads", "Database reads", Count, "Reads that the simulated database got", |v| count(v.span.totals.backend_reads)).better(Lower),
@@ -291,13 +291,13 @@ pub static METRICS: &[Metric] = &[
         count(v.span.totals.backend_failed)
     })
     .better(Lower),
-    metric("p50", "Latency of the median request", Seconds, "Half of the requests took at most this long. Latency counts from the intended start of a request until the client has the value, including the database read after a miss", |v| {
+    metric("p50", "Median latency", Seconds, "Half of the requests took at most this long. Latency counts from the intended start of a request until the client has the value, including the database read after a miss", |v| {
         micros(v.span.latency.p50_us)
     })
     .of_time(),
-    metric("p90", "Latency that 90 % of the requests kept", Seconds, "90 % of the requests took at most this long", |v| micros(v.span.latency.p90_us)).of_time(),
-    metric("p99", "Latency that 99 % of the requests kept", Seconds, "99 % of the requests took at most this long", |v| micros(v.span.latency.p99_us)).of_time(),
-    metric("p999", "Latency that 99.9 % of the requests kept", Seconds, "99.9 % of the requests took at most this long", |v| micros(v.span.latency.p999_us)).of_time(),
+    metric("p90", "Latency, 90th percentile", Seconds, "90 % of the requests took at most this long", |v| micros(v.span.latency.p90_us)).of_time(),
+    metric("p99", "Latency, 99th percentile", Seconds, "99 % of the requests took at most this long", |v| micros(v.span.latency.p99_us)).of_time(),
+    metric("p999", "Latency, 99.9th percentile", Seconds, "99.9 % of the requests took at most this long", |v| micros(v.span.latency.p999_us)).of_time(),
     metric("p100", "Latency of the slowest request", Seconds, "No request took longer", |v| micros(v.span.latency.max_us)).of_time(),
     metric("service.p99", "Reply time of the cache", Seconds, "99 % of the replies came within this time after the request was sent", |v| {
         micros(v.span.service.p99_us)
@@ -314,7 +314,7 @@ pub static METRICS: &[Metric] = &[
     })
     .better(Lower),
     metric("timeouts", "Timeouts", Count, "Requests that got no reply in time", |v| count(v.span.totals.timeouts)).of_time(),
-    metric("dropped", "Requests that were not sent", Count, "Requests that were left out because `max_in_flight` others were waiting for replies", |v| {
+    metric("dropped", "Requests that were not sent", Count, "Requests that were left out because too many earlier ones were waiting for replies", |v| {
         count(v.span.totals.dropped)
     })
     .of_time(),

@@ -122,7 +122,7 @@ pub(super) fn changes(outcome: &Outcome) -> Vec<&EventSummary> {
 }
 
 /// Database reads that an event caused.
-fn extra(event: &EventSummary) -> f64 {
+pub(super) fn extra(event: &EventSummary) -> f64 {
     event
         .after
         .extra_reads
@@ -221,17 +221,20 @@ fn long(outcome: &Outcome, after: Recovery) -> Option<String> {
 fn database(outcome: &Outcome) -> String {
     let Some(event) = costliest(outcome) else {
         let reads = count(outcome.measured.run.totals.backend_reads);
-        return format!("None, because no server changed. It got {reads} requests in all.");
+        return format!(
+            "The database got no extra requests, because no server changed. It got {reads} in all."
+        );
     };
     let all: f64 = changes(outcome).into_iter().map(extra).sum();
     if all < 0.5 {
-        return "None.".to_owned();
+        return "The database got no extra requests.".to_owned();
     }
     let (all, most, when) = (whole(all), whole(extra(event)), happened(event));
+    let requests = if all == "1" { "request" } else { "requests" };
     let many = if all == most {
-        format!("{all}.")
+        format!("The database got {all} extra {requests}.")
     } else {
-        format!("{all} in all, and {most} of them when {when}.")
+        format!("The database got {all} extra {requests}, {most} of them when {when}.")
     };
     let within = match event.after.extra_reads_within {
         Recovery::Unknown => event.after.recovery,
@@ -246,7 +249,7 @@ fn database(outcome: &Outcome) -> String {
     };
     let peak = match worst(event) {
         Some(times) if times <= TIMES_MAX => format!(
-            " At the worst moment, the database got {} its usual number.",
+            " At the worst moment, it got {} its usual number.",
             times_words(times)
         ),
         Some(_) => {
@@ -281,20 +284,31 @@ fn advice(outcome: &Outcome) -> String {
             let reads = count(totals.stale_reads);
             return format!("Find out why {reads} reads returned an outdated value. The first cases are listed below.");
         }
-        Verdict::Failed => return "Look at the failed expectations below.".to_owned(),
-        Verdict::Void | Verdict::Passed => {}
+        Verdict::Failed | Verdict::Void | Verdict::Passed => {}
     }
+    match (Verdict::of(outcome), improvement(outcome)) {
+        (Verdict::Failed, Some(advice)) => format!("Look at the failed expectations below. {advice}"),
+        (Verdict::Failed, None) => "Look at the failed expectations below.".to_owned(),
+        (_, Some(advice)) => advice,
+        (_, None) => match changes(outcome).len() {
+            0 => "Nothing. This run shows no problem.".to_owned(),
+            1 => "Nothing. You can make this change at any time of the day.".to_owned(),
+            _ => "Nothing. You can make these changes at any time of the day.".to_owned(),
+        },
+    }
+}
+
+/// How the database gets fewer requests, if the run shows a way.
+fn improvement(outcome: &Outcome) -> Option<String> {
     if outcome.measured.metastable {
-        return "Protect the database: start the routers with --protect-database miss. The database stayed overloaded after the cause was \
+        return Some("Protect the database: start the routers with `--protect-database miss`. The database stayed overloaded after the cause was \
                 gone, so the cache could not fill again. Without routers, reduce the load until the hit rate is back."
-            .to_owned();
+            .to_owned());
     }
     let Some(event) = costliest(outcome) else {
         return without_change(outcome);
     };
-    let Some(times) = worst(event) else {
-        return "Nothing. You can make this change at any time of the day.".to_owned();
-    };
+    let times = worst(event)?;
     let long = match long(outcome, event.after.recovery) {
         Some(_) if outcome.is_replay() => "until the hit rate is back".to_owned(),
         Some(long) => format!("for {long}"),
@@ -306,16 +320,19 @@ fn advice(outcome: &Outcome) -> String {
         times_words(times)
     };
     let plan = format!("sure that the database can answer {times} its usual number of requests {long}.");
-    match remedy(event) {
+    Some(match remedy(event) {
         "" => format!("Make {plan}"),
         remedy => format!("{remedy} Otherwise, make {plan}"),
-    }
+    })
 }
 
 /// How the same change costs less.
 fn remedy(event: &EventSummary) -> &'static str {
     match event.action.as_str() {
-        "add_node" | "remove_node" | "replace_node" => {
+        "replace_node" => {
+            "Keep the old server running until Hearth's router has copied its items to the new one."
+        }
+        "add_node" | "remove_node" => {
             "Let Hearth's router copy the items to their new server first. Then this change costs no hits."
         }
         "stop_node" | "start_node" | "network" => {
@@ -327,7 +344,7 @@ fn remedy(event: &EventSummary) -> &'static str {
     }
 }
 
-fn without_change(outcome: &Outcome) -> String {
+fn without_change(outcome: &Outcome) -> Option<String> {
     let totals = &outcome.measured.run.totals;
     let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);
     let (evicted, expired) = (
@@ -335,18 +352,17 @@ fn without_change(outcome: &Outcome) -> String {
         share(totals.misses_by_reason.expired),
     );
     if evicted > AVOIDABLE {
-        return format!(
+        return Some(format!(
             "Give the cache more memory. {} of the reads missed because their item was evicted.",
             percent(Some(evicted))
-        );
+        ));
     }
-    if expired > AVOIDABLE {
-        return format!(
+    (expired > AVOIDABLE).then(|| {
+        format!(
             "Store items for a longer time. {} of the reads missed because their item had expired.",
             percent(Some(expired))
-        );
-    }
-    "Nothing.".to_owned()
+        )
+    })
 }
 
 #[cfg(test)]
@@ -386,7 +402,7 @@ mod tests {
             texts(&costly)[..2],
             [
                 "It fell from 90.0 % to 80.0 % when node5 joined. It was back after 38 s.",
-                "2,293. 90 % of them came within 38 s. At the worst moment, the database got 2 times its usual number."
+                "The database got 2,293 extra requests. 90 % of them came within 38 s. At the worst moment, it got 2 times its usual number."
             ]
         );
         assert!(texts(&costly)[2].ends_with("can answer 2 times its usual number of requests for 38 s."));
@@ -396,7 +412,7 @@ mod tests {
             texts(&free),
             [
                 "It stayed at 90.0 % when node5 joined.",
-                "None.",
+                "The database got no extra requests.",
                 "Nothing. You can make this change at any time of the day."
             ]
         );
@@ -419,6 +435,7 @@ mod tests {
             "{}",
             headline(&outcome)
         );
+        assert!(texts(&outcome)[2].contains("copy the items"), "the advice stays");
         outcome.measured.run.totals.mismatches = 3;
         assert_eq!(headline(&outcome), "3 reads returned a wrong value.");
         assert!(texts(&outcome)[2].starts_with("Do not use this cluster."));

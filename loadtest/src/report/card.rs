@@ -1,6 +1,7 @@
 //! The end card: the report in a terminal of 80 columns. It has the words of the page in the same order.
 
 use super::answers::{self, answers, headline};
+use super::expectations::Expectations;
 use super::notes::notes;
 use super::spans::of_changes;
 use super::table::wrapped;
@@ -21,28 +22,36 @@ pub fn text(outcome: &Outcome) -> String {
     let mut out = lines(&format!("{simulated}{}", headline(outcome)), "");
     out += &answers::text(&answers(outcome), WIDTH);
     out += "\n";
-    out += &changes(outcome);
-    out += &lines(&facts(outcome), "");
-    for note in notes(outcome) {
-        out += &lines(&note, "");
+    let notes: String = notes(outcome).iter().map(|note| lines(note, "")).collect();
+    let examples = outcome.examples.first().map_or_else(String::new, |example| {
+        format!("Wrong and outdated values\n{}", lines(example, "  "))
+    });
+    for part in [notes, changes(outcome), expectations(outcome), examples] {
+        if !part.is_empty() {
+            out += &format!("{part}\n");
+        }
     }
-    for example in outcome.examples.iter().take(1) {
-        out += &lines(example, "");
-    }
-    for threshold in &outcome.thresholds {
-        let end = match threshold.end {
+    out + &facts(outcome)
+}
+
+/// The expectations that were not met. The page folds the others away, too.
+fn expectations(outcome: &Outcome) -> String {
+    let Expectations { title, rows } = Expectations::of(outcome);
+    let mut out = String::new();
+    for row in rows {
+        let end = match row.end {
             ThresholdEnd::Held => continue,
             ThresholdEnd::Failed => "FAILED",
-            ThresholdEnd::Void => "not judged",
+            ThresholdEnd::Void => "Not judged",
         };
-        let words = if threshold.words.is_empty() {
-            &threshold.expr
-        } else {
-            &threshold.words
-        };
-        out += &lines(&format!("{end}  {words} ({})", threshold.detail), "");
+        out += &lines(&format!("{end} {}", row.words), "");
+        out += &lines(&row.result, "  ");
     }
-    out
+    if out.is_empty() {
+        out
+    } else {
+        format!("{title}\n{out}")
+    }
 }
 
 /// The main figures of the first changes.
@@ -63,9 +72,10 @@ fn changes(outcome: &Outcome) -> String {
         0 => String::new(),
         more => format!("The report has {more} more of these changes.\n"),
     };
-    format!("{}{more}\n", table.text(WIDTH, ""))
+    format!("What each change did\n{}{more}", table.text(WIDTH))
 }
 
+/// The last line, which begins with the word that scripts look for.
 fn facts(outcome: &Outcome) -> String {
     let totals = &outcome.measured.run.totals;
     let latency = &outcome.measured.run.latency;
@@ -88,7 +98,16 @@ fn facts(outcome: &Outcome) -> String {
         let time = |micros: u64| seconds(micros as f64 / 1e6);
         facts.push(format!("99 % took at most {}", time(latency.p99_us)));
     }
-    facts.join(" · ")
+    let mut lines: Vec<String> = Vec::new();
+    for fact in facts {
+        match lines.last_mut() {
+            Some(line) if format!("{line} · {fact}").chars().count() <= WIDTH => {
+                *line += &format!(" · {fact}")
+            }
+            _ => lines.push(fact),
+        }
+    }
+    lines.join("\n") + "\n"
 }
 
 /// Text broken into lines that fit, each behind `indent`.

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use super::answers::{answers, headline};
+use super::expectations::Expectations;
 use super::spans::{of_changes, of_phases};
 use super::verdict::Verdict;
 use crate::measure::outcome::{Outcome, ThresholdEnd};
@@ -23,18 +24,13 @@ pub(super) fn markdown(outcome: &Outcome) -> String {
     if !outcome.thresholds.is_empty() {
         out += "| | expectation | result |\n|---|---|---|\n";
     }
-    for threshold in &outcome.thresholds {
-        let mark = match threshold.end {
+    for expectation in Expectations::of(outcome).rows {
+        let mark = match expectation.end {
             ThresholdEnd::Held => "✓",
             ThresholdEnd::Failed => "✗",
             ThresholdEnd::Void => "–",
         };
-        let words = if threshold.words.is_empty() {
-            &threshold.expr
-        } else {
-            &threshold.words
-        };
-        let _ = writeln!(out, "| {mark} | {words} | {} |", threshold.detail);
+        let _ = writeln!(out, "| {mark} | {} | {} |", expectation.words, expectation.result);
     }
     for table in [of_changes(outcome), of_phases(outcome)] {
         if table.columns.is_empty() {

@@ -3,8 +3,8 @@
 //! Of a run that was repeated the noise is known: a difference counts if the 95 % intervals of the two means are apart. Of a single run it is
 //! not; then a difference counts that is larger than such runs usually differ by.
 
-use super::answers::{self, Answer, QUESTIONS, answers};
-use super::spans::{shown, value};
+use super::answers::{self, Answer, QUESTIONS, answers, changes, extra};
+use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use crate::former;
 use crate::measure::metrics::{Better, Metric, Unit, View, find};
@@ -27,6 +27,16 @@ const STUDENT: [f64; 10] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.2
 pub struct Group {
     pub name: String,
     pub runs: Vec<Outcome>,
+}
+
+impl Group {
+    /// Answers and charts show only the first run.
+    pub(super) fn name_of_first_run(&self) -> String {
+        match self.runs.len() {
+            1 => self.name.clone(),
+            all => format!("{}, run 1 of {all}", self.name),
+        }
+    }
 }
 
 /// A mean, and how far from it the truth may lie.
@@ -66,8 +76,48 @@ pub enum Change {
     None,
 }
 
+impl Change {
+    /// Stands beside a difference.
+    fn word(self) -> &'static str {
+        match self {
+            Self::Better => "better",
+            Self::Worse => "worse",
+            Self::Other => "above noise",
+            Self::None => "within noise",
+        }
+    }
+}
+
+/// How to read the differences of these groups.
+pub(super) fn noise(groups: &[Group]) -> String {
+    let mut notes = Vec::new();
+    if groups.len() > 1 {
+        notes.push("“Better” and “worse” mean that a difference is larger than the noise.".to_owned());
+    }
+    if groups.iter().any(|group| group.runs.len() == 1) {
+        notes.push(format!(
+            "For a single run, the noise is taken as {} point of a percentage, or {} % of any other figure. To measure it, use `--repeat 3`.",
+            three_digits(SHARE_NOISE * 100.0),
+            three_digits(NOISE * 100.0)
+        ));
+    }
+    if groups.iter().any(|group| group.runs.len() > 1) {
+        notes.push(
+            "For repeated runs, the table has the mean ± the noise (the 95 % confidence interval)."
+                .to_owned(),
+        );
+    }
+    notes.join(" ")
+}
+
 fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
-    let read = |outcome: &Outcome| value(metric, &View::of(outcome, phase, false)?);
+    let read = |outcome: &Outcome| match changes(outcome) {
+        // The answers name this sum, too.
+        several if several.len() > 1 && phase.is_empty() && metric.name == "extra_reads" => {
+            Some(several.into_iter().map(extra).sum::<f64>().round())
+        }
+        _ => value(metric, &View::of(outcome, phase, false)?),
+    };
     let values: Vec<f64> = group.runs.iter().map(read).collect::<Option<_>>()?;
     let n = values.len() as f64;
     let mean = values.iter().sum::<f64>() / n;
@@ -101,7 +151,10 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
     let noise = match (before.within, now.within, metric.unit) {
         (Some(before), Some(now), _) => before + now,
         (_, _, Unit::Share) => SHARE_NOISE,
-        // A handful more or less is chance, whatever the share.
+        // A handful more or less is chance, whatever the share. But the first error or wrong value is news.
+        (_, _, Unit::Count) if metric.better == Better::Neither => {
+            (NOISE * before.mean.abs()).max(3.0 * before.mean.max(now.mean).sqrt())
+        }
         (_, _, Unit::Count) => (NOISE * before.mean.abs()).max(3.0 * before.mean.abs().sqrt()),
         _ => NOISE * before.mean.abs(),
     };
@@ -258,7 +311,10 @@ impl Comparison {
             rows: rows.collect(),
         };
         let sentences = (1..groups.len()).map(|group| comparison.sentence_of(group));
-        comparison.sentence = sentences.collect::<Vec<_>>().join(" ");
+        comparison.sentence = match groups {
+            [only] => format!("{}: the means of {} runs.", only.name, only.runs.len()),
+            _ => sentences.collect::<Vec<_>>().join(" "),
+        };
         comparison
     }
 
@@ -330,50 +386,54 @@ impl Comparison {
         let table = self.table();
         let quiet = table.rows.iter().filter(|row| row.is_quiet).count();
         let sentence = wrapped(&self.sentence, WIDTH).join("\n");
-        let mut text = format!(
-            "{sentence}\n{}\n{}",
-            answers::text(&self.answers(groups), WIDTH),
-            table.text(WIDTH, "difference")
-        );
-        if quiet > 0 {
-            text += &format!("{quiet} other figures differ by no more than the noise.\n");
+        let answers = answers::text(&self.answers(groups), WIDTH);
+        let mut text = format!("{sentence}\n{answers}\n{}\n{}", self.heading(), table.text(WIDTH));
+        match quiet {
+            0 => {}
+            1 => text += &format!("1 other figure is {}.\n", self.quiet()),
+            _ => text += &format!("{quiet} other figures are {}.\n", self.quiet()),
         }
-        text.trim_start().to_owned()
+        format!("{text}\n{}\n", wrapped(&noise(groups), WIDTH).join("\n"))
     }
 
-    /// The questions of a report, answered for every group; what to do follows from the difference. Only runs that were made once are
-    /// compared in words.
+    /// Stands above the table.
+    pub(super) fn heading(&self) -> &'static str {
+        if self.names.len() > 1 {
+            "What differs"
+        } else {
+            "All figures"
+        }
+    }
+
+    /// What the rows that are folded away have in common.
+    pub(super) fn quiet(&self) -> &'static str {
+        if self.names.len() > 1 {
+            "within the noise or cannot be compared"
+        } else {
+            "zero"
+        }
+    }
+
+    /// The questions of a report, answered for the first run of every group. What to do follows from the difference.
     #[must_use]
     pub(super) fn answers(&self, groups: &[Group]) -> Vec<Answer> {
-        let what = Answer::plain(
-            QUESTIONS[2],
-            self.advice.clone().unwrap_or_else(|| self.better_one()),
-        );
-        if groups.len() < 2 {
-            return Vec::new();
-        }
-        if groups.iter().any(|group| group.runs.len() != 1) {
-            return vec![what];
-        }
-        let mut all: Vec<Answer> = QUESTIONS[..2]
-            .iter()
-            .map(|question| Answer {
-                question,
-                parts: Vec::new(),
-            })
-            .collect();
+        let mut all = QUESTIONS.map(|question| Answer {
+            question,
+            parts: Vec::new(),
+        });
         for group in groups {
             for (answer, of_group) in all.iter_mut().zip(answers(&group.runs[0])) {
-                answer.parts.extend(
-                    of_group
-                        .parts
-                        .into_iter()
-                        .map(|(_, text)| (group.name.clone(), text)),
-                );
+                let parts = of_group.parts.into_iter();
+                answer
+                    .parts
+                    .extend(parts.map(|(_, text)| (group.name_of_first_run(), text)));
             }
         }
-        all.push(what);
-        all
+        if groups.len() > 1 {
+            let advice = self.advice.clone().unwrap_or_else(|| self.better_one());
+            all[2] = Answer::plain(QUESTIONS[2], advice);
+        }
+        all.into()
     }
 
     /// Which of the groups to prefer: the one with the fewest extra database reads, or else with the highest hit rate.
@@ -423,38 +483,68 @@ impl Comparison {
         "Choose freely. Neither the hit rate nor the database reads differ by more than the noise.".to_owned()
     }
 
-    /// Every figure once, with its difference from the baseline. One that does not differ by more than the noise is quiet.
+    /// Whether a row shows nothing but noise and gaps. Without a second group: nothing but zeros.
+    fn is_quiet(row: &Row) -> bool {
+        match &row.cells[..] {
+            [only] => only.is_none_or(|figure| figure.mean == 0.0),
+            [before, others @ ..] => others.iter().all(|now| {
+                let figures = before.zip(*now);
+                figures.is_none_or(|(before, now)| change(row.metric, before, now) == Change::None)
+            }),
+            [] => true,
+        }
+    }
+
+    /// Every figure once, with its difference from the baseline. One that does not differ by more than the noise is quiet, unless it is
+    /// one of those that decide.
     #[must_use]
     pub fn table(&self) -> Table {
-        let of_run = |row: &Row| {
-            self.rows
-                .iter()
-                .find(|other| std::ptr::eq(other.metric, row.metric))
-                .map(|other| &other.cells)
+        let mut phases: Vec<&str> = self.rows.iter().map(|row| row.phase.as_str()).collect();
+        phases.dedup();
+        // A figure of the run's only change is that of its phase, too. The only phase is nearly the whole run: it is listed only where
+        // it shows a difference that the whole run hides.
+        let repeats = |row: &Row, of_run: &Row| {
+            of_run.cells == row.cells
+                || (phases.len() == 2 && (Self::is_quiet(row) || !Self::is_quiet(of_run)))
         };
-        // A figure of the run's only change is that of its phase, too.
-        let is_new = |row: &&Row| row.phase.is_empty() || of_run(row) != Some(&row.cells);
-        let rows = self.rows.iter().filter(is_new).map(|row| {
-            let noise = |group: usize| {
-                let figures = row.cells[0].zip(row.cells[group]);
-                figures.is_some_and(|(before, now)| change(row.metric, before, now) == Change::None)
-            };
-            let cells = row.cells.iter().enumerate().map(|(group, figure)| Cell {
-                text: figure.map_or_else(|| "–".to_owned(), |figure| figure.text(row.metric.unit)),
-                note: match row.cells[0].zip(*figure) {
-                    Some(_) if group > 0 && noise(group) => "within the noise".to_owned(),
-                    Some((before, now)) if group > 0 => difference(row.metric.unit, before.mean, now.mean),
-                    _ => String::new(),
-                },
+        let is_new = |row: &&Row| {
+            let of_run = self
+                .rows
+                .iter()
+                .find(|other| other.phase.is_empty() && other.metric == row.metric);
+            row.phase.is_empty() || !of_run.is_some_and(|of_run| repeats(row, of_run))
+        };
+        let has_twin = |row: &Row| {
+            let mut twins = self
+                .rows
+                .iter()
+                .filter(|other| Some(other.metric) == twin(row.metric));
+            twins.any(|other| other.phase == row.phase && other.cells == row.cells)
+        };
+        let rows = self
+            .rows
+            .iter()
+            .filter(is_new)
+            .filter(|row| !has_twin(row))
+            .map(|row| {
+                let cells = row.cells.iter().enumerate().map(|(group, figure)| {
+                    let pair = row.cells[0].zip(*figure).filter(|_| group > 0);
+                    Cell {
+                        text: figure.map_or_else(|| "–".to_owned(), |figure| figure.text(row.metric.unit)),
+                        note: pair.map_or_else(String::new, |(before, now)| {
+                            difference(row.metric.unit, before.mean, now.mean)
+                        }),
+                        verdict: pair.map_or("", |(before, now)| change(row.metric, before, now).word()),
+                    }
+                });
+                let is_quiet = Self::is_quiet(row) && !MAIN.contains(&row.name.as_str());
+                let mut line = Line::of(row.metric, cells.collect(), is_quiet);
+                line.name.clone_from(&row.name);
+                if !row.phase.is_empty() {
+                    line.title = format!("{} (phase “{}”)", line.title, row.phase);
+                }
+                line
             });
-            let is_quiet = self.names.len() > 1 && (1..self.names.len()).all(noise);
-            let mut line = Line::of(row.metric, cells.collect(), is_quiet);
-            line.name.clone_from(&row.name);
-            if !row.phase.is_empty() {
-                line.title = format!("{} (phase “{}”)", line.title, row.phase);
-            }
-            line
-        });
         Table {
             rows: rows.collect(),
             columns: self.names.clone(),
@@ -462,12 +552,12 @@ impl Comparison {
     }
 }
 
-/// With its sign: `−4.3 points`, `+120`.
+/// With its sign: `−4.3 points`, `+120`. Empty if the figures read the same, or if they are not numbers.
 fn difference(unit: Unit, before: f64, now: f64) -> String {
     let difference = now - before;
     let size = match unit {
-        _ if difference.is_infinite() || difference.is_nan() => return "differs".to_owned(),
-        Unit::Flag => return "differs".to_owned(),
+        _ if unit.text(before) == unit.text(now) || !difference.is_finite() => return String::new(),
+        Unit::Flag => return String::new(),
         Unit::Share => format!("{} points", three_digits(difference.abs() * 100.0)),
         _ => unit.text(difference.abs()),
     };
@@ -545,6 +635,44 @@ mod tests {
         for wrong in ["hit_rat < 1", "hit_rate < lots"] {
             assert!(broken(&groups, &comparison, wrong).unwrap_err().contains(wrong));
         }
+    }
+
+    #[test]
+    fn any_number_of_runs_fits_a_terminal() {
+        for count in 1..9 {
+            let groups = (0..count).map(|at| {
+                group(
+                    &format!("cluster.hash=rendezvous{at}"),
+                    &[9_000 - 500 * at, 9_010 - 500 * at],
+                )
+            });
+            let groups: Vec<Group> = groups.collect();
+            let text = Comparison::of(&groups).text(&groups);
+            assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+            assert!(
+                text.starts_with("cluster.") && text.contains("What happened to the hit rate?"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_hit_rate_is_shown_with_its_difference_also_within_the_noise() {
+        let mut groups = [group("a", &[9_000]), group("b", &[8_950])];
+        groups[1].runs[0].measured.run.totals.misses_by_reason.evicted = 1;
+        groups[0].runs[0].measured.run.latency.p99_us = 500;
+        let table = Comparison::of(&groups).table();
+        let shown: Vec<_> = table.rows.iter().filter(|row| !row.is_quiet).collect();
+        assert_eq!(
+            shown.len(),
+            1,
+            "one more miss is chance, and one latency is no difference: {shown:?}"
+        );
+        let cell = &shown[0].cells[1];
+        assert_eq!(
+            (cell.note.as_str(), cell.verdict),
+            ("−0.5 points", "within noise")
+        );
     }
 
     #[test]

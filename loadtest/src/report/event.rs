@@ -3,7 +3,7 @@
 use crate::measure::outcome::EventSummary;
 
 #[must_use]
-pub(super) fn happened(event: &EventSummary) -> String {
+pub fn happened(event: &EventSummary) -> String {
     let action = event.action.replace('_', " ");
     let servers: Vec<&str> = event
         .label
@@ -24,7 +24,7 @@ pub(super) fn happened(event: &EventSummary) -> String {
         "remove_node" => with("left"),
         "stop_node" => with("stopped"),
         "start_node" => with("started again"),
-        "replace_node" => with("was replaced by an empty server"),
+        "replace_node" => with("was replaced"),
         "flush" if servers.is_empty() => "all servers were emptied".to_owned(),
         "flush" => with("was emptied"),
         "network" => with("lost its network"),

@@ -6,6 +6,7 @@ mod card;
 mod ci;
 pub mod compare;
 mod event;
+mod expectations;
 pub mod kept;
 mod notes;
 pub mod page;
@@ -15,4 +16,5 @@ mod verdict;
 
 pub use self::artefacts::{ArtefactError, Artefacts, read, write};
 pub use self::card::text as end_card;
+pub use self::event::happened;
 pub use self::verdict::Verdict;

@@ -7,8 +7,10 @@ const REASONS = {
   node_cold: "Server empty or away", remapped: "Key moved to another server", evicted: "Evicted for lack of memory",
 };
 
-/* `commands` look like commands, and a number stays beside its unit. */
-const words = (tag, text) => put(make(tag), ...text.replace(/(\d) (?=(%|s|ms|times|reads|points)\b|%)/g, "$1\u00a0").split("`").map((part, i) => (i % 2 ? make("code", part) : part)));
+/* A number stays beside its unit. */
+const tied = (text) => text.replace(/(\d) (?=(s|ms|times|reads|points)\b|%)/g, "$1\u00a0");
+/* `commands` look like commands. */
+const words = (tag, text) => put(make(tag), ...tied(text).split("`").map((part, i) => (i % 2 ? make("code", part) : part)));
 
 /* Folded cards that the reader opened stay open when a live page is drawn again. */
 const opened = new Set();
@@ -22,25 +24,34 @@ function card(title, folded) {
 }
 const lines = (title, spec, folded) => chart(card(title, folded).appendChild(make("div")), { label: title, ...spec });
 
+const VERDICTS = { better: "good", worse: "bad" };
 function rowsOf(columns, rows) {
-  const table = make("table", null, columns.length < 3 ? "narrow" : ""), head = table.appendChild(make("tr"));
-  put(head, ...["", ...columns].map((name) => make("th", name)));
+  /* The difference of two runs has a column of its own, as in the terminal. More than five columns scroll on a phone. */
+  const isPair = columns.length === 2 && rows.some((row) => row.cells[1].verdict);
+  const table = make("table", null, columns.length < 3 ? "figures narrow" : columns.length < 6 ? "figures" : ""), head = table.appendChild(make("tr"));
+  /* A phone and a keyboard cannot show a tooltip. */
+  const explain = make("button", "Explain the figures", "link");
+  explain.type = "button";
+  explain.setAttribute("aria-pressed", "false");
+  explain.addEventListener("click", () => explain.setAttribute("aria-pressed", String(table.classList.toggle("explained"))));
+  put(head, put(make("th"), explain), ...[...columns, ...(isPair ? ["difference"] : [])].map((name) => make("th", name)));
   for (const row of rows) {
-    const title = make("td", row.title);
+    const title = put(make("td", row.title), make("div", `${row.help}.`, "dim help"));
     title.title = `${row.help} (${row.name})`;
-    put(table.appendChild(make("tr")), title, ...row.cells.map((cell) => {
-      const made = make("td", cell.text);
-      if (cell.note) made.append(make("div", cell.note, "dim"));
-      return made;
+    put(table.appendChild(make("tr")), title, ...row.cells.flatMap((cell, i) => {
+      const made = make("td", cell.text), note = [columns.length < 4 ? tied(cell.note) : cell.note, cell.verdict].filter(Boolean).join(", ");
+      const tone = VERDICTS[cell.verdict] || "dim";
+      return isPair && i ? [made, make("td", note, tone)] : note ? put(made, make("div", note, `note ${tone}`)) : made;
     }));
   }
   return put(make("div", null, "scroll"), table);
 }
-/* Figures that tell something; the others are one click away. */
-function figures(box, { columns, rows }, quiet) {
+/* Rows without information are one click away. */
+function figures(box, { columns, rows }, quiet = "zero") {
   const loud = rows.filter((row) => !row.is_quiet), others = rows.filter((row) => row.is_quiet);
   if (loud.length) box.append(rowsOf(columns, loud));
-  if (others.length) box.append(put(make("details"), make("summary", `${others.length} ${quiet}`), rowsOf(columns, others)));
+  if (others.length) box.append(put(make("details"), make("summary", `${others.length} other ${others.length === 1 ? "figure is" : "figures are"} ${quiet}`), rowsOf(columns, others)));
+  return box;
 }
 function texts(box, rows) {
   const table = make("table", null, "words");
@@ -48,71 +59,92 @@ function texts(box, rows) {
   box.append(put(make("div", null, "scroll"), table));
 }
 
-/* Several runs, with their first changes at the same place. */
+/* The rows of a run that a chart shows, and their places on its axis. A replay is as fast as the machine, so its axis counts reads.
+   A row stands at its end: a fall then begins at the mark that explains it. */
+function timeline({ outcome, marks }, isReplay) {
+  const reads = (row) => row.hits + row.misses, most = outcome.windows.reduce((most, row) => Math.max(most, reads(row)), 0);
+  /* A short row has a handful of requests, and its hit rate is chance. */
+  const rows = isReplay ? outcome.windows.filter((row) => reads(row) > most / 2) : outcome.series.filter((row) => row.seconds > .5);
+  const times = rows.map((row) => (isReplay ? row.first_get + reads(row) : row.t + row.seconds));
+  const events = outcome.measured.events.map((event, i) => ({ at: isReplay ? event.at_get : event.at_seconds, text: marks[i] })).filter((mark) => mark.text);
+  const warm = outcome.measured.phases.find((phase) => phase.kind !== "warmup")?.name, first = Math.max(0, rows.findIndex((row) => row.phase === warm));
+  /* The warm-up is left out, but some time before the first event is always shown. */
+  const from = Math.max(times[0], Math.min(times[first], (events[0]?.at ?? Infinity) - (times[times.length - 1] - times[first]) / 10));
+  return { rows, axis: { times, from, marks: events, counts: isReplay ? "reads" : undefined } };
+}
+
+/* Several runs on the axis of the first one. The others are moved so that their first events are at the same place. */
 function compare(data) {
-  const curves = data.runs.map(({ outcome }) => {
-    const change = outcome.measured.events[0]?.at_seconds ?? 0;
-    return outcome.windows.filter((row) => rateOf(row) !== null).map((row) => [row.t - change, rateOf(row)]);
-  }).filter((curve) => curve.length > 1);
-  /* All runs were measured from `from` to `to`, in seconds since the change. */
-  const to = Math.min(...curves.map((curve) => curve[curve.length - 1][0])), from = Math.max(-to / 2, ...curves.map((curve) => curve[0][0]));
-  if (curves.length === data.runs.length && to > from) {
-    const points = 240, times = Array.from({ length: points + 1 }, (_, i) => (to - from) * i / points);
-    const at = (curve, time) => {
-      const next = Math.max(1, curve.findIndex(([t]) => t >= time)), [[t0, low], [t1, high]] = [curve[next - 1], curve[next]];
-      return low + (high - low) * (time - t0) / (t1 - t0 || 1);
+  const runs = data.runs.map((run) => ({ name: run.name, ...timeline(run, data.is_replay) })).filter((run) => run.rows.length > 1);
+  if (runs.length) {
+    const [{ axis }] = runs, shiftOf = (run) => (axis.marks.length && run.axis.marks.length ? axis.marks[0].at - run.axis.marks[0].at : 0);
+    const rateAt = ({ rows, axis: { times } }, time, rateOf) => {
+      const next = times.findIndex((one) => one >= time);
+      if (next <= 0) return times[0] - time < times[1] - times[0] && next === 0 ? rateOf(rows[0]) : null;
+      const [low, high] = [rateOf(rows[next - 1]), rateOf(rows[next])];
+      return low === null || high === null ? null : low + (high - low) * (time - times[next - 1]) / (times[next] - times[next - 1]);
     };
-    lines("Hit rate", {
-      unit: "percent", times, marks: data.marks.slice(0, 1).map((text) => ({ at: -from, text })),
-      series: curves.map((curve, i) => ({ name: data.runs[i].name, values: times.map((time) => at(curve, time + from)) })),
-    });
+    /* An event that the first run does not have carries the name of its run. */
+    const others = runs.slice(1).flatMap((run) => run.axis.marks.filter((mark, i) => mark.text !== axis.marks[i]?.text)
+      .map((mark) => ({ at: mark.at + shiftOf(run), text: `${run.name}: ${mark.text}` })));
+    const end = axis.times[axis.times.length - 1], longest = runs.map((run) => run.axis.times.map((time) => time + shiftOf(run))).reduce((a, b) => (b[b.length - 1] > a[a.length - 1] ? b : a));
+    const times = [...axis.times, ...longest.filter((time) => time > end)];
+    const drawRate = (title, rate, folded) => lines(title, {
+      ...axis, times, unit: "percent", marks: [...axis.marks, ...others], group: "runs",
+      series: runs.map((run, i) => ({ name: run.name, tone: [1, 0][i] ?? i, values: times.map((time) => rateAt(run, time - shiftOf(run), rate)) })),
+    }, folded);
+    /* The hit rate of a trace varies so much that it hides a dip. The picture in the terminal leaves out the same misses. */
+    const lost = (row) => row.misses_by_reason.remapped + row.misses_by_reason.node_cold;
+    const isHidden = data.is_replay && runs.some((run) => run.rows.some(lost));
+    if (isHidden) drawRate("Hit rate, without the misses that every cache has", (row) => (row.hits + lost(row) ? row.hits / (row.hits + lost(row)) : null));
+    drawRate("Hit rate", rateOf, isHidden && "closed");
   }
-  figures(card("What differs"), data.figures, "figures differ by no more than the noise");
+  const { heading, quiet, noise } = data.compared, note = words("p", noise);
+  note.className = "dim";
+  figures(card(heading), data.figures, quiet).append(note);
 }
 
 function report(data) {
-  const { outcome } = data.runs[0], { events } = outcome.measured;
-  /* The last second may be a moment with a handful of requests. A fast replay has too few seconds for a curve. */
-  const seconds = outcome.series.filter((row) => row.seconds > .5), isReplay = data.is_replay;
-  const rows = (isReplay ? outcome.windows : seconds).filter((row) => rateOf(row) !== null);
-  const marks = events.map((event, i) => ({ at: event.at_seconds, text: data.marks[i] }));
-  const warm = outcome.measured.phases.find((phase) => phase.kind !== "warmup")?.name;
-  const first = rows.find((row) => row.phase === warm);
-  const axis = { times: rows.map((row) => row.t), marks, from: first?.t, group: "run" };
+  const { outcome } = data.runs[0], line = timeline(data.runs[0], data.is_replay), { rows } = line, axis = { ...line.axis, group: "run" };
   if (rows.length > 1) {
     const series = [{ name: "Measured", values: rows.map(rateOf), tone: "good" }];
     if (rows.some((row) => row.predicted !== null)) series.push({ name: "Forecast", values: rows.map((row) => row.predicted), tone: "dim", dashed: true });
     lines("Hit rate", { ...axis, unit: "percent", series });
   }
   if (data.changes.columns.length > 1) figures(card("What each change did"), data.changes);
-  if (data.thresholds.length && data.state !== "Running") {
-    const held = data.thresholds.filter((one) => one.end === "held").length, all = data.thresholds.length;
-    texts(card(held === all ? `All ${all} expectations were met` : `${held} of ${all} expectations were met`, held === all ? "closed" : "open"), data.thresholds.map((one) => {
-      const expected = make("td", one.words || one.why || one.expr);
-      expected.title = `${one.expr} (${one.detail})`;
-      if (one.why && one.words) expected.append(make("div", one.why, "dim"));
-      return [expected, { held: "✓ met", failed: `✗ failed: ${one.detail}`, void: "not judged" }[one.end]];
+  const expected = data.expectations;
+  if (expected.rows.length && data.state !== "Running") {
+    texts(card(expected.title, expected.rows.every((one) => one.end === "held") ? "closed" : "open"), expected.rows.map((one) => {
+      const condition = make("td", tied(one.words)), [word, tone] = { held: ["✓ Met", "good"], failed: ["✗ Failed", "bad"], void: ["Not judged", "warn"] }[one.end];
+      condition.title = one.expr;
+      if (one.why) condition.append(make("div", one.why, "note dim"));
+      return [condition, put(make("td"), make("span", word, tone), make("div", tied(one.result), "note dim"))];
     }));
   }
   if (outcome.examples.length) texts(card("Wrong and outdated values"), outcome.examples.map((one) => [one]));
   const reasons = Object.entries(REASONS).filter(([reason]) => rows.some((row) => row.misses_by_reason[reason]));
-  if (rows.length > 1 && reasons.length) lines("Why reads missed", { ...axis, series: reasons.map(([reason, name]) => ({ name, values: rows.map((row) => row.misses_by_reason[reason]) })) }, "closed");
-  if (!isReplay && seconds.length > 1) {
-    const of = (name, part, times = 1) => ({ name, values: seconds.map((row) => row[part] * times) });
-    const inTime = { ...axis, times: seconds.map((row) => row.t) };
-    lines("Database reads", { ...inTime, unit: "per second", series: [of("Reads", "backend_reads")] }, "closed");
-    if (!outcome.generator.late) lines("Latency", { ...inTime, unit: "seconds", series: [of("Median", "p50_us", 1e-6), of("99 % of the requests", "p99_us", 1e-6)] }, "closed");
+  if (rows.length > 1 && reasons.length) {
+    const series = reasons.map(([reason, name]) => ({ name, values: rows.map((row) => (rateOf(row) === null ? null : row.misses_by_reason[reason] / (row.hits + row.misses))) }));
+    lines("Why reads missed", { ...axis, unit: "percent", series }, "closed");
   }
-  const all = card("All figures of this run", "closed");
-  if (data.changes.columns.length === 1) figures(all, data.changes);
-  figures(all, data.figures, "figures are zero");
+  if (!data.is_replay && rows.length > 1) {
+    lines("Database reads", { ...axis, unit: "per second", series: [{ name: "Reads", values: rows.map((row) => row.backend_reads / row.seconds) }] }, "closed");
+    const of = (name, part) => ({ name, values: rows.map((row) => row[part] / 1e6 || null) });
+    if (!outcome.generator.late) lines("Latency", { ...axis, unit: "seconds", series: [of("Median", "p50_us"), of("99th percentile", "p99_us")] }, "closed");
+  }
+  if (data.changes.columns.length === 1) figures(card("What the change did", "closed"), data.changes);
+  figures(card("All figures of this run", "closed"), data.figures);
   if (outcome.nodes.length) {
     const last = new Map(outcome.nodes.map((row) => [row.node, row]));
     const sum = (node, part) => outcome.nodes.filter((row) => row.node === node).reduce((all, row) => all + (row[part] ?? 0), 0);
-    const table = make("table"), head = ["Server", "Reads", "Items at the end", "Evicted", "Memory", "CPU time"];
+    const table = make("table", null, "figures"), head = ["Server", "Reads", "Items at the end", "Evicted", "Memory", "CPU time"];
     put(table.appendChild(make("tr")), ...head.map((name) => make("th", name)));
-    for (const [node, row] of last) put(table.appendChild(make("tr")), ...[row.up ? node : `${node} (stopped)`, amount(sum(node, "gets")), amount(row.items),
-      amount(sum(node, "evictions")), amount(row.rss_bytes, "bytes"), amount(sum(node, "cpu_seconds"), "seconds")].map((text) => make("td", text)));
+    for (const [node, row] of last) {
+      /* A router has no items of its own. */
+      const counts = [sum(node, "gets"), row.items, sum(node, "evictions")].map((count) => (node === "router" ? "–" : amount(count)));
+      const cells = [row.up ? node : `${node} (stopped)`, ...counts, amount(row.rss_bytes, "bytes"), amount(sum(node, "cpu_seconds") || null, "seconds")];
+      put(table.appendChild(make("tr")), ...cells.map((text) => make("td", text)));
+    }
     card("Servers", "closed").append(put(make("div", null, "scroll"), table));
   }
 }
@@ -121,12 +153,14 @@ function draw(data) {
   document.title = data.title;
   byId("state").textContent = data.state;
   byId("state").className = `state ${data.mood}`;
+  byId("about").textContent = data.title;
   byId("headline").textContent = data.headline;
+  byId("headline").className = data.headline.length > 120 ? "long" : "";
   byId("answers").replaceChildren(...data.answers.map((one) =>
     put(make("section", null, "card"), make("h2", one.question), ...one.parts.map(([run, text]) => { const made = words("p", text); if (run) made.prepend(make("b", `${run}: `)); return made; }))));
   byId("notes").replaceChildren(...data.notes.map((note) => words("p", note)));
   byId("body").replaceChildren();
-  if (data.runs.length > 1) compare(data); else report(data);
+  if (data.compared) compare(data); else report(data);
   put(card("How this was measured", "closed"), ...data.method.map((text) => words("p", text)));
 }
 

@@ -3,19 +3,20 @@
 use serde::Serialize;
 
 use super::answers::{Answer, answers, headline};
-use super::compare::{Comparison, Group};
+use super::compare::{Comparison, Group, noise};
 use super::event::happened;
+use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
 use super::table::Table;
 use super::verdict::Verdict;
-use crate::measure::outcome::{Outcome, ThresholdResult};
+use crate::measure::outcome::{EventSummary, Outcome};
 
 const PAGE: charts::Page<'_> = charts::Page {
     title: "Report",
     style: include_str!("page.css"),
     body: r#"<main>
-<header><span id="state" class="state"></span><h1 id="headline">Waiting for the run to begin…</h1></header>
+<header><span id="state" class="state"></span><span id="about" class="dim"></span><h1 id="headline">Waiting for the run to begin…</h1></header>
 <div id="answers" class="answers"></div>
 <div id="notes"></div>
 <div id="body" class="body"></div>
@@ -24,10 +25,29 @@ const PAGE: charts::Page<'_> = charts::Page {
 };
 
 /// A run and its name in a legend.
-#[derive(Debug, Clone, Copy, Serialize)]
+#[derive(Debug, Serialize)]
 struct Run<'a> {
-    name: &'a str,
+    name: String,
     outcome: &'a Outcome,
+    /// The texts of its events on a chart. `None`: the event has no mark.
+    marks: Vec<Option<String>>,
+}
+
+impl<'a> Run<'a> {
+    fn new(name: String, outcome: &'a Outcome) -> Self {
+        // An event that stops each server in turn is followed by one event per server.
+        let mark = |event: &EventSummary| (event.label != "stop node").then(|| happened(event));
+        let marks = outcome.measured.events.iter().map(mark).collect();
+        Self { name, outcome, marks }
+    }
+}
+
+/// The texts around the table of a comparison.
+#[derive(Debug, Serialize)]
+struct Compared {
+    heading: &'static str,
+    quiet: &'static str,
+    noise: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -39,11 +59,10 @@ struct Data<'a> {
     mood: &'static str,
     answers: Vec<Answer>,
     notes: Vec<String>,
-    /// The texts of the first run's events on a chart.
-    marks: Vec<String>,
     changes: Table,
     figures: Table,
-    thresholds: &'a [ThresholdResult],
+    expectations: Expectations<'a>,
+    compared: Option<Compared>,
     method: Vec<String>,
     /// Charts count in reads instead of seconds.
     is_replay: bool,
@@ -63,13 +82,13 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
         },
         answers: answers(outcome),
         notes: notes(outcome),
-        marks: outcome.measured.events.iter().map(happened).collect(),
         changes: of_changes(outcome),
         figures: of_phases(outcome),
-        thresholds: &outcome.thresholds,
+        expectations: Expectations::of(outcome),
+        compared: None,
         method: method(outcome),
         is_replay: outcome.is_replay(),
-        runs: vec![Run { name: "", outcome }],
+        runs: vec![Run::new(String::new(), outcome)],
     }
 }
 
@@ -85,11 +104,9 @@ pub fn report(outcome: &Outcome) -> String {
 /// There is no group, or one without a run.
 #[must_use]
 pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
-    let runs = groups.iter().map(|group| Run {
-        name: &group.name,
-        outcome: group.runs.first().expect("a group has runs"),
-    });
-    let runs: Vec<Run<'_>> = runs.collect();
+    let runs = groups
+        .iter()
+        .map(|group| Run::new(group.name_of_first_run(), &group.runs[0]));
     PAGE.html(&Data {
         title: comparison.title.clone(),
         headline: comparison.sentence.clone(),
@@ -98,8 +115,13 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         answers: comparison.answers(groups),
         figures: comparison.table(),
         notes: Vec::new(),
-        runs: runs.clone(),
-        ..of_run(runs.first().expect("there is a group").outcome)
+        compared: Some(Compared {
+            heading: comparison.heading(),
+            quiet: comparison.quiet(),
+            noise: noise(groups),
+        }),
+        runs: runs.collect(),
+        ..of_run(&groups[0].runs[0])
     })
 }
 
@@ -122,8 +144,20 @@ pub fn json_so_far(outcome: &Outcome) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::report;
-    use crate::measure::outcome::Outcome;
+    use super::{Run, report};
+    use crate::measure::outcome::{EventSummary, Outcome};
+
+    #[test]
+    fn a_restart_of_each_server_has_one_mark_per_server() {
+        let mut outcome = Outcome::default();
+        outcome.measured.events = Vec::from(["stop node", "stop node node1"].map(|label| EventSummary {
+            action: "stop_node".to_owned(),
+            label: label.to_owned(),
+            ..EventSummary::default()
+        }));
+        let marks = Run::new(String::new(), &outcome).marks;
+        assert_eq!(marks, [None, Some("node1 stopped".to_owned())]);
+    }
 
     #[test]
     fn the_name_of_a_scenario_stays_text() {

@@ -3,7 +3,7 @@
 use super::answers::changes;
 use super::event::happened;
 use super::table::{Cell, Row, Table};
-use crate::measure::metrics::{METRICS, Metric, View};
+use crate::measure::metrics::{METRICS, Metric, View, find};
 use crate::measure::outcome::{EventSummary, Outcome};
 
 /// Estimates that an exact figure replaces in reports.
@@ -16,6 +16,9 @@ const OF_CLOCK: [&str; 4] = [
     "backend.peak",
     "elapsed",
 ];
+
+/// Describe the load, not the cluster, so that their forecast is no news.
+const OF_LOAD: [&str; 4] = ["requests", "gets", "lag.p99", "elapsed"];
 
 /// The value of a metric in reports. `None`: it was not measured, or does not describe the cluster.
 pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
@@ -34,6 +37,16 @@ pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
     } else {
         value
     })
+}
+
+/// The metric that often has the same value as this one. A table leaves this one out where they are equal.
+pub(super) fn twin(metric: &Metric) -> Option<&'static Metric> {
+    match metric.name {
+        "hit_rate.min" => find("minimum"),
+        "misses" => find("backend.reads"),
+        "gets" => find("requests"),
+        _ => None,
+    }
 }
 
 /// The metrics that reports show.
@@ -55,8 +68,10 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
         let cells = changes
             .iter()
             .map(|event| cell(metric, value(event), forecast(event).and_then(value)));
-        let is_quiet = changes.iter().all(|event| value(event).is_none());
-        (!is_quiet).then(|| Row::of(metric, cells.collect(), false))
+        let values: Vec<f64> = changes.iter().filter_map(|event| value(event)).collect();
+        // That a change cost nothing is news.
+        let is_quiet = metric.name != "extra_reads" && values.iter().all(|value| *value == 0.0);
+        (!values.is_empty()).then(|| Row::of(metric, cells.collect(), is_quiet))
     });
     Table {
         rows: rows.collect(),
@@ -78,8 +93,18 @@ pub(super) fn of_phases(outcome: &Outcome) -> Table {
     // One phase is nearly the whole run.
     let names = if names.len() == 2 { &names[..1] } else { &names[..] };
     let rows = shown().filter(|metric| !metric.of_change).filter_map(|metric| {
+        let measured = |metric, phase| value(metric, &View::of(outcome, phase, false)?);
+        let is_same = |twin| {
+            names
+                .iter()
+                .all(|phase| measured(twin, phase) == measured(metric, phase))
+        };
+        if twin(metric).is_some_and(is_same) {
+            return None;
+        }
         let value = |phase: &str, predicted| value(metric, &View::of(outcome, phase, predicted)?);
-        let forecast = |phase: &str| value(phase, true).filter(|_| !metric.of_time && !outcome.simulated);
+        let is_forecast = !metric.of_time && !outcome.simulated && !OF_LOAD.contains(&metric.name);
+        let forecast = |phase: &str| value(phase, true).filter(|_| is_forecast);
         let cells = names
             .iter()
             .map(|phase| cell(metric, value(phase, false), forecast(phase)));
@@ -104,6 +129,7 @@ fn cell(metric: &Metric, measured: Option<f64>, forecast: Option<f64>) -> Cell {
     Cell {
         text: measured,
         note: note.map_or_else(String::new, |note| format!("forecast {note}")),
+        verdict: "",
     }
 }
 
@@ -127,5 +153,19 @@ mod tests {
             ("Hit rate", false)
         );
         assert!(row("stale_reads").is_quiet);
+    }
+
+    #[test]
+    fn misses_are_listed_only_if_they_differ_from_the_database_reads() {
+        for (backend_reads, is_listed) in [(7, false), (5, true)] {
+            let mut outcome = Outcome::default();
+            outcome.measured.run.totals = Totals {
+                misses: 7,
+                backend_reads,
+                ..Totals::default()
+            };
+            let rows = of_phases(&outcome).rows;
+            assert_eq!(rows.iter().any(|row| row.name == "misses"), is_listed);
+        }
     }
 }

@@ -7,9 +7,9 @@ use serde::Serialize;
 use crate::measure::metrics::Metric;
 
 /// Narrowest column of titles in a terminal.
-const TITLE_WIDTH_MIN: usize = 22;
-/// Longest word in the name of a column. The rest of it is in the next line.
-const NAME_WIDTH_MAX: usize = 14;
+const TITLE_WIDTH_MIN: usize = 20;
+/// Longest line of the name of a column. The rest of it is in the next line.
+const NAME_WIDTH_MAX: usize = 20;
 const GAP: &str = "  ";
 const UNITS: [&str; 4] = ["%", "s", "ms", "points"];
 
@@ -35,13 +35,15 @@ pub struct Cell {
     pub text: String,
     /// Stands below or beside it: a forecast, or a difference.
     pub note: String,
+    /// Of a difference: whether it is larger than the noise. Example: "worse".
+    pub verdict: &'static str,
 }
 
 impl Cell {
     pub fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
-            note: String::new(),
+            ..Self::default()
         }
     }
 }
@@ -60,62 +62,91 @@ impl Row {
 }
 
 impl Table {
-    /// The rows that tell something, in lines of at most `width` characters where the columns permit it. The notes of a table with two
-    /// columns, or one, are a column of their own; others stand below their figures.
+    /// The rows that are not quiet, in lines of at most `width` characters. Columns that find no room follow in another table.
     #[must_use]
-    pub fn text(&self, width: usize, note: &str) -> String {
-        let beside = self.columns.len() <= 2;
-        let has_notes = self
-            .rows
-            .iter()
-            .flat_map(|row| &row.cells)
-            .any(|cell| !cell.note.is_empty());
-        let mut lines = vec![(String::new(), self.columns.clone())];
-        for row in self.rows.iter().filter(|row| !row.is_quiet) {
-            let texts = row.cells.iter().map(|cell| cell.text.clone());
-            let notes = row.cells.iter().map(|cell| cell.note.clone());
-            if beside {
-                let note = notes.collect::<Vec<_>>().concat();
-                lines.push((
-                    row.title.clone(),
-                    texts.chain(has_notes.then_some(note)).collect(),
-                ));
-            } else {
-                lines.push((row.title.clone(), texts.collect()));
-                if notes.clone().any(|note| !note.is_empty()) {
-                    lines.push((String::new(), notes.collect()));
-                }
+    pub fn text(&self, width: usize) -> String {
+        let rows: Vec<&Row> = self.rows.iter().filter(|row| !row.is_quiet).collect();
+        let below = || -> Vec<Column> {
+            let columns = self.columns.iter().enumerate();
+            columns.map(|(at, name)| Column::of(name, &rows, at)).collect()
+        };
+        let mut columns = below();
+        if let [_, _] = &columns[..]
+            && rows.iter().any(|row| !row.cells[1].verdict.is_empty())
+        {
+            let notes = columns[1].split_off_notes("difference");
+            columns.push(notes);
+            if TITLE_WIDTH_MIN + taken(&columns) > width {
+                columns = below();
             }
         }
-        if beside && has_notes {
-            lines[0].1.push(note.to_owned());
+        let mut blocks: Vec<Vec<Column>> = Vec::new();
+        for column in columns {
+            match blocks.last_mut() {
+                Some(block) if TITLE_WIDTH_MIN + taken(block) + GAP.len() + column.width() <= width => {
+                    block.push(column)
+                }
+                _ => blocks.push(vec![column]),
+            }
         }
-        aligned(&lines, width)
+        let blocks: Vec<String> = blocks.iter().map(|block| aligned(&rows, block, width)).collect();
+        blocks.join("\n")
     }
 }
 
-/// A wide column of titles, broken between words, and narrow ones of figures. The first line has the names of the columns.
-fn aligned(lines: &[(String, Vec<String>)], width: usize) -> String {
-    let columns = lines.iter().map(|(_, cells)| cells.len()).max().unwrap_or(0);
-    let chars = |text: &str| text.chars().count();
-    let widths = (0..columns).map(|column| {
-        let figures = lines[1..].iter().filter_map(|(_, cells)| cells.get(column));
-        let words = lines[0].1.get(column).map_or("", String::as_str).split(' ');
-        let words = words.map(|word| chars(word).min(NAME_WIDTH_MAX));
-        figures.map(|cell| chars(cell)).chain(words).max().unwrap_or(0)
-    });
-    let widths: Vec<usize> = widths.collect();
-    let figures: usize = widths.iter().map(|width| width + GAP.len()).sum();
-    let longest = lines.iter().map(|(title, _)| chars(title)).max().unwrap_or(0);
-    let titles = longest.min(width.saturating_sub(figures).max(TITLE_WIDTH_MIN));
+/// A column in a terminal. Each cell has the lines of its figure, its note and its verdict.
+struct Column {
+    name: String,
+    cells: Vec<Vec<String>>,
+}
+
+impl Column {
+    fn of(name: &str, rows: &[&Row], at: usize) -> Self {
+        let lines = |row: &&Row| {
+            let Cell { text, note, verdict } = &row.cells[at];
+            let lines = [text.as_str(), note, verdict].into_iter();
+            lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
+        };
+        Self {
+            name: name.to_owned(),
+            cells: rows.iter().map(lines).collect(),
+        }
+    }
+
+    /// Moves all that stands below the figures into a column beside them.
+    fn split_off_notes(&mut self, name: &str) -> Self {
+        let notes = |lines: &mut Vec<String>| vec![lines.split_off(lines.len().min(1)).join(", ")];
+        Self {
+            name: name.to_owned(),
+            cells: self.cells.iter_mut().map(notes).collect(),
+        }
+    }
+
+    fn width(&self) -> usize {
+        let name = wrapped(&self.name, NAME_WIDTH_MAX);
+        let name = name.iter().map(|line| line.chars().count().min(NAME_WIDTH_MAX));
+        let figures = self.cells.iter().flatten().map(|line| line.chars().count());
+        figures.chain(name).max().unwrap_or(0)
+    }
+}
+
+/// Characters that these columns take, with the gaps before them.
+fn taken(columns: &[Column]) -> usize {
+    columns.iter().map(|column| GAP.len() + column.width()).sum()
+}
+
+/// A wide column of titles, broken between words, and narrow ones of figures.
+fn aligned(rows: &[&Row], columns: &[Column], width: usize) -> String {
+    let longest = rows
+        .iter()
+        .map(|row| row.title.chars().count())
+        .max()
+        .unwrap_or(0);
+    let titles = longest.min(width.saturating_sub(taken(columns)));
+    let widths: Vec<usize> = columns.iter().map(Column::width).collect();
     let mut out = String::new();
-    for (title, cells) in lines {
-        let title = wrapped(title, titles);
-        let cells: Vec<Vec<String>> = cells
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| cut(cell, *width))
-            .collect();
+    let mut put = |title: &str, cells: Vec<Vec<String>>| {
+        let title = cut(title, titles);
         let height = cells.iter().map(Vec::len).chain([title.len()]).max().unwrap_or(0);
         for at in 0..height {
             let mut line = format!("{:<titles$}", title.get(at).map_or("", String::as_str));
@@ -124,6 +155,19 @@ fn aligned(lines: &[(String, Vec<String>)], width: usize) -> String {
             }
             let _ = writeln!(out, "{}", line.trim_end());
         }
+    };
+    put(
+        "",
+        columns
+            .iter()
+            .map(|column| cut(&column.name, column.width()))
+            .collect(),
+    );
+    for (at, row) in rows.iter().enumerate() {
+        put(
+            &row.title,
+            columns.iter().map(|column| column.cells[at].clone()).collect(),
+        );
     }
     out
 }
@@ -184,6 +228,7 @@ mod tests {
                 Cell {
                     text: "82.1 % ± 0.1 %".to_owned(),
                     note: "−4.4 points".to_owned(),
+                    verdict: "worse",
                 },
             ],
             is_quiet,
@@ -196,15 +241,12 @@ mod tests {
             ],
             rows: vec![row(long, false), row("Errors", true)],
         };
-        let text = table.text(80, "difference");
+        let text = table.text(80);
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         assert!(
-            text.contains("−4.4 points") && text.contains("difference") && !text.contains("Errors"),
+            text.contains("−4.4 points") && text.contains("worse") && !text.contains("Errors"),
             "{text}"
         );
-        assert!(
-            text.contains("after the change") && !text.contains(long),
-            "{text}"
-        );
+        assert!(text.contains("change") && !text.contains(long), "{text}");
     }
 }
