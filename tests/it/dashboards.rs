@@ -319,6 +319,37 @@ fn no_panel_is_empty_and_no_alert_names_a_metric_that_nobody_tells() {
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
     rules_are_healthy(&prometheus);
+    let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}");
+    assert!(
+        matches!(ages.as_deref(), Ok([age]) if age.abs() < 86_400.0),
+        "the mark of an event is at its time: {ages:?}"
+    );
+}
+
+#[test]
+fn dashboards_have_the_charts_of_the_pages_in_their_order_and_marks() {
+    let page = include_str!("../../crates/charts/src/dashboard.html");
+    let titles = page
+        .split("</h2>")
+        .filter_map(|part| part.rsplit_once("<h2")?.1.split_once('>'));
+    let of_page: Vec<&str> = titles.map(|(_, title)| title).collect();
+    assert_eq!(of_page.len(), 7, "{of_page:?}");
+    for (name, dashboard) in dashboards() {
+        let charts = list(&dashboard, "panels")
+            .iter()
+            .filter(|panel| panel["type"] == "timeseries");
+        let charts: Vec<&str> = charts.filter_map(|panel| panel["title"].as_str()).collect();
+        let expected = match name.as_str() {
+            "loadtest.json" => &["Hit rate", "Why reads missed", "Database reads"],
+            _ => &of_page[..],
+        };
+        assert!(charts.starts_with(expected), "{name}: {charts:?}");
+        let marks = list(&dashboard["annotations"], "list");
+        assert!(
+            marks.iter().any(|mark| mark["expr"].is_string()),
+            "{name} has no marks"
+        );
+    }
 }
 
 #[test]

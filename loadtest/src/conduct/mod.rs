@@ -112,6 +112,9 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     let simulated = beside(scenario, &prepared, Vec::new()).await?;
     let world = Real::begin(scenario, &prepared, stage).await?;
     let mut run = Run::new(scenario, &prepared, world);
+    run.started_unix_seconds = clock::unix_now()
+        .saturating_sub(Duration::from_nanos(run.world.now()))
+        .as_secs();
     let unpredictable = match simulated {
         Ok((outcome, curves)) => {
             run.predict(Arc::new(curves), outcome.measured);

@@ -45,6 +45,8 @@ pub(super) struct Run<'a, W> {
     pub(super) random: Random,
     pub(super) predicted: Option<Figures>,
     pub(super) phase: String,
+    /// Unix time of the world's time 0, while the run goes on. Dashboards add the times of events to it.
+    pub(super) started_unix_seconds: u64,
     probes: Vec<Probe>,
     /// Time and requests issued when the phase began.
     phase_started: (Nanos, u64),
@@ -65,6 +67,7 @@ impl<'a, W: World> Run<'a, W> {
             random: stream(scenario.seed, "events", 0),
             predicted: None,
             phase: String::new(),
+            started_unix_seconds: 0,
             probes: Vec::new(),
             phase_started: (0, 0),
             done: 0.0,
@@ -274,6 +277,7 @@ impl<'a, W: World> Run<'a, W> {
         outcome.series = core.recorder.series().to_vec();
         outcome.windows = core.recorder.windows();
         outcome.interrupted = self.interrupted;
+        outcome.started_unix_seconds = self.started_unix_seconds;
         outcome.elapsed_seconds = self.world.now() as f64 / 1e9;
         outcome.examples.clone_from(&core.examples);
         outcome.probes.clone_from(&self.probes);
@@ -330,8 +334,12 @@ fn late(run: &Span) -> Option<String> {
             dropped * 100.0
         ));
     }
-    (run.lag.p99_us > LAG_P99_MAX_US)
-        .then(|| format!("requests were sent {} ms late (p99)", run.lag.p99_us / 1000))
+    (run.lag.p99_us > LAG_P99_MAX_US).then(|| {
+        format!(
+            "1 % of the requests were sent at least {} ms late",
+            run.lag.p99_us / 1000
+        )
+    })
 }
 
 /// The same of a search, which ends where something is too slow: the lowest rate that did not hold failed by the generator itself if that

@@ -3,6 +3,7 @@
 use std::fmt::{Display, Write as _};
 
 use crate::measure::outcome::Outcome;
+use crate::report::happened;
 
 struct Page(String);
 
@@ -186,10 +187,12 @@ fn cluster(page: &mut Page, outcome: &Outcome) {
             .split(' ')
             .find(|word| word.starts_with("node") && word.len() > 4)
             .unwrap_or_default();
+        let text = happened(event);
         let labels = [
             ("action", event.action.as_str()),
             ("node", node),
             ("event", &event.label),
+            ("text", &text),
         ];
         page.sample(
             name,
