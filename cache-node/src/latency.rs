@@ -9,8 +9,18 @@ use protocol::binary::{MAGIC, Operation};
 
 use crate::counters::Counter;
 
-/// Batches of requests for each one whose first request is timed.
-pub(crate) const SAMPLE_BATCHES: u16 = 512;
+/// Batches of requests for each one whose first request is timed, at most.
+const SAMPLE_BATCHES_MAX: u16 = 512;
+/// A thread with little to do times a request about this often. Otherwise its chart would have gaps.
+const SAMPLE_GAP: Duration = Duration::from_millis(100);
+
+/// How many batches to wait for the next sample, if the last `batches` took that long.
+pub(crate) fn batches_until_sample(batches: u16, took: Duration) -> u16 {
+    let in_a_gap = u128::from(batches) * SAMPLE_GAP.as_micros() / took.as_micros().max(1);
+    u16::try_from(in_a_gap)
+        .unwrap_or(u16::MAX)
+        .clamp(1, SAMPLE_BATCHES_MAX)
+}
 
 /// Buckets double from [`FIRST_NANOS`]: the last but one ends at 0.5 s.
 const BUCKETS: usize = 22;
@@ -147,7 +157,21 @@ pub(crate) fn write<'l>(threads: impl Iterator<Item = &'l Latency> + Clone, page
 
 #[cfg(test)]
 mod tests {
-    use super::{Exposition, Kind, Latency, quantile, sampled, write};
+    use super::{Exposition, Kind, Latency, batches_until_sample, quantile, sampled, write};
+
+    #[test]
+    fn a_quiet_thread_times_every_batch_and_a_busy_one_few() {
+        let ms = std::time::Duration::from_millis;
+        for (batches, took, next) in [
+            (1, ms(1000), 1),
+            (512, ms(60_000), 1),
+            (512, ms(1000), 51),
+            (1, ms(0), 512),
+            (512, ms(5), 512),
+        ] {
+            assert_eq!(batches_until_sample(batches, took), next, "{batches} in {took:?}");
+        }
+    }
     use std::time::Duration;
 
     #[test]

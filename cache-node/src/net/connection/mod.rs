@@ -20,7 +20,7 @@ use crate::clock::Stopwatch;
 use crate::counters::Counters;
 use crate::execute::Context;
 use crate::fetches::Fetches;
-use crate::latency::{Kind, Latency, SAMPLE_BATCHES};
+use crate::latency::{Kind, Latency, batches_until_sample};
 use crate::node::Node;
 use crate::session::stream::{ReplyStream, StreamProgress, StreamRequest};
 use crate::session::{Next, REPLIES_HIGH_BYTES, ServeOutcome, Session};
@@ -295,9 +295,11 @@ impl<S: Socket> Connection<'_, S> {
     /// Executes and times one request; those behind it have their turn afterwards.
     #[cold]
     fn serve_timed(&mut self, scratch: &mut Buffers) -> ServeOutcome {
-        scratch.until_sample = SAMPLE_BATCHES;
+        let (batches, since) = scratch.last_sample;
+        scratch.until_sample = batches_until_sample(batches, since.elapsed());
         let kind = Kind::of(scratch.pending().pending());
         let watch = Stopwatch::start();
+        scratch.last_sample = (scratch.until_sample, watch);
         let served = self.serve_up_to(1, scratch);
         if served.requests == 1 {
             self.latency.note(kind, watch.elapsed());
@@ -477,6 +479,8 @@ struct Buffers {
     rng: SmallRng,
     /// Batches until one is timed.
     until_sample: u16,
+    /// What that was set to at the last sample, and the time since.
+    last_sample: (u16, Stopwatch),
 }
 
 thread_local! {
@@ -495,7 +499,8 @@ impl Buffers {
                 output: BytesMut::with_capacity(READ_BYTES),
                 kept: Kept::default(),
                 rng: SmallRng::from_rng(&mut rand::rng()),
-                until_sample: SAMPLE_BATCHES,
+                until_sample: 1,
+                last_sample: (1, Stopwatch::start()),
             })
         })
     }
