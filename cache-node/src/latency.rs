@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_quiet_thread_times_every_batch_and_a_busy_one_few() {
-        let ms = std::time::Duration::from_millis;
+        let ms = Duration::from_millis;
         for (batches, took, next) in [
             (1, ms(1000), 1),
             (512, ms(60_000), 1),
