@@ -1,11 +1,14 @@
 //! What the memory holds: sizes, times to live and prefixes, from a sample of the items.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 
 use serde::Serialize;
+use service::charts::dashboard;
 
 use crate::node::Node;
 use crate::prefixes::group;
+use crate::reuse::Forecast;
 use crate::store::{ScanCursor, Seconds};
 
 /// Items that are looked at. The share of a prefix is then right to a percent.
@@ -24,32 +27,69 @@ const TIMES: [u64; 6] = [60, 600, 3600, 86_400, 604_800, u64::MAX];
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Class {
     /// Its largest value; none: there is no limit.
-    up_to: Option<u64>,
+    pub up_to: Option<u64>,
     /// Its share of the items.
-    items: f64,
+    pub items: f64,
     /// Its share of the memory.
-    memory: f64,
+    pub memory: f64,
 }
 
 /// Items whose keys begin alike.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct PrefixShare {
     /// None: all other keys.
-    prefix: Option<String>,
-    items: f64,
-    memory: f64,
+    pub prefix: Option<String>,
+    pub items: f64,
+    pub memory: f64,
     /// The share of its items that was never read.
-    unread: f64,
+    pub unread: f64,
 }
 
 /// Shares of what was looked at.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Contents {
-    sizes: Vec<Class>,
+    pub sizes: Vec<Class>,
     /// Time that is left. The last class has no limit: items that never expire are in `never_expire`.
-    times_left: Vec<Class>,
-    never_expire: Class,
-    prefixes: Vec<PrefixShare>,
+    pub times_left: Vec<Class>,
+    pub never_expire: Class,
+    pub prefixes: Vec<PrefixShare>,
+}
+
+/// What the page and the metrics show of the memory.
+#[derive(Debug)]
+pub(crate) struct MemoryReport {
+    pub contents: Contents,
+    /// Evicted items by the time for which they had not been used, and the median of that time in seconds.
+    pub evicted_after: Vec<Class>,
+    pub evicted_after_seconds: Option<u64>,
+    pub limit_bytes: u64,
+    /// Less memory, this much, more, and twice as much.
+    pub limits_bytes: Vec<u64>,
+    /// What each of those would change, once enough requests have been seen.
+    pub forecast: Option<Forecast>,
+}
+
+impl MemoryReport {
+    /// `ages` are those of evicted items, in seconds.
+    pub(crate) fn of(node: &Node, mut ages: Vec<u64>) -> Self {
+        let limit_bytes = node.memory_limit_bytes.load(Ordering::Relaxed).max(1);
+        let mut limits_bytes = dashboard::memory_limits(limit_bytes).to_vec();
+        limits_bytes.dedup();
+        #[expect(clippy::cast_precision_loss, reason = "a ratio")]
+        let factors: Vec<f64> = limits_bytes
+            .iter()
+            .map(|other| *other as f64 / limit_bytes as f64)
+            .collect();
+        ages.sort_unstable();
+        Self {
+            contents: look(node),
+            evicted_after_seconds: ages.get(ages.len() / 2).copied(),
+            evicted_after: classes_of_times(ages.into_iter()),
+            limit_bytes,
+            limits_bytes,
+            forecast: node.forecast(&factors),
+        }
+    }
 }
 
 /// One item.
@@ -66,7 +106,7 @@ fn share(part: u64, whole: u64) -> f64 {
 }
 
 /// Looks at the first items of the store. Their place comes from the hash of the key, so they are a fair sample.
-pub(crate) fn look(node: &Node) -> Contents {
+fn look(node: &Node) -> Contents {
     let now: Seconds = node.store.seconds(node.now());
     let (mut samples, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
     while let Some(at) = cursor.filter(|_| samples.len() < ITEMS_MAX) {
@@ -158,7 +198,7 @@ fn prefixes(samples: &[Sample], all_bytes: u64) -> Vec<PrefixShare> {
 }
 
 /// Shares of the evicted items by the time for which they had not been used.
-pub(crate) fn classes_of_times(seconds: impl Iterator<Item = u64>) -> Vec<Class> {
+fn classes_of_times(seconds: impl Iterator<Item = u64>) -> Vec<Class> {
     let mut counts = [0; TIMES.len()];
     for time in seconds {
         let class = TIMES.iter().position(|end| time <= *end);

@@ -30,6 +30,7 @@ mod interleavings;
 mod node;
 
 mod contents;
+
 mod execute;
 mod metrics;
 mod recorder;

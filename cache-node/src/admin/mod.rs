@@ -13,17 +13,21 @@ use axum::routing::get;
 use parking_lot::Mutex;
 use service::admin::{self, Access, pages};
 
+use crate::contents::MemoryReport;
 use crate::metrics;
 use crate::node::Node;
 use crate::recorder::Recorder;
+
+/// A report, and when it was made.
+type Dated = (u64, Arc<MemoryReport>);
 
 /// What the answers are made from.
 #[derive(Clone)]
 struct Admin {
     node: Arc<Node>,
     recorder: Arc<Recorder>,
-    /// The last answer about the contents of the memory, and when it was made: several viewers cost no more than one.
-    contents: Arc<Mutex<Option<(u64, serde_json::Value)>>>,
+    /// The last answer about the contents of the memory: several viewers cost no more than one.
+    contents: Arc<Mutex<Option<Dated>>>,
 }
 
 /// Serves until dropped.
@@ -46,11 +50,17 @@ pub(crate) async fn serve(
         )
         .route(
             "/contents",
-            get(async |State(admin): State<Admin>| pages::json(StatusCode::OK, &admin.contents())),
+            get(async |State(admin): State<Admin>| {
+                pages::json(StatusCode::OK, &page::contents(&admin.contents()))
+            }),
         )
         .route(
             "/metrics",
-            get(async |State(admin): State<Admin>| metrics::exposition(&admin.node)),
+            get(async |State(admin): State<Admin>| {
+                let mut page = metrics::exposition(&admin.node);
+                metrics::memory::write(&mut page, &admin.contents());
+                page
+            }),
         )
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(readiness))
@@ -74,14 +84,14 @@ async fn readiness(State(admin): State<Admin>) -> impl IntoResponse {
 const CONTENTS_SECONDS: u64 = 5;
 
 impl Admin {
-    fn contents(&self) -> serde_json::Value {
+    fn contents(&self) -> Arc<MemoryReport> {
         let (now, mut kept) = (self.node.now().0, self.contents.lock());
         match &*kept {
-            Some((at, contents)) if now < at + CONTENTS_SECONDS => contents.clone(),
+            Some((at, contents)) if now < at + CONTENTS_SECONDS => Arc::clone(contents),
             _ => {
                 let ages: Vec<u64> = self.recorder.read().ages.iter().copied().collect();
-                let contents = page::contents(&self.node, &ages);
-                *kept = Some((now, contents.clone()));
+                let contents = Arc::new(MemoryReport::of(&self.node, ages));
+                *kept = Some((now, Arc::clone(&contents)));
                 contents
             }
         }

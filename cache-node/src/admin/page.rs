@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 use service::charts::{Page, dashboard};
 
-use crate::contents;
+use crate::contents::MemoryReport;
 use crate::node::Node;
 
 /// The whole page.
@@ -48,34 +48,23 @@ pub(super) fn status(node: &Node) -> Value {
 }
 
 /// What the memory holds, and what another amount of it would change.
-pub(super) fn contents(node: &Node, ages: &[u64]) -> Value {
-    let limit = node.memory_limit_bytes.load(Ordering::Relaxed).max(1);
-    let mut limits = dashboard::memory_limits(limit).to_vec();
-    limits.dedup();
-    #[expect(clippy::cast_precision_loss, reason = "a ratio")]
-    let factors: Vec<f64> = limits.iter().map(|other| *other as f64 / limit as f64).collect();
-    let forecast = node.forecast(&factors).map(|forecast| {
+pub(super) fn contents(report: &MemoryReport) -> Value {
+    let forecast = report.forecast.as_ref().map(|forecast| {
         let prefixes = forecast.prefixes.iter().map(|(prefix, misses)| {
             json!({"prefix": prefix.escape_ascii().to_string(), "misses_per_second": misses})
         });
         json!({
-            "limits_bytes": limits,
+            "limits_bytes": report.limits_bytes,
             "hit_rates": forecast.hit_rates,
             "misses_per_second": forecast.misses,
             "prefixes": prefixes.collect::<Vec<_>>(),
         })
     });
     json!({
-        "contents": contents::look(node),
-        "evicted_after": contents::classes_of_times(ages.iter().copied()),
-        "evicted_after_seconds": median(ages),
-        "memory_limit_bytes": limit,
+        "contents": report.contents,
+        "evicted_after": report.evicted_after,
+        "evicted_after_seconds": report.evicted_after_seconds,
+        "memory_limit_bytes": report.limit_bytes,
         "forecast": forecast,
     })
-}
-
-fn median(ages: &[u64]) -> Option<u64> {
-    let mut sorted = ages.to_vec();
-    sorted.sort_unstable();
-    sorted.get(sorted.len() / 2).copied()
 }

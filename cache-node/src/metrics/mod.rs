@@ -3,6 +3,7 @@
 
 mod exporter;
 mod gossip;
+pub(crate) mod memory;
 mod own;
 
 use std::time::Duration;
