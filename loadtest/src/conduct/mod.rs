@@ -29,9 +29,9 @@ use self::world::World as _;
 use crate::clock;
 use crate::cluster::{Cluster, ClusterError};
 use crate::drive::shell::ConnectError;
-use crate::measure::outcome::{Outcome, SCHEMA_VERSION};
+use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
 use crate::measure::recorder::Curves;
-use crate::scenario::{Mode, Scenario};
+use crate::scenario::{Mode, OnError, RouterSpec, Routers, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::trace::TraceError;
 
@@ -139,6 +139,11 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     outcome.started_unix_seconds = started_unix;
     outcome.unpredictable = unpredictable;
     run.world.end(outcome.interrupted).await;
+    if outcome.measured.metastable {
+        let (scenario, prepared) = (scenario.clone(), prepared.clone());
+        let simulation = tokio::task::spawn_blocking(move || protected(scenario, &prepared));
+        outcome.protected = simulation.await.map_err(|_panicked| RunError::Helper)?;
+    }
     outcome.elapsed_seconds = began.elapsed().as_secs_f64();
     Ok(outcome)
 }
@@ -162,9 +167,25 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
     let began = clock::now();
     simulated(scenario, prepared, Vec::new()).map(|(mut outcome, _)| {
         outcome.simulated = true;
+        if outcome.measured.metastable {
+            outcome.protected = protected(scenario.clone(), prepared);
+        }
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })
+}
+
+/// The simulation of a scenario with routers that refuse misses beyond their limit, and clients that give up then.
+fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
+    let mut routers = match scenario.cluster.router.take() {
+        Some(RouterSpec::Started(routers)) => routers,
+        Some(RouterSpec::Running(_)) | None => Routers::default(),
+    };
+    routers.args.push("--protect-database=error".to_owned());
+    scenario.cluster.router = Some(RouterSpec::Started(routers));
+    scenario.workload.on_error = OnError::Fail;
+    let (outcome, _) = simulated(&scenario, prepared, Vec::new()).ok()?;
+    Some(outcome.measured)
 }
 
 /// What a simulation has to say, or why there is none.

@@ -308,6 +308,7 @@ impl<'a, W: World> Run<'a, W> {
                 self.fired.last(),
                 core.backend_capacity(),
             ),
+            miss_limit: None,
             run,
             phases,
         };

@@ -66,6 +66,8 @@ struct Servers {
     last_cas: u64,
     /// The limit for misses of each router, if they have one. Each key has its router.
     gates: Vec<Gate<Ticket>>,
+    /// The sum of these limits at each tick in which one of them was reached.
+    limits: Vec<u64>,
     answers: Vec<(Ticket, Answer)>,
 }
 
@@ -117,6 +119,7 @@ impl Simulated {
             leases: AHashMap::new(),
             last_cas: 0,
             gates: gates(spec.router.as_ref()),
+            limits: Vec::new(),
             answers: Vec::new(),
         };
         Ok(Self {
@@ -143,7 +146,7 @@ fn gates(routers: Option<&RouterSpec>) -> Vec<Gate<Ticket>> {
         return Vec::new();
     };
     let said = routers.args.join(" ").replace('=', " ");
-    let refuses = match said.split("--protect-database ").nth(1) {
+    let refuses = match said.rsplit_once("--protect-database ").map(|(_, reply)| reply) {
         Some(reply) if reply.starts_with("error") => true,
         Some(reply) if reply.starts_with("miss") => false,
         _ => return Vec::new(),
@@ -411,6 +414,10 @@ impl World for Simulated {
     async fn wait(&mut self, until: Nanos) {
         let core = self.core.get_mut();
         let until = until.min(self.now.get() + nanos(TICK));
+        if self.servers.gates.iter().any(Gate::is_full) {
+            let limits = self.servers.gates.iter().filter_map(|gate| gate.figures().limit);
+            self.servers.limits.push(limits.sum::<usize>() as u64);
+        }
         // Who is away may have a stand-in meanwhile.
         self.servers.owners = Arc::clone(&core.map().owners);
         loop {
@@ -556,7 +563,11 @@ impl World for Simulated {
 
     async fn last_look(&mut self) {}
 
-    fn complete(&self, _outcome: &mut Outcome) {}
+    fn complete(&self, outcome: &mut Outcome) {
+        let mut limits = self.servers.limits.clone();
+        limits.sort_unstable();
+        outcome.measured.miss_limit = limits.get(limits.len() / 2).copied();
+    }
 }
 
 #[cfg(test)]
@@ -596,6 +607,35 @@ mod tests {
         }
         let (before, after) = after_a_flush(545, "[]");
         assert!(before > 0.85 && after < 0.5, "{before} and {after}");
+    }
+
+    #[test]
+    fn a_run_that_stays_cold_says_whether_a_limit_would_help() {
+        for (args, capacity, recovers) in [
+            ("[]", 300, true),
+            (r#"["--protect-database", "miss"]"#, 300, true),
+            ("[]", 30, false),
+        ] {
+            let overrides = Overrides {
+                set: vec![
+                    format!("cluster.router.args={args}"),
+                    format!("event.0.capacity={capacity}"),
+                ],
+                no_thresholds: true,
+                ..Overrides::default()
+            };
+            let scenario = load("builtin:metastable", &overrides).unwrap();
+            let outcome = crate::conduct::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
+            let protected = outcome
+                .protected
+                .as_ref()
+                .filter(|protected| !protected.metastable);
+            assert_eq!(
+                protected.is_some_and(|protected| protected.miss_limit.is_some()),
+                recovers,
+                "{args}, {capacity}"
+            );
+        }
     }
 
     /// Misses of each second from the one in which a node is stopped for a second, and takes `returns` longer to come back with its memory.

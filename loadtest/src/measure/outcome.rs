@@ -35,6 +35,8 @@ pub struct Outcome {
     pub measured: Figures,
     /// The same run, simulated beforehand.
     pub predicted: Option<Figures>,
+    /// If the overload outlived its cause: the same run, simulated with routers that refuse misses beyond their limit.
+    pub protected: Option<Figures>,
     /// Why nothing was predicted.
     pub unpredictable: Option<String>,
     /// One row per second (the last may be shorter), and one per window of equal numbers of gets.
@@ -69,6 +71,8 @@ pub struct Figures {
     pub events: Vec<EventSummary>,
     /// The overload outlived its cause.
     pub metastable: bool,
+    /// Of a simulation: the misses that all routers gave out at a time while clients had to wait for them, as a median.
+    pub miss_limit: Option<u64>,
 }
 
 /// The whole run, or a phase of it.

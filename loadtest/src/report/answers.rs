@@ -219,6 +219,18 @@ fn long(outcome: &Outcome, after: Recovery) -> Option<String> {
 }
 
 fn database(outcome: &Outcome) -> String {
+    let simulated = outcome.predicted.as_ref().unwrap_or(&outcome.measured);
+    match simulated.miss_limit.filter(|_| !simulated.metastable) {
+        Some(limit) => format!(
+            "{} In the simulation, the routers limit the misses to about {} at a time.",
+            extra_reads(outcome),
+            count(limit)
+        ),
+        None => extra_reads(outcome),
+    }
+}
+
+fn extra_reads(outcome: &Outcome) -> String {
     let Some(event) = costliest(outcome) else {
         let reads = count(outcome.measured.run.totals.backend_reads);
         return format!(
@@ -298,12 +310,31 @@ fn advice(outcome: &Outcome) -> String {
     }
 }
 
+/// What helps a cache that stays cold, because its database stays overloaded.
+fn protection(outcome: &Outcome) -> String {
+    const CAUSE: &str =
+        "The database stayed overloaded after the cause was gone, so the cache could not fill again.";
+    const PROTECT: &str = "Start the routers with `--protect-database error`. Clients must not read the database after that error.";
+    match outcome
+        .protected
+        .as_ref()
+        .map(|run| (run.metastable, run.miss_limit))
+    {
+        Some((true, _)) => format!(
+            "Give the database more capacity, or reduce the load. {CAUSE} In a simulation, `--protect-database error` is not enough."
+        ),
+        Some((false, Some(limit))) => format!(
+            "{PROTECT} {CAUSE} In a simulation, the cache becomes warm again with a limit of about {} misses at a time.",
+            count(limit)
+        ),
+        Some((false, None)) | None => format!("{PROTECT} {CAUSE}"),
+    }
+}
+
 /// How the database gets fewer requests, if the run shows a way.
 fn improvement(outcome: &Outcome) -> Option<String> {
     if outcome.measured.metastable {
-        return Some("Protect the database: start the routers with `--protect-database miss`. The database stayed overloaded after the cause was \
-                gone, so the cache could not fill again. Without routers, reduce the load until the hit rate is back."
-            .to_owned());
+        return Some(protection(outcome));
     }
     let Some(event) = costliest(outcome) else {
         return without_change(outcome);
