@@ -2,8 +2,8 @@
 
 use std::fmt::{Display, Write as _};
 
+use crate::measure::event::happened;
 use crate::measure::outcome::Outcome;
-use crate::report::happened;
 
 struct Page(String);
 

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use super::event::happened;
 use super::table::wrapped;
 use super::verdict::Verdict;
+use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, ThresholdEnd, ratio};
 use crate::number::{count, percent, seconds, three_digits, whole};
 

@@ -5,7 +5,6 @@ mod artefacts;
 mod card;
 mod ci;
 pub mod compare;
-mod event;
 mod expectations;
 pub mod kept;
 mod notes;
@@ -16,5 +15,4 @@ mod verdict;
 
 pub use self::artefacts::{ArtefactError, Artefacts, read, write};
 pub use self::card::text as end_card;
-pub use self::event::happened;
 pub use self::verdict::Verdict;

@@ -4,12 +4,12 @@ use serde::Serialize;
 
 use super::answers::{Answer, answers, headline};
 use super::compare::{Comparison, Group, noise};
-use super::event::happened;
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
 use super::table::Table;
 use super::verdict::Verdict;
+use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome};
 
 const PAGE: charts::Page<'_> = charts::Page {

@@ -1,8 +1,8 @@
 //! The figures of one run as tables: what each change did, and the whole run beside its phases.
 
 use super::answers::changes;
-use super::event::happened;
 use super::table::{Cell, Row, Table};
+use crate::measure::event::happened;
 use crate::measure::metrics::{METRICS, Metric, View, find};
 use crate::measure::outcome::{EventSummary, Outcome};
 

@@ -1,6 +1,6 @@
 //! What happened in an event, as half a sentence: "node5 joined". It stands behind "when", and beside its mark on a chart.
 
-use crate::measure::outcome::EventSummary;
+use super::outcome::EventSummary;
 
 #[must_use]
 pub fn happened(event: &EventSummary) -> String {
