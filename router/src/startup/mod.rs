@@ -80,7 +80,7 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 
 /// Starts everything; clients are accepted when this returns.
 pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, StartError> {
-    sockets::raise_file_limit(&mut options);
+    let warn_of_file_limit = sockets::raise_file_limit(&mut options);
     options.notes.iter().for_each(|note| info!("{note}"));
     let threads = workers::count(&options);
     let nodes = embedded_nodes(&options)?;
@@ -154,6 +154,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         config_poll: (!options.disable_reload_configs).then_some(options.config_poll),
     };
     let background = start_background(background, &vital)?;
+    warn_of_file_limit();
     let servers = config.servers().count();
     info!(addr = %sockets.addr, threads, servers, "router started");
     Ok(Running {

@@ -21,18 +21,21 @@ fn clients_max(asked: usize, files: u64) -> usize {
 }
 
 /// Asks the system for as many open files as there may be clients and servers, and allows fewer clients if the limit is
-/// too low.
-pub(super) fn raise_file_limit(options: &mut Options) {
+/// too low. Returns the warning about that: it must not stand in front of an error that ends the start.
+pub(super) fn raise_file_limit(options: &mut Options) -> impl FnOnce() + use<> {
     let asked = options.conn_limit;
     let files = service::raise_open_files((asked as u64).div_ceil(3) * 4 + OTHER_FILES);
-    options.conn_limit = clients_max(asked, files);
-    if options.conn_limit < asked {
-        warn!(
-            asked,
-            clients = options.conn_limit,
-            files,
-            "the limit of open files allows fewer clients than --conn-limit: raise it with `ulimit -n` or LimitNOFILE"
-        );
+    let clients = clients_max(asked, files);
+    options.conn_limit = clients;
+    move || {
+        if clients < asked {
+            warn!(
+                asked,
+                clients,
+                files,
+                "the limit of open files allows fewer clients than --conn-limit: raise it with `ulimit -n` or LimitNOFILE"
+            );
+        }
     }
 }
 
