@@ -126,20 +126,27 @@ fn the_limit_outlives_a_long_outage_of_the_database() {
 
 #[test]
 fn beyond_the_limit_clients_get_what_the_operator_chose() {
-    for (reply, refuses) in [("error", true), ("miss", false)] {
+    for (reply, refuses, ask, miss) in [
+        ("error", true, "get KEY", "END"),
+        ("error", true, "gat 100 KEY", "END"),
+        ("error", true, "mg KEY v", "EN"),
+        ("miss", false, "get KEY", "END"),
+    ] {
         let cluster = Cluster::start(reply);
         cluster.teach();
         // They store nothing, and the router gives out a few misses per response time: far fewer than these in 200 ms.
         let mut client = cluster.client();
-        let all: String = (0..2000).map(|key| format!("get missing{key}\r\n")).collect();
+        let all: String = (0..2000)
+            .map(|key| ask.replace("KEY", &format!("missing{key}")) + "\r\n")
+            .collect();
         client.send(all);
         let replies: Vec<String> = (0..2000).map(|_| client.read_line()).collect();
-        assert!(replies[0].starts_with("END"), "{reply}: {:?}", replies[0]);
+        assert!(replies[0].starts_with(miss), "{reply}: {:?}", replies[0]);
         let refused = replies
             .iter()
             .filter(|line| line.starts_with("SERVER_ERROR the database"))
             .count();
-        assert_eq!(refused > 0, refuses, "{reply}: {refused} refused");
+        assert_eq!(refused > 0, refuses, "{reply}, {ask}: {refused} refused");
     }
 }
 

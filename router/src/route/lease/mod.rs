@@ -226,7 +226,8 @@ impl LeaseRoute {
         cx: TaskContext,
     ) -> Reply {
         let lacking = Lacking::Unanswered(self.guard.hash(&request.key));
-        let Some(wait) = self.ask_guard(lacking, &[&request.key], cx.client_in_turn) else {
+        // These replies come at once, so a client that pipelines cannot be told from one that has finished its last read.
+        let Some(wait) = self.ask_guard(lacking, &[&request.key], None) else {
             return failure;
         };
         match self.decided(&wait, &cx).await {
