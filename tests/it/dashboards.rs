@@ -15,6 +15,7 @@ use std::{
 
 use serde_json::Value;
 use tests::{
+    client::Client,
     cluster::{Cluster, Layout},
     eventually,
     process::{Process, Program},
@@ -128,6 +129,20 @@ text = "look here"
         child,
         metrics: address.unwrap_or_else(|| panic!("{told:?}")),
         _scratch: scratch,
+    }
+}
+
+/// A node estimates what other memory would change only when it has seen many gets.
+fn reread_many_keys(node: &Process) {
+    let mut client = Client::connect(node.addr());
+    for batch in 0..400 {
+        let keys = (0..500).map(|key| format!("many:{}", batch % 100 * 500 + key));
+        let request = |key| match batch < 100 {
+            true => format!("ms {key} 1 q\r\nx\r\n"),
+            false => format!("mg {key} q\r\n"),
+        };
+        client.send(keys.map(request).collect::<String>() + "mn\r\n");
+        while !client.read_line().starts_with("MN") {}
     }
 }
 
@@ -306,6 +321,7 @@ fn no_panel_is_empty_and_no_alert_names_a_metric_that_nobody_tells() {
         ),
         ("loadtest", vec![load.metrics]),
     ];
+    reread_many_keys(&cluster.servers[0]);
     let prometheus = Prometheus::start(&targets).unwrap_or_else(|error| panic!("{error}"));
     let mut asked = Vec::new();
     for (name, dashboard) in dashboards() {
