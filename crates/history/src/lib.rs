@@ -9,13 +9,13 @@
 //!
 //! A history takes less than 1 MiB, whatever it is given. It has no clock: callers pass the Unix time.
 
-mod alerts;
 mod file;
 mod marks;
 mod point;
 
 mod series;
 
+mod alerts;
 mod image;
 mod view;
 
