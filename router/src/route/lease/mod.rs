@@ -190,11 +190,14 @@ impl LeaseRoute {
     }
 
     fn ask_guard(&self, lacking: Lacking<'_>, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
-        let level = || {
-            let levels = keys
-                .iter()
-                .map(|key| self.limit.level(key, self.worker.hot_keys.share(key)));
-            levels.max().unwrap_or(0)
+        let level = || match lacking {
+            Lacking::Missing(_) => {
+                let levels = keys
+                    .iter()
+                    .map(|key| self.limit.level(key, self.worker.hot_keys.share(key)));
+                levels.max().unwrap_or(0)
+            }
+            Lacking::Unanswered(_) => self.limit.level_without_server(keys[0]),
         };
         self.guard
             .missed(self.worker.unix_us(), lacking, self.client(client), level)

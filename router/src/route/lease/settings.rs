@@ -83,6 +83,11 @@ impl MissLimit {
         }
     }
 
+    /// The level of a read whose value cannot be stored. It fills nothing, so it comes after all reads of equal importance that do.
+    pub(super) fn level_without_server(&self, key: &[u8]) -> usize {
+        self.level(key, 0.0).saturating_sub(1)
+    }
+
     /// Which of the clients that wait is served first.
     pub(super) fn level(&self, key: &[u8], share: f64) -> usize {
         let matching = self
@@ -92,5 +97,25 @@ impl MissLimit {
         let longest = matching.max_by_key(|(start, _)| start.len());
         let importance = longest.map_or(Importance::Normal, |(_, importance)| *importance);
         3 * importance as usize + usize::from(share > POPULAR) + usize::from(share > VERY_POPULAR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Importance, MissLimit};
+
+    #[test]
+    fn importance_counts_first_then_popularity_and_reads_that_fill_nothing_come_last() {
+        let limit = MissLimit {
+            priorities: [("session:".to_owned(), Importance::High)].into(),
+            ..MissLimit::default()
+        };
+        let levels = [
+            limit.level_without_server(b"page"),
+            limit.level(b"page", 0.0),
+            limit.level(b"page", 0.5),
+            limit.level(b"session:1", 0.0),
+        ];
+        assert!(levels.is_sorted_by(|first, next| first < next), "{levels:?}");
     }
 }
