@@ -311,6 +311,7 @@ fn a_large_fleet_changes_servers_in_time_and_waits_for_nobody_for_ever() {
     let [change, with_one_lost] = times(size());
     println!("{change:?}, and {with_one_lost:?} with a router that stands still");
     assert!(change < Duration::from_secs(10), "{change:?}");
-    let most = LOST_ROUTER_AFTER + SESSION_TTL + Duration::from_secs(10);
-    assert!(with_one_lost < most, "{with_one_lost:?}");
+    // As the manual says: its session has to end, a fence is withdrawn and rests, and all servers are cleaned once more.
+    let delay_max = LOST_ROUTER_AFTER + Duration::from_secs(15);
+    assert!(with_one_lost < change + delay_max, "{with_one_lost:?}");
 }
