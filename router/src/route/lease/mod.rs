@@ -58,6 +58,7 @@ const WAIT_LOOKS: u32 = 8;
 const AWAITED: u64 = 1;
 /// What a client is told that was refused.
 const OVERLOADED: &str = "the database behind the cache is overloaded: try again later";
+
 pub(crate) fn build(settings: Lease, checker: &mut Checker<'_>) -> Built {
     let Lease {
         target,
