@@ -111,11 +111,15 @@ fn silent_clients_are_closed_and_busy_ones_are_not() {
     let mut silent = running.connect();
     ask(&mut silent, b"mn\r\n", b"MN\r\n");
     assert_eq!(silent.read(&mut [0; 8]).unwrap(), 0, "still open");
-    let mut client = running.connect();
-    client.write_all(b"stats\r\nquit\r\n").unwrap();
-    let mut stats = String::new();
-    client.read_to_string(&mut stats).unwrap();
-    assert!(stats.contains("STAT idle_kicks 1\r\n"), "{stats}");
+    let is_counted = |_| {
+        let mut client = running.connect();
+        client.write_all(b"stats\r\nquit\r\n").unwrap();
+        let mut stats = String::new();
+        client.read_to_string(&mut stats).unwrap();
+        stats.contains("STAT idle_kicks 1\r\n")
+    };
+    // The node counts the client a moment after it has closed it.
+    assert!((0..10_000).any(is_counted), "idle_kicks is not 1");
 }
 
 #[test]
