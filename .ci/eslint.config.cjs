@@ -1,0 +1,12 @@
+// The rules of .ci/lint for JavaScript.
+const js = require("@eslint/js");
+const globals = require("globals");
+
+module.exports = [
+  {
+    // The second pattern matches scripts without an extension.
+    files: ["**/*.{js,mjs,cjs}", "**/!(*.*)"],
+    languageOptions: { globals: { ...globals.browser, ...globals.node } },
+    rules: js.configs.recommended.rules,
+  },
+];
