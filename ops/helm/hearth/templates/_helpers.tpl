@@ -1,3 +1,31 @@
+{{/*
+Adds the default of every missing setting to .Values. Each template includes this first.
+`helm upgrade --reuse-values` passes only the values of the installed release, so newer settings are missing.
+Templates cannot read values.yaml. They read files/defaults.yaml, which is a link to it.
+*/}}
+{{- define "hearth.defaults" -}}
+{{- $defaults := .Files.Get "files/defaults.yaml" | required "files/defaults.yaml is missing from the chart" | fromYaml }}
+{{- /* Every release has these settings. If one is missing, the user set it to null, for example for an autoscaler. */}}
+{{- range list $defaults.nodes $defaults.router }}
+{{- $_ := unset (unset . "replicas") "cpu" }}
+{{- end }}
+{{- $_ := unset $defaults.networkPolicy "enabled" }}
+{{- include "hearth.addMissing" (list .Values $defaults) }}
+{{- end }}
+
+{{/* Takes a list of two maps: values and defaults. Helm's `merge` is not used, because it also replaces false and 0. */}}
+{{- define "hearth.addMissing" -}}
+{{- $values := first . }}
+{{- range $key, $default := last . }}
+{{- $value := index $values $key }}
+{{- if kindIs "invalid" $value }}
+{{- $_ := set $values $key $default }}
+{{- else if and (kindIs "map" $value) (kindIs "map" $default) }}
+{{- include "hearth.addMissing" (list $value $default) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "hearth.image" -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}

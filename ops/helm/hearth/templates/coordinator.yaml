@@ -1,3 +1,4 @@
+{{- include "hearth.defaults" . -}}
 {{- if not .Values.coordinator.etcd }}
 {{- $name := printf "%s-coordinator" .Release.Name }}
 # A router without clients, which keeps what the others agree on.

@@ -1,3 +1,4 @@
+{{- include "hearth.defaults" . -}}
 {{- if .Values.networkPolicy.enabled }}
 {{- $routers := list "router" "coordinator" }}
 apiVersion: networking.k8s.io/v1

@@ -1,3 +1,4 @@
+{{- include "hearth.defaults" . -}}
 {{- $name := printf "%s-node" .Release.Name }}
 apiVersion: v1
 kind: Service

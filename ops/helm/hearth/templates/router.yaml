@@ -1,3 +1,4 @@
+{{- include "hearth.defaults" . -}}
 {{- $name := printf "%s-router" .Release.Name }}
 {{- $servers := printf "k8s+%s/%s-node:11211" .Release.Namespace .Release.Name }}
 apiVersion: v1

@@ -1,0 +1,61 @@
+//! `helm upgrade --reuse-values` renders today's chart with the values of an earlier release in place of `values.yaml`.
+
+use std::{fs, path::Path, process::Command};
+
+use tempfile::TempDir;
+use tests::prometheus::ops;
+
+const SETTINGS: [&str; 3] = [
+    "nodes.replicas=3",
+    "monitoring.podMonitor=true,monitoring.alerts=true,monitoring.dashboards=true,router.warmFrom={old:11211}",
+    "router.replicated=true,coordinator.etcd=etcd://etcd:2379,adminSecret=mine,ipv6=false",
+];
+
+fn has_helm() -> bool {
+    let is_installed = Command::new("helm").arg("version").output().is_ok();
+    if !is_installed {
+        crate::skipped("the Helm chart", "helm is not installed");
+    }
+    is_installed
+}
+
+fn render(chart: &Path, settings: &str) -> String {
+    let mut helm = Command::new("helm");
+    helm.args(["template", "try", "--set", settings]).arg(chart);
+    let output = helm.output().expect("helm starts");
+    assert!(output.status.success(), "{settings}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn the_values_of_each_release_render_the_same_objects_as_the_defaults() {
+    if !has_helm() {
+        return;
+    }
+    let (chart, folder) = (ops().join("helm/hearth"), TempDir::new().expect("a folder"));
+    let copy = folder.path().join("hearth");
+    let copied = Command::new("cp").arg("-RL").arg(&chart).arg(&copy).status();
+    assert!(copied.expect("cp starts").success());
+    let saved = Path::new(env!("CARGO_MANIFEST_DIR")).join("surface/values");
+    for settings in SETTINGS {
+        let expected = render(&chart, settings);
+        for file in fs::read_dir(&saved).expect("the saved values") {
+            let file = file.expect("a file").path();
+            fs::copy(&file, copy.join("values.yaml")).expect("a copy");
+            let rendered = render(&copy, settings);
+            let difference = rendered.lines().zip(expected.lines()).find(|(a, b)| a != b);
+            assert!(rendered == expected, "{file:?} with {settings}: {difference:?}");
+        }
+    }
+}
+
+#[test]
+fn a_default_does_not_replace_false_zero_or_a_removed_replica_count() {
+    if !has_helm() {
+        return;
+    }
+    let settings = "ipv6=false,nodes.handOverSeconds=0,router.replicas=null";
+    let rendered = render(&ops().join("helm/hearth"), settings);
+    assert!(rendered.contains("--listen=0.0.0.0") && rendered.contains("--within=0s"));
+    assert!(!rendered.contains("replicas: 2"));
+}
