@@ -1,37 +1,37 @@
 image:
   repository: hearth
-  # The chart's appVersion, unless said otherwise.
+  # Empty: the appVersion of the chart.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
 # The servers that hold the cache.
 nodes:
-  # Change it at any time: the routers move the keys, and no hit is lost where there is room.
+  # You can change this at any time. The routers copy the items that move, so no hits are lost if the nodes have enough memory.
   replicas: 3
   # Memory of each node for items, index and history together. The limit of the container is a quarter more, plus 64 MiB.
   memory: 1Gi
   cpu: 500m
   extraArgs: []
-  # How long a node that is taken away may hand its keys to the others.
+  # Time limit for copying the items of a stopping node to the other nodes.
   handOverSeconds: 600
   nodeSelector: {}
   tolerations: []
 
-# What clients connect to, as if it were one memcached.
+# The proxy. Clients connect to it like to a single memcached server.
 router:
   replicas: 2
   cpu: 500m
-  # Limit of the container. Clients may hold half of it: half-sent requests, and replies that they have not read.
+  # Memory limit of the container. Incomplete requests and unread replies of clients may use half of it.
   memory: 512Mi
   # false: each key is on one node. true: each key is on all of them.
   replicated: false
-  # Where keys lie: the name of the client library that placed them before, or rendezvous. Not to be changed later.
+  # The hash that assigns keys to nodes: rendezvous, or the name of the client library that you used before. Do not change it later.
   hash: rendezvous
-  # Servers of the cache that Hearth replaces, such as old-memcached:11211. What the nodes do not have is read there and copied.
+  # Servers of the cache that Hearth replaces, such as old-memcached:11211. After a miss on the nodes, the router reads the item there and copies it.
   # Set it to null when the nodes are warm.
   warmFrom: []
-  # Where keys lie on those servers: the name of the client library that placed them.
+  # The hash that assigns keys to those servers. Use the name of the client library that wrote the keys.
   warmFromHash: rendezvous
   extraArgs: []
   service:
@@ -41,33 +41,33 @@ router:
   nodeSelector: {}
   tolerations: []
 
-# Where the routers agree on the servers.
+# The coordinator stores the server list that all routers share.
 coordinator:
-  # etcd://HOST:PORT,…  Empty: a small router of the chart's own does it. While that one is away, servers cannot be changed.
+  # etcd://HOST:PORT,…  Empty: the chart starts an extra router as the coordinator. While it is down, servers cannot be changed.
   etcd: ""
   storage: 100Mi
   storageClass: ""
 
-# Name of a Secret whose key `token` changes through the admin ports need. Empty: Kubernetes makes one.
+# Name of a Secret with the key `token`. Changes through the admin ports need this token. Empty: Kubernetes creates one.
 adminSecret: ""
 
-# The pods listen on IPv6 and IPv4. false: on IPv4 alone, for machines whose kernel has no IPv6.
+# The pods listen on IPv6 and IPv4. false: only on IPv4, for machines whose kernel has no IPv6.
 ipv6: true
 
 monitoring:
-  # For the Prometheus operator.
+  # Create a PodMonitor for the Prometheus operator.
   podMonitor: false
   # Time between two scrapes. The recording rules need 30s or less.
   interval: 15s
-  # Alerts and the recording rules that they need.
+  # Create the alerts and the recording rules that they need.
   alerts: false
-  # What the database behind the cache can answer. The alert BackendNearLimit fires at 80 % of it.
+  # Read capacity of the database behind the cache. The alert BackendNearLimit fires at 80 % of it.
   backendReadsPerSecond: 5000
-  # ConfigMaps with the label that Grafana's sidecar looks for.
+  # Create the dashboards, as ConfigMaps with the label that Grafana's sidecar looks for.
   dashboards: false
 
 networkPolicy:
-  # Only routers reach the nodes; clients reach the routers' memcached port alone.
+  # Only routers can connect to the nodes. Clients can connect only to the memcached port of the routers.
   enabled: true
-  # Who may read metrics and the routers' page, as a list of NetworkPolicyPeers.
+  # List of NetworkPolicyPeers that may read the metrics and the admin pages.
   monitoringFrom: []

@@ -42,7 +42,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{/* What every pod of ours is: nobody, on a file system that it cannot write to. */}}
+{{/* Settings of all pods. They run as an unprivileged user. */}}
 {{- define "hearth.pod" -}}
 automountServiceAccountToken: false
 securityContext:
@@ -65,12 +65,12 @@ securityContext:
   capabilities: { drop: [ALL] }
 {{- end }}
 
-{{/* Ready when it takes clients, alive as long as it answers. Takes the name of the admin port. */}}
+{{/* A pod is ready when it accepts clients, and alive while its admin port answers. */}}
 {{- define "hearth.probes" -}}
 readinessProbe:
   httpGet: { path: /readyz, port: admin }
   periodSeconds: 2
-# What a node holds is not given up because its machine is busy.
+# The limits are generous, because a restart on a busy machine would lose the items of a node.
 livenessProbe:
   httpGet: { path: /healthz, port: admin }
   periodSeconds: 10
@@ -78,7 +78,7 @@ livenessProbe:
   failureThreshold: 6
 {{- end }}
 
-{{/* Pods of one kind on different machines, where there are enough. */}}
+{{/* Spreads the pods of a component over different machines, if there are enough. */}}
 {{- define "hearth.spread" -}}
 topologySpreadConstraints:
   - maxSkew: 1
@@ -93,12 +93,12 @@ topologySpreadConstraints:
 {{ .Values.coordinator.etcd | default (printf "http://%s-coordinator:9311" .Release.Name) }}
 {{- end }}
 
-{{/* All addresses of a pod, for HOST:PORT. An IPv6 socket also takes IPv4 clients. */}}
+{{/* The wildcard address, for HOST:PORT. An IPv6 socket also accepts IPv4 clients. */}}
 {{- define "hearth.everywhere" -}}
 {{ ternary "[::]" "0.0.0.0" .Values.ipv6 }}
 {{- end }}
 
-{{/* The Secret with the token that changes through the admin ports need. */}}
+{{/* Name of the Secret with the admin token. */}}
 {{- define "hearth.adminSecret" -}}
 {{ .Values.adminSecret | default (printf "%s-admin" .Release.Name) }}
 {{- end }}
@@ -108,7 +108,7 @@ topologySpreadConstraints:
 { secretName: {{ include "hearth.adminSecret" . }}, defaultMode: 0440, items: [{ key: token, path: token }] }
 {{- end }}
 
-{{/* "1Gi" in MiB, as `-m` wants it. */}}
+{{/* Converts a size such as "1Gi" to MiB, the unit of `-m`. */}}
 {{- define "hearth.mebibytes" -}}
 {{- if hasSuffix "Gi" . }}{{ mulf (trimSuffix "Gi" . | float64) 1024 | int }}
 {{- else if hasSuffix "Mi" . }}{{ trimSuffix "Mi" . | int }}
@@ -119,17 +119,17 @@ topologySpreadConstraints:
 {{ include "hearth.mebibytes" . | trim }}
 {{- end }}
 
-{{/* The limit of a node's container: a quarter more than its items take, and 64 MiB, for connections and the process itself. */}}
+{{/* Memory limit of a node's container. It adds a quarter and 64 MiB for connections and the process itself. */}}
 {{- define "hearth.limit" -}}
 {{ add (include "hearth.mebibytes" . | trim | int) (div (include "hearth.mebibytes" . | trim | int) 4) 64 }}Mi
 {{- end }}
 
-{{/* What clients of a router may hold: half of its memory. The rest is for servers, pending deletes and the process itself. */}}
+{{/* Client buffers may use half of a router's memory. The rest is for servers, pending deletes and the process itself. */}}
 {{- define "hearth.clientMemory" -}}
 {{ div (include "hearth.mebibytes" . | trim | int) 2 }}MiB
 {{- end }}
 
-{{/* The pod of a router. Takes root, component and coordinator. */}}
+{{/* The pod of a router. Arguments: root, component and coordinator. */}}
 {{- define "hearth.router" -}}
 {{- $values := .root.Values }}
 {{- $name := .root.Release.Name }}
@@ -169,7 +169,7 @@ spec: {{ include "hearth.pod" .root | replace "automountServiceAccountToken: fal
         - { name: admin, containerPort: 9311 }
       {{- include "hearth.probes" .root | nindent 6 }}
       lifecycle:
-        # Until the last machine has heard that it goes, clients still come.
+        # New clients arrive until every machine has removed this pod from the Service.
         preStop: { sleep: { seconds: 5 } }
       resources:
         requests: { cpu: {{ $values.router.cpu }}, memory: {{ $values.router.memory }} }

@@ -1,7 +1,7 @@
 {{- include "hearth.defaults" . -}}
 {{- if not .Values.coordinator.etcd }}
 {{- $name := printf "%s-coordinator" .Release.Name }}
-# A router without clients, which keeps what the others agree on.
+# The coordinator is a router without clients. It stores the state that the other routers share.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,7 @@ spec:
     matchLabels: {{ include "hearth.selector" . | nindent 6 }}
       app.kubernetes.io/component: coordinator
   template: {{ include "hearth.router" (dict "root" . "component" "coordinator" "coordinator" "own") | nindent 4 }}
-  # Nothing there is of use without the nodes' memory.
+  # The state is useless after the nodes are deleted.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Delete }
   volumeClaimTemplates:
     - metadata: { name: state }

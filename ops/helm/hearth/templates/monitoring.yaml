@@ -10,10 +10,10 @@ spec:
     matchLabels: {{ include "hearth.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: admin
-      # Two samples a minute are the least that the rules' rates need.
+      # The rates in the rules need at least two samples per minute.
       interval: {{ .Values.monitoring.interval }}
       relabelings:
-        # The names that the dashboards and alerts use.
+        # The dashboards and alerts use these labels.
         - targetLabel: cluster
           replacement: {{ .Release.Namespace }}-{{ .Release.Name }}
         - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]
@@ -34,7 +34,7 @@ metadata:
   labels: {{ include "hearth.labels" . | nindent 4 }}
 spec:
   groups:
-    # The alerts ask for what the recording rules write down.
+    # The alerts query the results of the recording rules.
     {{- range $path, $_ := .Files.Glob "files/rules/*.yml" }}
     {{- range ($.Files.Get $path | fromYaml).groups }}
     - name: {{ .name }}-{{ base $path | trimSuffix ".yml" }}

@@ -36,9 +36,9 @@ spec:
       - { key: app.kubernetes.io/component, operator: In, values: [router, coordinator] }
   policyTypes: [Ingress]
   ingress:
-    # Clients, wherever they are.
+    # Clients can connect from anywhere.
     - ports: [{ port: memcached }]
-    # Routers among themselves, and nodes that leave.
+    # Other routers and stopping nodes use the admin port.
     - ports: [{ port: admin }]
       from:
         - podSelector:

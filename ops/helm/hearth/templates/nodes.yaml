@@ -7,7 +7,7 @@ metadata:
   labels: {{ include "hearth.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # Each node keeps its name, and so its keys, wherever it runs.
+  # A node keeps its name on any machine, so the same keys are assigned to it.
   selector: {{ include "hearth.selector" . | nindent 4 }}
     app.kubernetes.io/component: node
   ports:
@@ -24,16 +24,16 @@ spec:
   selector:
     matchLabels: {{ include "hearth.selector" . | nindent 6 }}
       app.kubernetes.io/component: node
-  # They start together; a new version comes to one after the other.
+  # The pods start together. An update replaces them one at a time.
   podManagementPolicy: Parallel
-  # A node that was told to leave gets its keys back after 30 s: until then the next one stays.
+  # A restarted node gets its keys back after 30 s. The update must not stop the next node before that.
   minReadySeconds: 45
   template:
     metadata:
       labels: {{ include "hearth.labels" . | nindent 8 }}
         app.kubernetes.io/component: node
     spec: {{ include "hearth.pod" . | nindent 6 }}
-      # preStop returns when the other nodes have what this one holds.
+      # preStop returns when the items of this node have been copied to the other nodes.
       terminationGracePeriodSeconds: {{ add .Values.nodes.handOverSeconds 30 }}
       {{- include "hearth.spread" (dict "root" . "component" "node") | nindent 6 }}
       {{- with .Values.nodes.nodeSelector }}
@@ -60,7 +60,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # As the routers call it: by the name of its pod.
+                # The command identifies the node by its pod name, as the routers do.
                 command:
                   - /hearth
                   - leave

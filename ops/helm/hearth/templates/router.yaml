@@ -35,18 +35,18 @@ metadata:
   name: {{ $admin }}
   labels: {{ include "hearth.labels" . | nindent 4 }}
 {{- if eq (dig "type" "" $made) "Opaque" }}
-# An earlier version of the chart made it. The type of a Secret cannot be changed.
+# An earlier version of the chart created this Secret. The type of a Secret cannot be changed.
 type: Opaque
 data:
   token: {{ $made.data.token }}
 {{- else }}
   annotations:
     kubernetes.io/service-account.name: {{ $admin }}
-# Kubernetes fills in the token and keeps it. A random one of Helm's would change whenever Argo CD or Flux renders the chart.
+# Kubernetes generates the token and keeps it. A random token from Helm would change whenever Argo CD or Flux renders the chart.
 type: kubernetes.io/service-account-token
 {{- end }}
 ---
-# Its token is a password for the admin ports. The account itself may do nothing in the cluster.
+# The token of this account is the password for the admin ports. The account has no permissions in the cluster.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -61,7 +61,7 @@ metadata:
   name: {{ $name }}
   labels: {{ include "hearth.labels" . | nindent 4 }}
 ---
-# Routers learn from the API which nodes there are.
+# Routers read the list of nodes from the Kubernetes API.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -84,7 +84,7 @@ subjects:
 apiVersion: v1
 kind: Service
 metadata:
-  # What clients connect to.
+  # Clients connect to this Service.
   name: {{ .Release.Name }}
   labels: {{ include "hearth.labels" . | nindent 4 }}
   {{- with .Values.router.service.annotations }}
