@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::{refuse, run};
 use crate::exit::Exit;
+use crate::measure::outcome::{Outcome, ratio};
 use crate::number::count;
 use crate::program;
 use crate::report::compare::{Comparison, Group};
@@ -78,10 +79,13 @@ fn both() -> Result<Exit, Exit> {
         "Add servers at any time of the day. With Hearth, your database does not notice. To forecast a change of your own servers, run \
          `{command} forecast --servers A,B,C --add D`."
     ));
+    let [usual_windows, our_windows] = outcomes.map(windows_after_join);
+    let scale = real_scale(&usual_windows, &our_windows);
     report::write(&folder.report_html(), &page::comparison(&groups, &comparison)).map_err(failed)?;
     let printed = super::print(&format!(
-        "\nHit rate, without the misses that every cache has\n{}\n{}\nreport: {}\n",
+        "\nHit rate, without the misses that every cache has\n{}\n{}{}\nreport: {}\n",
         kept::text((WAYS[0].0, outcomes[0]), (WAYS[1].0, outcomes[1])),
+        scale.unwrap_or_default(),
         comparison.sentence,
         folder.report_html().display()
     ));
@@ -90,4 +94,44 @@ fn both() -> Result<Exit, Exit> {
         (Exit::Pass, false) => Exit::ThresholdFailed,
         (printed, _) => printed,
     })
+}
+
+/// Hits and misses of each window of gets after the server has joined.
+fn windows_after_join(outcome: &Outcome) -> Vec<(u64, u64)> {
+    let join = outcome.measured.events.first().map_or(0, |event| event.at_get);
+    let after = outcome.windows.iter().filter(|row| row.first_get >= join);
+    after.map(|row| (row.hits, row.misses)).collect()
+}
+
+/// The caption of the chart. It counts all misses, including those that the chart leaves out.
+fn real_scale(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
+    let misses = |windows: &[(u64, u64)]| windows.iter().map(|window| window.1).sum::<u64>();
+    let our_hits: u64 = ours.iter().map(|window| window.0).sum();
+    let normal = ratio(our_hits, our_hits + misses(ours))?;
+    let rates = usual
+        .iter()
+        .filter_map(|&(hits, misses)| ratio(hits, hits + misses));
+    let lowest = rates.reduce(f64::min)?;
+    let more_reads = ratio(misses(usual).saturating_sub(misses(ours)), misses(ours))?;
+    Some(format!(
+        "With all misses, the hit rate is {:.0} %. With consistent hashing it falls to {:.0} %,\n\
+         and the database gets {:.0} % more reads in the rest of the run.\n",
+        normal * 100.0,
+        lowest * 100.0,
+        more_reads * 100.0
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::real_scale;
+
+    #[test]
+    fn the_caption_counts_all_misses() {
+        let caption = real_scale(&[(820, 180), (860, 140)], &[(860, 140), (860, 140)]).expect("a caption");
+        for figure in ["is 86 %", "to 82 %", "14 % more"] {
+            assert!(caption.contains(figure), "{caption}");
+        }
+        assert_eq!(real_scale(&[], &[]), None);
+    }
 }
