@@ -1,0 +1,53 @@
+# Commands for developers. `just` lists them.
+
+# List the commands
+default:
+    @{{ just_executable() }} --list --unsorted
+
+# Run everything that must pass before a change lands
+[group('checks')]
+ci:
+    .ci/run
+
+# Run all tests, or the process tests that match a filter
+[group('checks')]
+test *filter:
+    tests/run {{ filter }}
+
+# Lint Python, shell, JavaScript and the workflows
+[group('checks')]
+lint:
+    .ci/lint
+
+# Check the format of the Rust code and run clippy
+[group('checks')]
+clippy:
+    cargo fmt --all --check
+    cargo clippy --workspace --all-targets -- -D warnings
+
+# Check the Helm chart
+[group('checks')]
+chart:
+    ops/helm/check
+
+# List the benchmarks
+[group('benchmarks')]
+benches:
+    @ls tests/bench | grep -v -e '\.py$' -e __pycache__
+
+# Run a benchmark with a release build, for example `just bench flash reads`
+[group('benchmarks')]
+bench name *args:
+    cargo build --release --workspace --bins
+    HEARTH_BIN_DIR="${HEARTH_BIN_DIR:-${CARGO_TARGET_DIR:-$PWD/target}/release}" tests/bench/{{ name }} {{ args }}
+
+# Write the schema of the router's configuration
+[group('generators')]
+schema:
+    cargo build -p router --bin router
+    "${CARGO_TARGET_DIR:-target}/debug/router" --schema > ops/config/router.schema.json
+
+# Build the packages, the image and the chart, for example `just release --only chart`
+[group('generators')]
+release *args:
+    ops/release {{ args }}
