@@ -145,3 +145,45 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
     second.client().query("UPDATE users SET mail = 'y' WHERE id = 3");
     expect_left(&running, &["user:3"], &["user:2", "other:1"]);
 }
+
+#[test]
+fn the_router_confirms_no_synchronous_commit_and_its_slot_advances() {
+    let Ok(database) = Database::start(Kind::Postgres) else {
+        return crate::skipped("a synchronous commit", "no PostgreSQL");
+    };
+    let mut sql = database.client();
+    sql.query("CREATE TABLE users (id int PRIMARY KEY)");
+    let folder = TempDir::new().expect("a scratch folder");
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let more = ["--sharded", &node.addr().to_string()];
+    let router = router(
+        folder.path(),
+        0,
+        RULES,
+        &more,
+        &url(Kind::Postgres, database.folder()),
+    );
+    wait_for_a_reader(std::slice::from_ref(&router));
+    sql.query("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'");
+    sql.query("SELECT pg_reload_conf()");
+    eventually(PATIENCE, "the router sees the setting", || {
+        let page = scrape::get(router.admin(), "/changes").1.replace(' ', "");
+        page.contains("standby_names\":true").then_some(()).ok_or(page)
+    });
+    fill(&router);
+    sql.query("SET synchronous_commit = local");
+    sql.query("INSERT INTO users VALUES (1)");
+    let end = sql.query("SELECT pg_current_wal_flush_lsn()").concat();
+    expect_left(&router, &["user:1"], &["user:2"]);
+    eventually(PATIENCE, "the slot advances", || {
+        // PostgreSQL counts only replicas that report a flush position.
+        assert_eq!(
+            sql.query("SELECT count(flush_lsn) FROM pg_stat_replication"),
+            ["0"]
+        );
+        let slots = sql.query(&format!(
+            "SELECT count(*) FROM pg_replication_slots WHERE confirmed_flush_lsn >= '{end}'"
+        ));
+        (slots == ["1"]).then_some(()).ok_or_else(|| router.stderr())
+    });
+}

@@ -50,6 +50,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
                 (role, _) => role.name(),
             },
             "error": *log.error.lock(),
+            "matches_synchronous_standby_names": log.matches_standby_names.load(std::sync::atomic::Ordering::Relaxed),
             "behind_seconds": log.behind_seconds(),
             "backlog_bytes": log.backlog_bytes.get(),
             "transactions": log.transactions.get(),

@@ -1,6 +1,6 @@
 //! How far the log of the database is carried out.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -44,6 +44,8 @@ pub(crate) struct LogStatus {
     behind_since_us: AtomicU64,
     /// Why the log is not read.
     pub error: Mutex<Option<String>>,
+    /// Whether PostgreSQL's `synchronous_standby_names` matched the router when it last read the log.
+    pub matches_standby_names: AtomicBool,
     /// Bytes that the database keeps for the routers.
     pub backlog_bytes: Counter,
     /// Transactions.

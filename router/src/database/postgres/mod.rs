@@ -8,6 +8,7 @@ mod connection;
 pub(crate) mod lsn;
 mod parts;
 mod seen;
+mod synchronous;
 
 use std::io;
 use std::path::PathBuf;
@@ -32,6 +33,7 @@ use connection::{Connection, Purpose, code};
 use lsn::Lsn;
 use parts::Parts;
 use seen::Seen;
+use synchronous::{Confirmed, Confirmer};
 
 /// What the server calls its clients.
 const APPLICATION: &str = "hearth-router";
@@ -128,7 +130,7 @@ impl Follower {
             self.stand_by(&mut queries).await?;
             let mut log = Connection::open(&self.url, &self.tls, Purpose::Replication).await?;
             match log.start_replication(&self.slot).await {
-                Ok(()) => return self.read(log, queries).await,
+                Ok(()) => self.read(log, &mut queries).await?,
                 // Another router was faster.
                 Err(error) if code(&error) == Some("55006") => {}
                 Err(error) => return Err(error),
@@ -224,15 +226,32 @@ impl Follower {
         }
     }
 
-    async fn read(&mut self, log: Connection, queries: Connection) -> io::Result<()> {
-        self.database.log.set_role(Role::Reader);
-        info!(database = %self.url.shown(), slot = self.slot, "reading the log of the database");
+    /// Reads the log. Returns `Ok` after it has released the slot in order to advance it.
+    async fn read(&mut self, log: Connection, queries: &mut Connection) -> io::Result<()> {
+        let checks = Connection::open(&self.url, &self.tls, Purpose::Queries).await?;
+        let mut confirmer = Confirmer::new(checks, &self.slot, &self.database.log).await?;
+        if self.database.log.role() != Role::Reader {
+            self.database.log.set_role(Role::Reader);
+            info!(database = %self.url.shown(), slot = self.slot, "reading the log of the database");
+        }
         let (entries, to_carry_out) = mpsc::channel(MESSAGES_MAX);
         let progress = watch::Sender::new(Progress::default());
-        tokio::select! {
-            ended = keep_reading(log, entries, progress.subscribe(), &self.seen) => ended,
-            ended = carry_out(&self.database, &mut self.parts, &self.slot, queries, to_carry_out, &progress) => ended,
-        }
+        let reading = async {
+            // `carry_out` ends when this sender is dropped.
+            let entries = entries;
+            keep_reading(log, &entries, progress.subscribe(), &self.seen, &mut confirmer).await?;
+            let finished = progress.borrow().finished;
+            confirmer.advance_slot(finished).await
+        };
+        let deleting = carry_out(
+            &self.database,
+            &mut self.parts,
+            &self.slot,
+            queries,
+            to_carry_out,
+            &progress,
+        );
+        tokio::try_join!(reading, deleting).map(drop)
     }
 }
 
@@ -269,9 +288,10 @@ async fn look(
 /// Receives the log, and tells the server how far it has been carried out.
 async fn keep_reading(
     mut log: Connection,
-    entries: mpsc::Sender<Entry>,
+    entries: &mpsc::Sender<Entry>,
     progress: watch::Receiver<Progress>,
     seen: &watch::Sender<Option<Seen>>,
+    confirmer: &mut Confirmer<'_>,
 ) -> io::Result<()> {
     let mut received = Lsn::default();
     let mut tick = interval(CONFIRM_TICK);
@@ -306,9 +326,12 @@ async fn keep_reading(
             }
         };
         if must_confirm {
-            let Progress { applied, finished } = *progress.borrow();
-            log.confirm(received.0, finished.0, applied.0).await?;
+            let progress = *progress.borrow();
+            let confirmed = confirmer.confirm(&mut log, received, progress).await?;
             extend(seen, Some(received));
+            if confirmed == Confirmed::MustReleaseSlot {
+                return Ok(());
+            }
         }
     }
 }
@@ -344,7 +367,7 @@ async fn carry_out(
     database: &Database,
     parts: &mut Parts,
     slot: &str,
-    mut queries: Connection,
+    queries: &mut Connection,
     mut entries: mpsc::Receiver<Entry>,
     progress: &watch::Sender<Progress>,
 ) -> io::Result<()> {
@@ -357,13 +380,16 @@ async fn carry_out(
         let mut batch = None;
         loop {
             let entry = tokio::select! {
-                entry = entries.recv() => entry.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?,
+                entry = entries.recv() => match entry {
+                    Some(entry) => entry,
+                    None => return Ok(()),
+                },
                 _ = tick.tick() => {
-                    look(database, parts, slot, &mut queries).await?;
+                    look(database, parts, slot, queries).await?;
                     continue;
                 }
                 _ = parts_tick.tick() => {
-                    parts.check(database, &mut queries).await?;
+                    parts.check(database, queries).await?;
                     continue;
                 }
             };
@@ -377,7 +403,7 @@ async fn carry_out(
                         }
                         Some(Message::Changes(changes)) => {
                             let batch = batch.get_or_insert_with(Batch::new);
-                            parts.carry_out(database, &mut queries, changes, batch).await?;
+                            parts.carry_out(database, queries, changes, batch).await?;
                             continue;
                         }
                         Some(Message::Commit { at_us }) => {
