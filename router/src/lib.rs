@@ -66,4 +66,6 @@ mod verify_placement;
 
 pub mod embedded;
 
-pub use args::{Coordinator, FlushPolicy, GetErrors, OnPartition, Options, ProtectDatabase, SyncPolicy};
+pub use args::{
+    Coordinator, FlushPolicy, GetErrors, OnPartition, Options, ProtectDatabase, SetErrors, SyncPolicy,
+};

@@ -7,8 +7,33 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use crate::args::GetErrors;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use crate::args::SetErrors;
 use crate::tls::ServerTls;
+
+/// What a get returns if no server answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum GetErrors {
+    /// A miss. The application reads its database, as after any other miss.
+    Miss,
+    /// SERVER_ERROR with the reason.
+    Error,
+    /// Only for a failed set that left a pending delete. See [`Server::set_failure`].
+    #[serde(skip)]
+    NotStored,
+}
+
+impl From<crate::args::GetErrors> for GetErrors {
+    fn from(option: crate::args::GetErrors) -> Self {
+        match option {
+            crate::args::GetErrors::Miss => Self::Miss,
+            crate::args::GetErrors::Error => Self::Error,
+        }
+    }
+}
 
 /// Where a server listens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -61,8 +86,19 @@ pub(crate) struct Server {
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
     pub get_errors: GetErrors,
+    pub set_errors: SetErrors,
     /// How many connections each worker has to it, at least one.
     pub connections: usize,
+}
+
+impl Server {
+    /// How a failed set is reported. The caller must have added the pending delete of its key.
+    pub(crate) const fn set_failure(&self) -> GetErrors {
+        match self.set_errors {
+            SetErrors::Error => GetErrors::Error,
+            SetErrors::NotStored => GetErrors::NotStored,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -78,6 +114,7 @@ impl Server {
             server_timeout: Duration::from_secs(1),
             connect_timeout: Duration::from_secs(1),
             get_errors: GetErrors::Miss,
+            set_errors: SetErrors::Error,
             connections: 1,
         })
     }
@@ -107,6 +144,7 @@ impl NamedAddress {
         if name == Some("") {
             return Err(format!("{text:?} has an empty name before its '='"));
         }
+        check_name(text)?;
         let (address, tls) = read_address(written).map_err(|why| format!("{text:?}: {why}"))?;
         Ok(Self {
             name: name.map_or_else(|| address.to_string(), str::to_owned),
@@ -243,6 +281,7 @@ impl Listed {
     /// What is wrong, for a person.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let text = text.trim();
+        check_name(text)?;
         if let Some((name, rest)) = text.split_once('=')
             && Source::read(rest.trim_start()).is_some()
         {
@@ -256,6 +295,19 @@ impl Listed {
     }
 }
 
+/// Refuses a name that would break a line of `stats` or of the log, or would show a login there.
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    if name.contains("://") && name.contains('@') {
+        return Err("expected a name or HOST:PORT, found a URL with a login".to_owned());
+    }
+    if name.contains(|letter: char| letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}')) {
+        return Err(format!(
+            "{name:?} contains a line end or another control character"
+        ));
+    }
+    Ok(())
+}
+
 /// `[:ascii[:plain]]`
 fn read_security<'t>(mut parts: impl Iterator<Item = &'t str>) -> Result<Option<bool>, String> {
     match (parts.next().unwrap_or("ascii"), parts.next().unwrap_or("")) {
@@ -264,6 +316,9 @@ fn read_security<'t>(mut parts: impl Iterator<Item = &'t str>) -> Result<Option<
         ("ascii", "ssl" | "tls" | "fizz" | "ktls12") => Ok(Some(true)),
         ("ascii", security) => Err(format!(
             "connections of kind {security:?} are not supported, only plain and tls"
+        )),
+        (weight, _) if weight.parse::<f64>().is_ok() => Err(format!(
+            "a weight ({weight}) cannot follow the port; write HOST:PORT, and set \"weights\" in the pool's \"hash\""
         )),
         (protocol, _) => Err(format!("protocol {protocol:?} is not supported, only ascii")),
     }

@@ -38,6 +38,9 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
         };
         addresses.map(read).collect()
     };
+    if super::without_login(text) != text {
+        return Err("the URL cannot contain a login; for etcd, use --coordinator-login FILE".to_owned());
+    }
     if text == "own" {
         return Ok(Coordinator::Own);
     }

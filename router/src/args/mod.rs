@@ -2,6 +2,7 @@
 
 mod coordinator;
 pub(crate) mod log;
+mod logins;
 mod mcrouter;
 mod values;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser};
+pub(crate) use logins::{password_setting, without_login};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service::amount;
@@ -45,7 +47,7 @@ mod heading {
 /// Proxy between memcached clients and servers. It also reads mcrouter's configuration files and options.
 // The first paragraph of an option's comment is the text of `-h`, which has room for 45 characters with the default. All
 // paragraphs are the text of `--help`. `command` adds the defaults that clap knows.
-#[derive(Debug, Clone, Parser)]
+#[derive(Clone, Parser)]
 #[command(name = "router", version, max_term_width = 80, after_help = EXAMPLES)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 // Charts and unit files put the user's flags behind their own: the last one counts.
@@ -62,10 +64,10 @@ pub struct Options {
     pub port: u16,
     /// Address to listen on
     ///
-    /// 0.0.0.0 accepts clients on all IPv4 addresses, and :: on all addresses.
+    /// 0.0.0.0 accepts clients on all IPv4 addresses, and :: or * on all addresses, also on a machine without IPv6.
     ///
     /// Example: -l 0.0.0.0
-    #[arg(short, long, default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "ADDR")]
+    #[arg(short, long, default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_parser = values::listen, value_name = "ADDR")]
     #[arg(help_heading = heading::CLIENTS)]
     pub listen: IpAddr,
     /// Also listen on a Unix socket
@@ -207,7 +209,7 @@ pub struct Options {
     /// Example: --embedded 2 --embedded-memory 1024
     #[arg(long, default_value_t = 64, value_name = "MIB", help_heading = heading::SERVERS, hide_short_help = true)]
     pub embedded_memory: u64,
-    /// Change each relative TTL at random by up to this share
+    /// Shorten each relative TTL at random by up to this share
     ///
     /// Embedded cache nodes do this for `set` and `ms`. Items that were stored together then expire at different times.
     /// 0 keeps every TTL as the client sent it.
@@ -411,6 +413,13 @@ pub struct Options {
     /// Example: --get-errors error
     #[arg(long, default_value = "miss", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
     pub get_errors: GetErrors,
+    /// What a plain set returns if its server has failed
+    ///
+    /// `not-stored` needs --state. The setting `set_errors` of a pool overrides this.
+    ///
+    /// Example: --set-errors not-stored
+    #[arg(long, default_value = "error", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
+    pub set_errors: SetErrors,
     /// Limit how many missing keys clients read from the database at a time
     ///
     /// After a flush or a loss of servers, every read goes to the database. The router then gives out only as many misses
@@ -819,6 +828,18 @@ pub enum GetErrors {
     Error,
 }
 
+/// What a plain set returns if its server has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SetErrors {
+    /// SERVER_ERROR with the reason.
+    Error,
+    /// NOT_STORED, after the router has saved a pending delete of the key.
+    #[serde(alias = "not_stored")]
+    NotStored,
+}
+
 /// Whether the router limits the misses that clients fill at a time, and what they get beyond the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum ProtectDatabase {
@@ -849,7 +870,15 @@ impl Options {
         I: IntoIterator<Item = T>,
         T: Into<OsString> + Clone,
     {
-        let mut args = service::arguments::normalize(command(), args.into_iter().map(Into::into));
+        let args = service::arguments::normalize_with(
+            command(),
+            args.into_iter().map(Into::into),
+            mcrouter::takes_value,
+        );
+        Self::read_words(args.clone()).map_err(|error| logins::error_without_logins(&args, error))
+    }
+
+    fn read_words(mut args: Vec<OsString>) -> Result<Self, clap::Error> {
         let mut notes = Vec::new();
         let words: Option<Vec<String>> = args
             .iter()

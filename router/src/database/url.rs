@@ -1,5 +1,6 @@
 //! `--database`: where the database is, as the clients of PostgreSQL and MySQL write it.
 
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 
 use crate::tls::{ServerFiles, Tls, Verification};
@@ -62,6 +63,39 @@ fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&super::deletes::decoded(text.as_bytes())).into_owned()
 }
 
+/// Advice for a URL whose password may have been taken for another part. Such errors quote nothing of the URL.
+const ENCODE: &str = "Write / @ : and ? in a password as %2F %40 %3A and %3F";
+
+/// Refuses a URL if a piece of its password could become the host, the database or a setting. Messages show those.
+fn check_password_is_apart(authority: &str, database: &str, settings: &str) -> Result<(), String> {
+    const MAY_CONTAIN_AT: [&str; 9] = [
+        "sslrootcert",
+        "sslcert",
+        "sslkey",
+        "ssl-ca",
+        "ssl-cert",
+        "ssl-key",
+        "host",
+        "socket",
+        "application_name",
+    ];
+    let has_stray_at = |setting: &str| {
+        let name = setting.split('=').next().unwrap_or_default();
+        setting.contains('@') && !(authority.contains('@') && MAY_CONTAIN_AT.contains(&name))
+    };
+    let address = authority.rsplit('@').next().unwrap_or_default();
+    if crate::args::password_setting(&decoded(&format!("{address}/{database}?{settings}"))).is_some() {
+        return Err(
+            "the password cannot be a setting of the URL; write USER:PASSWORD@HOST, or set PGPASSWORD or MYSQL_PWD"
+                .to_owned(),
+        );
+    }
+    if authority.contains(':') && database.contains('@') || settings.split('&').any(has_stray_at) {
+        return Err(format!("the URL has an @ after its host. {ENCODE}"));
+    }
+    Ok(())
+}
+
 impl DatabaseUrl {
     /// The URL without its password.
     pub(crate) fn shown(&self) -> String {
@@ -87,6 +121,7 @@ impl DatabaseUrl {
         let rest = &text[scheme.len()..];
         let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        check_password_is_apart(authority, database, settings)?;
         // A password may contain an `@` that nobody has encoded.
         let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
@@ -96,9 +131,7 @@ impl DatabaseUrl {
         };
         let given = given.filter(|given| !given.is_empty()).map(|given| {
             let port = given.parse::<u16>().ok();
-            port.ok_or_else(|| {
-                format!("{given:?} is not a port. Write / @ : and ? in a password as %2F %40 %3A and %3F")
-            })
+            port.ok_or_else(|| format!("the port is not a number from 0 to 65535. {ENCODE}"))
         });
         let (user_variable, password_variable) = match kind {
             Kind::Postgres => ("PGUSER", "PGPASSWORD"),
@@ -119,6 +152,14 @@ impl DatabaseUrl {
             files: ServerFiles::default(),
             slot: None,
         };
+        let address = url.host.split('%').next().unwrap_or_default();
+        let is_host =
+            !address.contains(':') || address.starts_with('/') || address.parse::<Ipv6Addr>().is_ok();
+        if !is_host || url.user.contains(':') {
+            return Err(format!(
+                "expected {scheme}USER:PASSWORD@HOST:PORT/DATABASE. {ENCODE}"
+            ));
+        }
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
             url.set(name, decoded(value))?;
@@ -314,6 +355,30 @@ mod tests {
         ] {
             let error = checked(settings).expect_err(settings);
             assert!(error.contains(part), "{error}");
+        }
+    }
+
+    #[test]
+    fn no_error_and_no_shown_url_contains_the_password() {
+        let mut texts = vec![
+            "postgres://u@h/d?password=Xk9".to_owned(),
+            "postgres://u@h/d&Password=Xk9".to_owned(),
+            "postgres://u@h;pwd=Xk9".to_owned(),
+            "postgres://u:Xk9".to_owned(),
+            "postgres://u:Xk9:h:1/d".to_owned(),
+            "postgres://u%3AXk9@h/d".to_owned(),
+            "postgre://u:Xk9@h/d".to_owned(),
+        ];
+        let signs = ["", "/", "@", "#", "?", ":", "&", "=", " "];
+        for (start, first) in ["Xk9", "12", ""]
+            .into_iter()
+            .flat_map(|start| signs.map(|sign| (start, sign)))
+        {
+            texts.extend(signs.map(|second| format!("postgres://u:{start}{first}Xk9{second}Xk9@h/d")));
+        }
+        for text in texts {
+            let shown = format!("{:?}", DatabaseUrl::parse(&text, |_| Some("u".to_owned())));
+            assert!(!shown.contains("Xk9"), "{text}: {shown}");
         }
     }
 

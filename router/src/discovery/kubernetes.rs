@@ -93,6 +93,9 @@ impl Kubernetes {
             })
             .and_then(|url| {
                 let ca = Some(Path::new(ACCOUNT).join("ca.crt"));
+                if url.contains('@') {
+                    return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
+                }
                 match url.trim_end_matches('/').split_once("://") {
                     Some(("http", address)) => Ok(Servers::new(vec![address.to_owned()], None)),
                     Some(("https", address)) => {

@@ -6,6 +6,7 @@ use std::task::Waker;
 use parking_lot::Mutex;
 
 use crate::wire::ids::{ReplyTo, TaskId};
+use crate::wire::request::ReplyFormat;
 
 /// What became of an invalidation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub(crate) enum Waiter {
     Task { id: TaskId, place: u32 },
     /// A client whose delete missed a server.
     Client { to: ReplyTo, quiet: bool },
+    /// A client whose set missed a server of a pool with `set_errors: not-stored`.
+    Set { to: ReplyTo, expect: ReplyFormat },
 }
 
 /// Somebody who waits for an invalidation to be kept.

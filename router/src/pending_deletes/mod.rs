@@ -340,7 +340,7 @@ impl Invalidations {
     }
 
     /// Whether a server that has missed something catches up even if this process ends.
-    fn survive(&self) -> bool {
+    pub(crate) fn survive(&self) -> bool {
         self.durable || self.limits.marks == Some(Marks::Durable)
     }
 

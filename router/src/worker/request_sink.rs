@@ -208,7 +208,10 @@ fn refused(
     if request.op.leaves_old(false) {
         invalidations.miss(server, request.key);
     }
-    Err((error, server.get_errors))
+    match request.op {
+        Op::Set => Err((error, server.set_failure())),
+        _ => Err((error, server.get_errors)),
+    }
 }
 
 impl Core {
@@ -518,6 +521,10 @@ impl Core {
                 if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
                 } else {
+                    let gets = match entry.tag.op {
+                        Op::Set => server.set_failure(),
+                        _ => gets,
+                    };
                     walk::deliver(core, &target(entry, note), ReplyRef::Failed { error, gets });
                 }
             }
@@ -565,6 +572,22 @@ impl Core {
                 Waiter::Task { id, place } => {
                     let (error, gets) = (UpstreamError::NotSpooled, GetErrors::Error);
                     self.calls.reply_to_task(id, place, Reply::Failed { error, gets });
+                }
+                Waiter::Set { to, expect } => {
+                    let target = ReplyTarget {
+                        to,
+                        op: Op::Set,
+                        expect,
+                        quiet: false,
+                        note: &[],
+                    };
+                    let echo = self.sessions.set_echo(to);
+                    let (kind, line) = match (is_kept, expect) {
+                        (false, _) => (Kind::ServerError, UpstreamError::NotSpooled.line().to_vec()),
+                        (true, ReplyFormat::MetaSet) => (Kind::NotStored, [b"NS", echo, b"\r\n"].concat()),
+                        (true, _) => (Kind::NotStored, protocol::encode::response::NOT_STORED.to_vec()),
+                    };
+                    self.answer(&target, ReplyRef::Said { kind, bytes: &line });
                 }
                 Waiter::Client { to, quiet } => {
                     let target = ReplyTarget {

@@ -13,7 +13,7 @@ use crate::route::failover::lease::Leases;
 use crate::route::lease::guard::Guards;
 use crate::route::near_cache::store::NearCaches;
 use crate::route::transition::moving::Transitions;
-use crate::server::GetErrors;
+use crate::server::{GetErrors, SetErrors};
 use crate::tls::{ServerTls, Tls};
 
 /// What settings fall back to.
@@ -53,6 +53,7 @@ pub(crate) struct Defaults {
     pub round_trips: RoundTrips,
     /// What gets that no server answered are, unless their pool says otherwise.
     pub get_errors: GetErrors,
+    pub set_errors: SetErrors,
     /// Whether what mcrouter ignores is left out of the configuration instead of refused.
     pub lenient: bool,
     /// Whether what writes is dropped, whatever the configuration says.
@@ -87,6 +88,7 @@ impl Default for Defaults {
             near_caches: Arc::default(),
             round_trips: RoundTrips::default(),
             get_errors: GetErrors::Miss,
+            set_errors: SetErrors::Error,
             lenient: false,
             only_gets: false,
             log_requests: false,

@@ -9,7 +9,7 @@ use super::amounts::{Count, TimeOrOff, Timeout};
 use crate::args::CONNECTIONS_MAX;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FailureDomain};
-use crate::server::GetErrors;
+use crate::server::{GetErrors, SetErrors};
 
 /// A named list of servers with their settings. With `inherit`, the pool uses the settings of another pool where it
 /// has none.
@@ -32,6 +32,8 @@ pub(crate) struct PoolSettings {
     pub(super) hash: Option<HashSettings>,
     /// What a get returns if no server answers: `miss` or `error`. Default: that of `--get-errors`.
     pub(super) get_errors: Option<GetErrors>,
+    /// What a plain set returns if its server has failed: `error` or `not-stored`. Default: that of `--set-errors`.
+    pub(super) set_errors: Option<SetErrors>,
     /// While one client fills a missing key, the others get its last value, if a server returned it no longer ago than this.
     /// Deletes through other routers do not remove that value. Default: off. Example: `"30s"`
     pub(super) serve_stale: Option<TimeOrOff>,

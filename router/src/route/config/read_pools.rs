@@ -71,6 +71,7 @@ impl<'v> Checker<'v> {
 
     /// Reads what is written of a pool, after those that it inherits from.
     fn define_pool(&mut self, name: &str, written: Option<Fields>) -> Result<Pool, ConfigError> {
+        crate::server::check_name(name).map_err(ConfigError::here)?;
         let written = self.inherited(written, &mut vec![name.to_owned()])?;
         let settings = self.settings(&Value::Object(written), &HANDLE)?;
         let pool = self.read_pool(name, settings)?;
@@ -127,6 +128,7 @@ impl<'v> Checker<'v> {
             server_timeout: far.unwrap_or(or(given.server_timeout, defaults.server_timeout)),
             connect_timeout: or(given.connect_timeout, defaults.connect_timeout),
             get_errors: given.get_errors.unwrap_or(defaults.get_errors),
+            set_errors: given.set_errors.unwrap_or(defaults.set_errors),
             connections,
             port: given.port_override.map(NonZeroU16::get),
         })

@@ -12,7 +12,7 @@ use super::pool_settings::{SecurityMechanism, TlsSettings};
 use crate::config_file::error::ConfigError;
 use crate::discovery::table::{Query, literal};
 use crate::route::Blueprint;
-use crate::server::{Address, GetErrors, Listed, Server, Source};
+use crate::server::{Address, GetErrors, Listed, Server, SetErrors, Source};
 use crate::tls::{ServerTls, Verification};
 
 /// What is the same for all servers of a pool.
@@ -24,6 +24,7 @@ pub(super) struct PoolDefaults {
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
     pub get_errors: GetErrors,
+    pub set_errors: SetErrors,
     pub connections: usize,
     /// Instead of their own ports.
     pub port: Option<u16>,
@@ -180,6 +181,8 @@ impl<'v> Checker<'v> {
     }
 
     fn server(&mut self, found: ServerEntry, alike: &PoolDefaults) -> Result<Server, ConfigError> {
+        crate::server::check_name(&found.name).map_err(ConfigError::here)?;
+        crate::server::check_name(&found.address.to_string()).map_err(ConfigError::here)?;
         let at = match &found.address {
             Address::Tcp(address) => match address.rsplit_once(':') {
                 Some((host, port)) => {
@@ -217,6 +220,7 @@ impl<'v> Checker<'v> {
             server_timeout: alike.server_timeout,
             connect_timeout: alike.connect_timeout,
             get_errors: alike.get_errors,
+            set_errors: alike.set_errors,
             connections: alike.connections,
         })
     }

@@ -188,6 +188,9 @@ impl Core {
             ReplyTo::Client { id, seq }
         };
         let request = RequestRef::spelled(single, key, from, raw);
+        if request.op == crate::wire::request::Op::Set {
+            self.sessions.save_set_echo(to, single);
+        }
         self.sessions.counters.requests.count(request.op, 1);
         self.calls.worker.hot_keys.seen(key);
         // Whose a write is that nobody hears of is not said by whom it answers.

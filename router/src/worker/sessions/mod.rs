@@ -31,9 +31,9 @@ use crate::pending_deletes::ack::{Ack, AckQueue, Waiter};
 use crate::route::walk::ReplyTarget;
 use crate::server::GetErrors;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag};
+use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag, ReplyTo};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};
-use crate::wire::request::{Op, ReplyFormat};
+use crate::wire::request::{KeyRequest, Op, ReplyFormat};
 use binary::conversation::PendingFrame;
 use binary::reply;
 use flight::Flight;
@@ -59,6 +59,8 @@ pub(crate) struct Sessions {
     pub counters: Arc<WorkerCounters>,
     /// Deletes that miss a server are acknowledged when this has kept them, if it stands for that.
     keeps: Option<(Arc<Invalidations>, Arc<AckQueue>)>,
+    /// The flags `O` and `k` of each unanswered `ms`, for an `NS` that the router writes itself.
+    set_echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
 }
 
 /// Values gathered for a client count as its memory from here on: those of most are gone before anybody could look.
@@ -84,7 +86,8 @@ impl Sessions {
             first_reply: TypicalSize::UNKNOWN,
             flight: Flight::default(),
             counters,
-            keeps: invalidations.stand_for_deletes().then(keeps),
+            keeps: invalidations.survive().then(keeps),
+            set_echoes: ahash::AHashMap::new(),
         }
     }
 
@@ -101,6 +104,9 @@ impl Sessions {
         len_bytes: usize,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
+        if !self.set_echoes.is_empty() {
+            self.set_echoes.remove(&(id, seq));
+        }
         let Some(client) = self.clients.get_mut(id) else {
             return;
         };
@@ -179,19 +185,51 @@ impl Sessions {
                 });
             }
             ReplyRef::Failed { error, gets } => {
-                if !self.waits_until_kept(target, error) {
+                if !self.waits_until_kept(target, (error, gets)) {
                     self.refuse((id, seq), target, (error, gets));
                 }
             }
         }
     }
 
+    /// Saves the flags that the reply to a plain `ms` must repeat, until the client gets that reply.
+    pub(crate) fn save_set_echo(&mut self, to: ReplyTo, request: &KeyRequest<'_>) {
+        if let (KeyRequest::MetaSet(set), ReplyTo::Client { id, seq }, Some(_)) = (request, to, &self.keeps) {
+            let mut echo = Vec::new();
+            echo_flags(&mut echo, set);
+            if !echo.is_empty() {
+                self.set_echoes.insert((id, seq), echo);
+            }
+        }
+    }
+
+    /// The flags that [`Self::save_set_echo`] has saved.
+    pub(crate) fn set_echo(&self, to: ReplyTo) -> &[u8] {
+        match to {
+            ReplyTo::Client { id, seq } => self.set_echoes.get(&(id, seq)).map_or(&[], Vec::as_slice),
+            _ => &[],
+        }
+    }
+
     /// Whether the client of a delete is answered later, when what a server missed of it is kept.
-    fn waits_until_kept(&self, target: &ReplyTarget<'_>, error: UpstreamError) -> bool {
+    fn waits_until_kept(&self, target: &ReplyTarget<'_>, (error, gets): (UpstreamError, GetErrors)) -> bool {
         let Some((invalidations, ack_queue)) = &self.keeps else {
             return false;
         };
-        let is_kept = target.expect == ReplyFormat::Delete && error.leaves_pending();
+        if target.op == Op::Set && gets == GetErrors::NotStored && error.leaves_pending() {
+            self.counters.failures.count(error);
+            invalidations.when_kept(Ack {
+                ack_queue: Arc::clone(ack_queue),
+                waiter: Waiter::Set {
+                    to: target.to,
+                    expect: target.expect,
+                },
+            });
+            return true;
+        }
+        let is_kept = target.expect == ReplyFormat::Delete
+            && error.leaves_pending()
+            && invalidations.stand_for_deletes();
         if is_kept {
             invalidations.when_kept(Ack {
                 ack_queue: Arc::clone(ack_queue),
@@ -231,8 +269,8 @@ impl Sessions {
 
     /// Gives a client of the binary protocol its answer.
     pub(crate) fn answer_frame(&mut self, id: FrameId, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
-        if let ReplyRef::Failed { error, .. } = reply
-            && self.waits_until_kept(target, error)
+        if let ReplyRef::Failed { error, gets } = reply
+            && self.waits_until_kept(target, (error, gets))
         {
             return;
         }
@@ -358,6 +396,22 @@ impl Sessions {
                 mark(&mut self.dirty, client, retrieval.client);
             }
             None => retrieval.discard(),
+        }
+    }
+}
+
+/// Appends the flags of an `ms` that memcached repeats in `NS`.
+fn echo_flags(echo: &mut Vec<u8>, set: &protocol::meta::Set<'_>) {
+    for flag in set.flags {
+        match flag.letter {
+            b'O' => echo.extend([b" O", flag.arg].into_iter().flatten()),
+            b'k' => {
+                echo.extend([b" k", set.key.wire()].into_iter().flatten());
+                if set.key.is_base64() {
+                    echo.extend_from_slice(b" b");
+                }
+            }
+            _ => {}
         }
     }
 }

@@ -1,0 +1,81 @@
+//! Keeps the logins of URLs out of messages.
+
+use std::ffi::OsString;
+use std::fmt;
+
+use super::Options;
+
+/// Where the value of a setting such as `password=` begins.
+pub(crate) fn password_setting(text: &str) -> Option<usize> {
+    let text = text.to_ascii_lowercase();
+    let names = ["password=", "password:", "passwd=", "pass=", "pwd="];
+    names
+        .iter()
+        .filter_map(|name| Some(text.find(name)? + name.len()))
+        .min()
+}
+
+/// Replaces all that may be a login with `***`. The text need not be a valid URL.
+pub(crate) fn without_login(text: &str) -> String {
+    let setting = password_setting(text);
+    let Some(at) = text.rfind('@') else {
+        return setting.map_or_else(|| text.to_owned(), |value| format!("{}***", &text[..value]));
+    };
+    let after_scheme = text.find(':').filter(|colon| text[*colon..].starts_with("://"));
+    let after_flag = text.find(['=', ' ']).filter(|_| text.starts_with("--"));
+    let start = after_scheme
+        .map(|colon| colon + 3)
+        .or(after_flag.map(|sign| sign + 1));
+    let start = start.filter(|start| *start <= at).unwrap_or(0);
+    match setting {
+        Some(value) if value <= at => format!("{}***@", &text[..start.min(value)]),
+        Some(value) => format!("{}***{}***", &text[..start], &text[at..value]),
+        None => format!("{}***{}", &text[..start], &text[at..]),
+    }
+}
+
+/// clap quotes the arguments that it refuses. This returns the error for the same arguments without their logins.
+pub(super) fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
+    let hidden = args
+        .iter()
+        .map(|arg| without_login(&arg.to_string_lossy()).into());
+    let hidden: Vec<OsString> = hidden.collect();
+    if hidden == args {
+        return error;
+    }
+    let again = Options::read_words(hidden).err();
+    again.unwrap_or_else(|| clap::Error::new(error.kind()))
+}
+
+/// Shows only some options, because URLs can contain passwords.
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options")
+            .field("config", &self.config)
+            .field("coordinator", &self.coordinator)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Options;
+
+    #[test]
+    fn options_and_their_errors_show_no_password() {
+        for url in [
+            "postgres://u:Xk9/@Xk9@h/d",
+            "etcd://u:Xk9,Xk9@h:1",
+            "u:Xk9@h:1",
+            "x://u@h?password=Xk9@Xk9",
+        ] {
+            for flag in ["--database", "--databse", "--coordinator", "--port", "--"] {
+                for words in [vec![flag, url], vec![&format!("{flag}={url}")]] {
+                    let start = ["router", "--sharded", "h:1", "--invalidation-rules", "r"];
+                    let shown = format!("{:?}", Options::read(start.into_iter().chain(words)));
+                    assert!(!shown.contains("Xk9"), "{shown}");
+                }
+            }
+        }
+    }
+}
