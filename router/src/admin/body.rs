@@ -47,7 +47,12 @@ fn nesting(json: &[u8]) -> usize {
 
 /// serde's complaint in the words of JSON, and without its place in the line: the path before it says more.
 fn plain(complaint: &str) -> String {
-    const WORDS: [(&str, &str); 8] = [
+    const WORDS: [(&str, &str); 13] = [
+        ("expected f64", "expected a number"),
+        ("expected u64", "expected a whole number from 0 on"),
+        ("expected usize", "expected a whole number from 0 on"),
+        ("expected u32", "expected a whole number from 0 to 4294967295"),
+        ("expected u16", "expected a whole number from 0 to 65535"),
         ("a sequence", "a list"),
         ("a boolean", "true or false"),
         ("a map", "an object"),
@@ -60,6 +65,7 @@ fn plain(complaint: &str) -> String {
     let complaint = complaint
         .rsplit_once(" at line ")
         .map_or(complaint, |(before, _)| before);
+    let complaint = &complaint.replace("invalid value: ", "invalid type: ");
     let turned = complaint
         .split_once("invalid type: ")
         .and_then(|(path, rest)| Some((path, rest.split_once(", expected ")?)));

@@ -125,7 +125,7 @@ impl TryFrom<Value> for ServerInput {
     fn try_from(written: Value) -> Result<Self, String> {
         match written {
             Value::String(text) => Ok(Self::Short(text)),
-            Value::Object(_) => serde_json::from_value(written)
+            Value::Object(_) => serde_path_to_error::deserialize(written)
                 .map(Self::Long)
                 .map_err(|error| error.to_string()),
             _ => Err(

@@ -24,6 +24,8 @@ pub(super) fn is_yaml(text: &str) -> bool {
 pub(super) fn json(text: &str) -> Result<String, String> {
     let mut writer = Writer::default();
     let mut documents = 0;
+    // The name that the next value belongs to.
+    let mut name = String::new();
     // The line ends of any system.
     let text = text
         .trim_start_matches('\u{feff}')
@@ -39,8 +41,13 @@ pub(super) fn json(text: &str) -> Result<String, String> {
             Event::Scalar(value, style, ..) => {
                 writer.separate(line);
                 let json = match style {
-                    ScalarStyle::Plain if !writer.is_at_name() => plain(&value),
+                    ScalarStyle::Plain if !writer.is_at_name() => plain(&value, &name),
                     _ => quoted(&value),
+                };
+                name = if writer.is_at_name() {
+                    value.to_string()
+                } else {
+                    String::new()
                 };
                 writer.json.push_str(&json);
                 writer.count();
@@ -61,11 +68,38 @@ pub(super) fn json(text: &str) -> Result<String, String> {
     Ok(writer.json)
 }
 
+/// Settings that are true or false. Elsewhere, `yes`, `no`, `on` and `off` are text: a pool may have such a name.
+const SWITCHES: &[&str] = &[
+    "all_sync",
+    "auto_eject_hosts",
+    "both_full_set",
+    "bucketize",
+    "enable_failure_domains",
+    "enable_lease_pairing",
+    "error_on_empty",
+    "failover_tag",
+    "fanout_deletes",
+    "first_hit",
+    "ignore_normal_reply_index",
+    "keep_routing_prefix",
+    "modify_inplace",
+    "return_best_on_error",
+    "tls_insecure_skip_verify",
+    "use_ssl",
+];
+
 /// A value without quotes: a number, a switch, nothing, or text.
-fn plain(value: &str) -> String {
+fn plain(value: &str, name: &str) -> String {
+    if SWITCHES.contains(&name) {
+        match value.to_ascii_lowercase().as_str() {
+            "yes" | "y" | "on" => return "true".to_owned(),
+            "no" | "n" | "off" => return "false".to_owned(),
+            _ => {}
+        }
+    }
     match value {
         "" | "~" | "null" => "null".to_owned(),
-        "true" | "false" => value.to_owned(),
+        "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => value.to_ascii_lowercase(),
         _ if serde_json::from_str::<Number>(value).is_ok() => value.to_owned(),
         _ => quoted(value),
     }
@@ -126,6 +160,19 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+
+    #[test]
+    fn every_spelling_of_a_boolean_is_read() {
+        for (words, json) in [
+            ("yes On YES True TRUE", "true"),
+            ("no Off NO False FALSE", "false"),
+        ] {
+            for word in words.split(' ') {
+                assert_eq!(super::plain(word, "auto_eject_hosts"), json);
+            }
+        }
+        assert_eq!(super::plain("no", "pool"), "\"no\"");
+    }
 
     #[test]
     fn yaml_becomes_json_with_the_same_lines() {

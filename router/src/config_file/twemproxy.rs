@@ -60,7 +60,7 @@ pub(crate) fn convert(text: &str, pool: Option<&str>) -> Result<Converted, Strin
 }
 
 fn speaks_redis(pool: &Settings) -> bool {
-    matches!(pool.get("redis"), Some((_, Setting::Text(text))) if ["true", "yes", "on"].contains(&text.as_str()))
+    matches!(pool.get("redis"), Some((_, Setting::Text(text))) if ["true", "yes", "on"].contains(&text.to_ascii_lowercase().as_str()))
 }
 
 /// What `--convert FILE [POOL]` prints: our configuration, and what to do besides.
@@ -99,7 +99,7 @@ impl Pool<'_> {
 
     /// A switch; libyaml's words for it.
     fn is_on(&self, name: &str) -> Result<bool, String> {
-        match self.text(name)? {
+        match self.text(name)?.map(str::to_ascii_lowercase).as_deref() {
             None | Some("false" | "no" | "off") => Ok(false),
             Some("true" | "yes" | "on") => Ok(true),
             Some(other) => Err(format!(

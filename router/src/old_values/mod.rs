@@ -2,7 +2,7 @@
 //! [`stale_servers`] for the rules and [`delete`] for the work.
 
 mod delete;
-mod own_keys;
+pub(crate) mod own_keys;
 mod renamed_servers;
 mod shared_servers;
 mod stale_servers;

@@ -26,3 +26,10 @@ impl OwnKeys {
         self.are_all() || self.0.iter().any(|prefix| key.starts_with(prefix))
     }
 }
+
+/// Whether a line of `metadump`, `mgdump` or `cachedump` lists a key in which routers keep their own state.
+pub(crate) fn lists_router_state(line: &[u8]) -> bool {
+    let starts: [&[u8]; 3] = [b"key=", b"mg ", b"ITEM "];
+    let key = starts.iter().find_map(|start| line.strip_prefix(*start));
+    key.is_some_and(|key| key.starts_with(b"hearth.debts") || key.starts_with(b"hearth.routers"))
+}

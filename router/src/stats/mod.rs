@@ -303,7 +303,11 @@ pub(crate) fn settings(shared: &Shared) -> Stats {
         "lru_crawler" = "no";
         "flush_enabled" = if settings.flush == FlushPolicy::Broadcast { "yes" } else { "no" };
     }
-    stats.extend(settings.options.iter().cloned());
+    // Clients split a line into three words. memcached also shows a missing value as NULL.
+    stats.extend(settings.options.iter().map(|(name, value)| {
+        let value = if value.is_empty() { "NULL" } else { value };
+        (name.clone(), value.to_owned())
+    }));
     stats
 }
 

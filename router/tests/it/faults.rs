@@ -179,3 +179,63 @@ fn a_server_nobody_listens_at_is_an_error_at_once() {
     client.send(b"stats suspect_servers\r\n");
     assert!(client.line().contains("hard_tko"));
 }
+
+#[test]
+fn only_a_plain_set_with_a_saved_pending_delete_is_answered_not_stored() {
+    let server = fake_server(drop).to_string();
+    let state = tempfile::tempdir().expect("a folder");
+    let state = state.path().display().to_string();
+    let args = [
+        "--sharded",
+        &server,
+        "--set-errors",
+        "not-stored",
+        "--state",
+        &state,
+    ];
+    let saving = router(&args);
+    let mut client = Client::of(saving.addr());
+    for (request, reply) in [
+        ("set k 0 0 1", "NOT_STORED"),
+        ("ms k 1 q O7 k", "NS O7 kk"),
+        ("add k 0 0 1", "SERVER_ERROR"),
+        ("replace k 0 0 1", "SERVER_ERROR"),
+        ("cas k 0 0 1 1", "SERVER_ERROR"),
+        ("ms k 1 C1", "SERVER_ERROR"),
+        ("ms k 1 MA", "SERVER_ERROR"),
+    ] {
+        client.send(format!("{request}\r\nx\r\n").as_bytes());
+        let line = client.line();
+        assert!(line.starts_with(reply), "{request}: {line}");
+    }
+    let without_state = router(&args[..4]);
+    let line = Client::of(without_state.addr()).set("k", b"x");
+    assert!(line.starts_with("SERVER_ERROR"), "{line}");
+}
+
+#[test]
+fn key_lists_leave_out_the_routers_keys_and_no_setting_is_empty() {
+    let nodes = Nodes::start(1);
+    let router = router(&["--sharded", &nodes.list()]);
+    let mut client = Client::of(router.addr());
+    client.set("hearth.debts.lock", b"x");
+    client.set("user", b"x");
+    for (request, end) in [
+        ("lru_crawler metadump all", "END"),
+        ("lru_crawler mgdump all", "EN"),
+        ("stats settings", "END"),
+    ] {
+        client.send(format!("{request}\r\n").as_bytes());
+        for line in std::iter::repeat_with(|| client.line()).take_while(|line| line.trim_end() != end) {
+            assert!(!line.contains("hearth.debts"), "{line}");
+            assert!(
+                !line.starts_with("STAT") || line.split_whitespace().count() > 2,
+                "{line}"
+            );
+            // The router may be reading the server's keys itself.
+            if line.starts_with("SERVER_ERROR") {
+                break;
+            }
+        }
+    }
+}

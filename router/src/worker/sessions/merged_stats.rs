@@ -3,6 +3,7 @@
 use ahash::AHashMap;
 use protocol::encode::response as lines;
 
+use crate::old_values::own_keys::lists_router_state;
 use crate::route::all::worst;
 use crate::stats::OF_SERVERS;
 use crate::wire::reply::{Kind, Reply};
@@ -69,6 +70,7 @@ impl List {
             {
                 let list: &mut Self = list.get_or_insert_default();
                 let lines = body.split(|byte| *byte == b'\n');
+                let lines = lines.filter(|line| !lists_router_state(line));
                 lines.for_each(|line| list.add(line.trim_ascii_end()));
             }
         }

@@ -13,6 +13,7 @@ use protocol::{Admin, AdminVerb};
 use tokio::sync::mpsc;
 
 use crate::health::ServerState;
+use crate::old_values::own_keys::lists_router_state;
 use crate::server::Server;
 use crate::tls::Tls;
 use crate::upstream::open::connection;
@@ -179,7 +180,7 @@ async fn relay(
             return Err(io::Error::other(String::from_utf8_lossy(&said).into_owned()));
         }
         // Some begin with an OK, which the client has had, or does not expect.
-        if !over && (begun || said != lines::OK.trim_ascii_end()) {
+        if !over && !lists_router_state(&said) && (begun || said != lines::OK.trim_ascii_end()) {
             chunk.extend_from_slice(&said);
             chunk.extend_from_slice(encode::CRLF);
         }
