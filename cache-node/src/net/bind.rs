@@ -30,7 +30,8 @@ pub(crate) fn bind(
         .map(|unix| unix_listener(&unix, config.backlog).map(|listener| (listener, unix)))
         .transpose()?;
     let admin = config.admin.map(|address| {
-        listener(address, 128, Sharing::Alone).map_err(|error| StartError::listen(address, error))
+        service::listen::or_ipv4(address, |address| listener(address, 128, Sharing::Alone))
+            .map_err(|error| StartError::listen(address, error))
     });
     let admin = admin.transpose()?;
     let admin_address = admin.as_ref().and_then(|admin| admin.local_addr().ok());
@@ -57,22 +58,13 @@ pub(crate) fn bind(
 fn bind_tcp(config: &Config) -> Result<(Vec<Vec<BoundListener>>, Vec<Listen>), StartError> {
     let mut tcp: Vec<Vec<BoundListener>> = (0..config.threads).map(|_| Vec::new()).collect();
     let mut listen = Vec::new();
-    for wanted in &config.listen {
+    // The workers share each port, so their sockets would also share it with another node. A socket that does not share
+    // finds that node. All addresses are tried before the first is bound, because they may overlap each other.
+    for wanted in usable(&config.listen, try_bind)? {
         let Listen {
             mut address,
             transport,
-        } = *wanted;
-        if address.port() != 0 {
-            // Our own workers share the port; another program must not get a share of our clients unnoticed.
-            match listener(address, config.backlog, Sharing::Alone) {
-                Ok(_probe) => {}
-                Err(error) if !listen.is_empty() && is_without_ipv6(address, &error) => {
-                    tracing::info!(%address, "not listening on this address: the machine has no IPv6");
-                    continue;
-                }
-                Err(error) => return Err(StartError::listen(address, error)),
-            }
-        }
+        } = wanted;
         for listeners in &mut tcp {
             let bound = listener(address, config.backlog, Sharing::Workers);
             let bound = bound.map_err(|error| StartError::listen(address, error))?;
@@ -115,22 +107,13 @@ fn describe(
 
 /// Whether every address could be bound, if nobody used it.
 pub(crate) fn probe(config: &Config) -> Result<(), StartError> {
-    let addresses = config.listen.iter().map(|listen| listen.address);
-    for (number, address) in addresses.chain(config.admin).enumerate() {
-        let bound =
-            Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP)).and_then(|socket| {
-                if address.is_ipv6() {
-                    socket.set_only_v6(true)?;
-                }
-                socket.set_reuse_address(true)?;
-                socket.bind(&SockAddr::from(address))
-            });
-        match bound {
-            Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
-            Err(error) if number > 0 && is_without_ipv6(address, &error) => {}
-            Err(error) => return Err(StartError::listen(address, error)),
-        }
+    let unless_used = |address| match try_bind(address) {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => Ok(()),
+        other => other,
+    };
+    usable(&config.listen, unless_used)?;
+    if let Some(address) = config.admin {
+        service::listen::or_ipv4(address, unless_used).map_err(|error| StartError::listen(address, error))?;
     }
     match &config.unix {
         Some(unix)
@@ -142,6 +125,36 @@ pub(crate) fn probe(config: &Config) -> Result<(), StartError> {
         }
         _free => Ok(()),
     }
+}
+
+/// The addresses that `attempt` can bind. A machine without IPv6 skips `::` and `::1`, unless no other address is left.
+fn usable(
+    wanted: &[Listen],
+    attempt: impl Fn(SocketAddr) -> std::io::Result<()>,
+) -> Result<Vec<Listen>, StartError> {
+    let has_ipv4 = wanted.iter().any(|listen| listen.address.is_ipv4());
+    let mut usable = Vec::new();
+    for listen in wanted {
+        let address = listen.address;
+        match attempt(address) {
+            Ok(()) => usable.push(*listen),
+            Err(error) if has_ipv4 && is_without_ipv6(address, &error) => {
+                tracing::info!(%address, "not listening on this address: the machine has no IPv6");
+            }
+            Err(error) => return Err(StartError::listen(address, error)),
+        }
+    }
+    Ok(usable)
+}
+
+/// Binds an address without sharing it, and releases it.
+fn try_bind(address: SocketAddr) -> std::io::Result<()> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&SockAddr::from(address))
 }
 
 /// Whether an address that every machine with IPv6 has cannot be had, so that there is none.

@@ -3,6 +3,7 @@
 pub mod amount;
 pub mod arguments;
 pub mod exposition;
+pub mod listen;
 pub mod mistake;
 mod nearest;
 mod open_files;

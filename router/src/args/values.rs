@@ -47,8 +47,28 @@ pub(super) fn admin(text: &str) -> Result<String, String> {
         ));
     }
     match text.rsplit_once(':') {
+        Some(("*", port)) if port.parse::<u16>().is_ok() => Ok(format!("[::]:{port}")),
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
         _ => Err(format!("{text:?} is not HOST:PORT, such as 127.0.0.1:9090")),
+    }
+}
+
+/// The address for clients, in the spellings of `cache-node`. A list must amount to one address, such as `0.0.0.0,::`.
+pub(super) fn listen(text: &str) -> Result<std::net::IpAddr, String> {
+    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+    const ALL: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+    let one = |entry: &str| match entry.trim().trim_matches(['[', ']']) {
+        "*" => Ok(ALL),
+        "localhost" => Ok(Ipv4Addr::LOCALHOST.into()),
+        other => other
+            .parse()
+            .map_err(|_no_address| format!("{other:?} is not an IP address, such as 127.0.0.1 or ::")),
+    };
+    let addresses: Vec<IpAddr> = text.split(',').map(one).collect::<Result<_, _>>()?;
+    match addresses.split_first() {
+        _ if addresses.contains(&ALL) => Ok(ALL),
+        Some((first, rest)) if rest.iter().all(|other| other == first) => Ok(*first),
+        _ => Err("a router listens on one address; use 0.0.0.0 or :: for all addresses".to_owned()),
     }
 }
 

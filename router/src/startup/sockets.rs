@@ -3,6 +3,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 
+use service::listen::or_ipv4;
+use socket2::{Domain, Socket, Type};
 use tracing::warn;
 
 use super::error::StartError;
@@ -56,10 +58,11 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
     let wanted = SocketAddr::new(options.listen, options.port);
     let at = |addr: String| move |source| StartError::Listen { addr, source };
     let inherited = inherited::take(&options.listen_sock_fd).map_err(at("an inherited socket".to_owned()))?;
+    let open = |addr| or_ipv4(addr, |addr| listener::listeners(addr, threads, place));
     let tcp = match inherited.tcp {
         // They share its queue: nobody else can open another on that port.
         Some(tcp) => (0..threads).map(|_| tcp.try_clone()).collect(),
-        None => listener::listeners(wanted, threads, place),
+        None => open(wanted),
     };
     let tcp = tcp.map_err(at(wanted.to_string()))?;
     let addr = tcp
@@ -69,7 +72,7 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
     let mut tls = Vec::new();
     if let Some(port) = options.tls_port {
         let wanted = SocketAddr::new(options.listen, port);
-        tls = listener::listeners(wanted, threads, place).map_err(at(wanted.to_string()))?;
+        tls = open(wanted).map_err(at(wanted.to_string()))?;
     }
     let unix = match &options.unix_socket {
         None => inherited.unix,
@@ -97,10 +100,27 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
 }
 
 pub(super) fn bind_admin(addr: &str) -> Result<TcpListener, StartError> {
-    TcpListener::bind(addr).map_err(|source| StartError::Listen {
+    let bound = match addr.parse() {
+        Ok(addr) => or_ipv4(addr, admin_listener),
+        Err(_a_name) => TcpListener::bind(addr),
+    };
+    bound.map_err(|source| StartError::Listen {
         addr: addr.to_owned(),
         source,
     })
+}
+
+fn admin_listener(addr: SocketAddr) -> std::io::Result<TcpListener> {
+    const BACKLOG: i32 = 128;
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+    if addr.is_ipv6() {
+        // `[::]` includes IPv4, whatever `net.ipv6.bindv6only` says.
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&addr.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
 }
 
 #[cfg(test)]
