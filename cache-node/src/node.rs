@@ -246,6 +246,13 @@ impl Node {
         Ok(())
     }
 
+    /// Items in memory and on flash. Routers drop the pending deletes of a restarted node that reports 0.
+    pub(crate) fn items(&self) -> u64 {
+        // Flash is counted first, so that an item that returns to memory meanwhile is not missed.
+        let on_flash = self.flash.as_ref().map_or(0, |flash| flash.figures().items);
+        on_flash + self.store.counters().items
+    }
+
     /// Sets the memory limit, of which the flash tier takes what it needs.
     pub(crate) fn set_memory_limit(&self, bytes: u64) {
         self.memory_limit_bytes.store(bytes, Ordering::Relaxed);

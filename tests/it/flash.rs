@@ -92,6 +92,35 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
 }
 
 #[test]
+fn items_on_flash_are_counted_from_the_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut node = start(folder.path(), &[]);
+    let mut client = Client::connect(node.addr());
+    for key in ["a", "b", "c"] {
+        client.set(key, "value");
+    }
+    stop(&mut node);
+
+    // A router drops the pending deletes of a restarted node that reports no items.
+    let node = start(folder.path(), &[]);
+    let mut client = Client::connect(node.addr());
+    assert_eq!(client.stat("curr_items"), 3);
+    assert_eq!(client.stats("items")["items:1:number"], "3");
+    let metrics = scrape::metrics(node.admin());
+    for name in ["memcached_current_items", "cache_node_items"] {
+        assert_eq!(metrics[name].to_string(), "3", "{name}");
+    }
+    assert!(client.get("a").is_some());
+    assert_eq!(
+        client.stat("curr_items"),
+        3,
+        "an item that returns to memory counts once"
+    );
+    assert_eq!(client.ask("delete b"), "DELETED");
+    assert_eq!(client.stat("curr_items"), 2);
+}
+
+#[test]
 fn a_drive_that_cannot_be_used_leaves_a_node_with_memory() {
     let folder = tempfile::tempdir().unwrap();
     let missing = format!("ext_path={}/none/file:1G,ext_threads=4", folder.path().display());

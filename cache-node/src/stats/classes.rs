@@ -11,14 +11,15 @@ const CLASS: u32 = 1;
 /// `stats items`: nothing at all while the store is empty, as memcached.
 pub(super) fn items(node: &Node, out: &mut BytesMut) {
     let store = node.store.counters();
-    if store.items == 0 {
+    let items = node.items();
+    if items == 0 {
         return;
     }
     Lines::with_prefix(out, format_args!("items:{CLASS}:"))
-        .line("number", store.items)
+        .line("number", items)
         .line("number_hot", 0)
         .line("number_warm", 0)
-        .line("number_cold", store.items)
+        .line("number_cold", items)
         .line("number_temp", 0)
         .zeros("age_hot age_warm age")
         .line("mem_requested", store.item_bytes)

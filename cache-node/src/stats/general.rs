@@ -21,7 +21,7 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
     process(node, &mut lines);
     traffic(node, &totals, &store, &mut lines);
     background_work(node, &store, &mut lines);
-    items(&store, &mut lines);
+    items(node, &store, &mut lines);
     if let Some(tls) = &node.tls {
         lines
             .line("ssl_handshake_errors", totals.tls_handshake_errors)
@@ -111,10 +111,10 @@ fn background_work(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
         .zeros("unexpected_napi_ids round_robin_fallback");
 }
 
-fn items(store: &StoreCounters, lines: &mut Lines<'_>) {
+fn items(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
     lines
         .line("bytes", store.item_bytes)
-        .line("curr_items", store.items)
+        .line("curr_items", node.items())
         .line("total_items", store.items_stored)
         .line("total_malloced", store.used_bytes)
         .zeros("slab_global_page_pool");
