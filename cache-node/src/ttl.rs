@@ -7,9 +7,9 @@ use protocol::{Expiry, Exptime, UnixSeconds};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum JitterMode {
     /// Shorter or longer, equally likely.
-    #[default]
     Symmetric,
     /// Only shorter: no item lives longer than the client asked.
+    #[default]
     Early,
 }
 

@@ -77,8 +77,16 @@ fn nodes_inside_a_router_have_the_same_flag() {
 }
 
 #[test]
-fn by_default_a_ttl_moves_by_a_tenth_both_ways() {
+fn by_default_no_item_outlives_its_ttl() {
     let cluster = node(&[]);
+    assert_spread(&ttls(&mut cluster.client(), 500), 900, 1000);
+    let router = Process::start(Program::Router, &["--embedded", "2"]);
+    assert_spread(&ttls(&mut Client::connect(router.addr()), 500), 900, 1000);
+}
+
+#[test]
+fn symmetric_jitter_moves_a_ttl_both_ways() {
+    let cluster = node(&["--ttl-jitter-mode", "symmetric"]);
     assert_spread(&ttls(&mut cluster.client(), 500), 900, 1100);
 }
 
@@ -104,7 +112,7 @@ fn jitter_is_drawn_by_what_fills_a_cache_and_not_by_locks() {
         let left = ttl(&mut client, &key).expect("a touched item");
         assert!((TTL - 2..=TTL).contains(&left), "touched for {left} s");
     }
-    assert_spread(&meta, 900, 1100);
+    assert_spread(&meta, 900, 1000);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod flags;
 mod flash;
+mod former;
 mod listen;
 mod settings;
 mod tls;
@@ -15,6 +16,8 @@ use crate::ttl::{Jitter, JitterMode};
 
 pub use flags::{Detach, Invocation, parse_args};
 pub use flash::FlashFile;
+#[expect(deprecated, reason = "keeps the former paths")]
+pub use former::{KeyFormat, parse_bytes, parse_duration};
 pub use settings::jitter_share;
 pub use tls::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};
 
@@ -68,7 +71,7 @@ pub struct Config {
     pub idle_timeout: Option<Duration>,
     /// How long a stopping node waits until clients have their replies (`--drain-timeout`). Default 5 s.
     pub drain_timeout: Duration,
-    /// Random change of every positive relative TTL (`--ttl-jitter`, `--ttl-jitter-mode`). Default ±10 %.
+    /// Random change of every positive relative TTL (`--ttl-jitter`, `--ttl-jitter-mode`). Default: up to 10 % shorter.
     pub ttl_jitter: Jitter,
     /// What `version` answers after `VERSION ` (`--version-string`). Default `1.6.40`: clients parse three numbers.
     pub version: String,
@@ -195,7 +198,7 @@ impl Default for Config {
             drain_timeout: Duration::from_secs(5),
             ttl_jitter: Jitter {
                 permille: 100,
-                mode: JitterMode::Symmetric,
+                mode: JitterMode::Early,
             },
             version: "1.6.40".to_owned(),
             shutdown_enabled: false,

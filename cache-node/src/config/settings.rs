@@ -153,19 +153,22 @@ pub(super) struct Settings {
     /// Example: --idle-timeout 10m
     #[arg(long, value_name = "TIME", help_heading = heading::NETWORK, hide_short_help = true)]
     pub(super) idle_timeout: Option<String>,
-    /// Change each relative TTL at random by up to this share [default: 10%]
+    /// Expire items up to this share early; 0 for deny lists [default: 10%]
     ///
-    /// Items that were stored together then expire at different times, and the database does not get all their reads at
-    /// once. At most 50%. 0 keeps every TTL as the client sent it.
+    /// The node shortens each relative TTL at random. Items that were stored together then expire at different times, and
+    /// the database does not get all their reads at once. At most 50%.
+    ///
+    /// 0 keeps every TTL as the client sent it. Use 0 where an item must last its whole TTL: deny lists, revoked tokens,
+    /// used nonces and rate limits that are written with `set`.
     ///
     /// Example: --ttl-jitter 0
-    #[arg(long, value_name = "SHARE", help_heading = heading::MEMORY, hide_short_help = true)]
+    #[arg(long, value_name = "SHARE", help_heading = heading::MEMORY)]
     ttl_jitter: Option<String>,
-    /// Direction of --ttl-jitter [default: symmetric]
+    /// Direction of --ttl-jitter [default: early]
     ///
-    /// `symmetric` makes TTLs shorter or longer. `early` only makes them shorter.
+    /// `early` only makes TTLs shorter. `symmetric` makes them shorter or longer, so an item can outlive its TTL.
     ///
-    /// Example: --ttl-jitter-mode early
+    /// Example: --ttl-jitter-mode symmetric
     #[arg(long, value_name = "MODE", help_heading = heading::MEMORY, hide_short_help = true)]
     ttl_jitter_mode: Option<String>,
     /// HTTP address for metrics [default: none]
@@ -286,7 +289,10 @@ fn whole_number(text: &str) -> Result<i64, String> {
     let digits = text.trim().replace('_', "");
     digits
         .parse()
-        .map_err(|_no_number| "expected a whole number, such as 4".to_owned())
+        .map_err(|error: std::num::ParseIntError| match error.kind() {
+            std::num::IntErrorKind::PosOverflow => "the number is too large".to_owned(),
+            _ => "expected a whole number, such as 4".to_owned(),
+        })
 }
 
 impl Settings {
@@ -372,6 +378,7 @@ impl Settings {
             let why = || bad("admin", "expected HOST:PORT, for example 127.0.0.1:9101");
             let port: u16 = port.ok_or_else(why)?;
             let host = admin.rsplit_once(':').map_or("", |(host, _)| host);
+            let host = if host == "*" { "::" } else { host };
             config.admin = resolve("admin", host, port)?.first().copied();
         }
         Ok(())

@@ -71,6 +71,10 @@ impl Cluster {
                 "--ttl-jitter".to_owned(),
                 format!("{}.{}%", permille / 10, permille % 10),
             ]);
+            // The `jitter` of a scenario works in both directions.
+            if !node.args.iter().any(|arg| arg.starts_with("--ttl-jitter-mode")) {
+                args.push("--ttl-jitter-mode=symmetric".to_owned());
+            }
         }
         args.extend(node.args.iter().cloned());
         let process = Process::start(&program, &args, &self.logs.join(format!("{name}.log"))).await?;

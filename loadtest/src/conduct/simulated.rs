@@ -56,6 +56,8 @@ struct Servers {
     replicas: Option<Vec<usize>>,
     gutter: Option<usize>,
     jitter: f64,
+    /// Width of the range of TTLs, in multiples of `jitter`: 1 if they only get shorter, 2 if they also get longer.
+    jitter_width: f64,
     random: Random,
     /// When each key's item expires, in seconds.
     expires: Vec<u32>,
@@ -113,6 +115,7 @@ impl Simulated {
             } else {
                 told.unwrap_or(NODE_JITTER)
             },
+            jitter_width: if told.is_some() { 2.0 } else { 1.0 },
             random: stream(scenario.seed, "nodes", 0),
             expires: vec![NEVER; prepared.keys.len() as usize],
             pending: AHashSet::new(),
@@ -279,7 +282,7 @@ impl Servers {
         let nodes = self.nodes_of(key);
         let at = seconds(now);
         let mut ttl = (exptime > 0).then(|| {
-            let factor = 1.0 + self.jitter * (2.0 * self.random.random::<f64>() - 1.0);
+            let factor = 1.0 + self.jitter * (self.jitter_width * self.random.random::<f64>() - 1.0);
             ((f64::from(exptime) * factor).round() as u32).max(1)
         });
         if self.gutter.is_some_and(|gutter| nodes == [gutter]) {
