@@ -41,7 +41,15 @@ impl<'o> Lines<'o> {
 
     pub(super) fn line(&mut self, name: &str, value: impl Display) -> &mut Self {
         // Writing to memory cannot fail.
-        let _infallible = write!(self.out, "STAT {}{name} {value}\r\n", self.prefix);
+        let _infallible = write!(self.out, "STAT {}{name} ", self.prefix);
+        let start = self.out.len();
+        let _infallible = write!(self.out, "{value}");
+        // Clients split the line into three words. memcached writes NULL for a setting without a value.
+        if self.out[start..].trim_ascii().is_empty() {
+            self.out.truncate(start);
+            self.out.extend_from_slice(b"NULL");
+        }
+        self.out.extend_from_slice(b"\r\n");
         self
     }
 
@@ -55,5 +63,17 @@ impl<'o> Lines<'o> {
 
     pub(super) fn on(&mut self, name: &str, yes: bool) -> &mut Self {
         self.line(name, if yes { "yes" } else { "no" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BytesMut, Lines};
+
+    #[test]
+    fn no_value_is_empty() {
+        let mut out = BytesMut::new();
+        Lines::new(&mut out).line("a", "").line("b", ' ').line("c", 0);
+        assert_eq!(&out[..], b"STAT a NULL\r\nSTAT b NULL\r\nSTAT c 0\r\n");
     }
 }

@@ -238,6 +238,8 @@ pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut 
         request.flags,
         value,
         |out, letter| match letter {
+            // memcached returns only the key and the opaque token with `NF`, `NS` and `EX`.
+            _ if outcome.status != Status::Done => {}
             b'T' => expires = at_sign(request.exptime).unwrap_or(expires),
             b'N' if outcome.found.is_none() => expires = at_sign(request.vivify).unwrap_or(expires),
             b't' => encode::flag_signed(out, b't', seconds_left(expires, cx.at)),
