@@ -123,7 +123,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
             return command::both_ways::main().into();
         }
     }
-    let args = service::arguments::normalize(command_line(is_installed), args);
+    let args = normalize(is_installed, args);
     let (args, notes) = former::flags::arguments(args);
     for note in notes {
         eprintln!("{}: {note}", program::name());
@@ -198,6 +198,30 @@ fn called(mut command: clap::Command, name: &str) -> clap::Command {
     })
 }
 
+/// Normalizes the command line. The empty values of former flags and of former commands stay with their flags.
+fn normalize(is_installed: bool, args: Vec<OsString>) -> Vec<OsString> {
+    fn is_former(flag: &str) -> bool {
+        matches!(flag, "--dashboard" | "--metrics-addr" | "--axis")
+    }
+    fn belongs_to_run(flag: &str) -> bool {
+        let mut command = command_line(false);
+        command.build();
+        let run = command.find_subcommand("run");
+        let mut known = run.into_iter().flat_map(clap::Command::get_arguments);
+        is_former(flag)
+            || known.any(|arg| {
+                let is_named = arg.get_long().is_some_and(|long| flag == format!("--{long}"))
+                    || arg.get_short().is_some_and(|short| flag == format!("-{short}"));
+                is_named && arg.get_num_args().is_some_and(|count| count.min_values() > 0)
+            })
+    }
+    let takes_value = match args.get(1).and_then(|command| command.to_str()) {
+        Some("predict" | "matrix") => belongs_to_run,
+        _ => is_former,
+    };
+    service::arguments::normalize_with(command_line(is_installed), args, takes_value)
+}
+
 #[cfg(test)]
 mod tests {
     use std::ffi::OsString;
@@ -255,5 +279,13 @@ mod tests {
             run.get_many::<String>("set").unwrap().collect::<Vec<_>>(),
             ["load.rate=500"]
         );
+    }
+
+    #[test]
+    fn an_empty_value_does_not_swallow_the_next_option() {
+        for (command, flag) in [("run", "--axis"), ("run", "--set"), ("predict", "--set")] {
+            let typed = ["loadtest", command, flag, "", "--embedded"].map(OsString::from);
+            assert_eq!(super::normalize(false, typed.to_vec()), typed);
+        }
     }
 }

@@ -15,7 +15,20 @@ use clap::{Arg, ArgAction, Command};
 /// The same command line as clap reads it. `command` is the program's own, as `CommandFactory::command()` returns it;
 /// `arguments` begins with the program's name.
 #[must_use]
-pub fn normalize(mut command: Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub fn normalize(command: Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    normalize_with(command, arguments, |_flag| false)
+}
+
+/// Like [`normalize`], for a program that translates further flags before clap reads them.
+///
+/// `takes_value` returns whether an argument is such a flag and needs a value. An empty argument behind it is kept.
+/// Otherwise the flag would take the next option as its value.
+#[must_use]
+pub fn normalize_with(
+    mut command: Command,
+    arguments: impl IntoIterator<Item = OsString>,
+    takes_value: fn(&str) -> bool,
+) -> Vec<OsString> {
     command.build();
     let mut arguments = arguments.into_iter();
     let mut reader = Reader {
@@ -25,6 +38,10 @@ pub fn normalize(mut command: Command, arguments: impl IntoIterator<Item = OsStr
         takes_rest: false,
     };
     for argument in arguments {
+        let last = reader.read.last().and_then(|last| last.to_str());
+        if argument.to_str().is_some_and(|text| text.trim().is_empty()) && last.is_some_and(takes_value) {
+            reader.values_expected = reader.values_expected.max(1);
+        }
         match argument.to_str() {
             Some(text) if !reader.takes_rest => reader.argument(text),
             _other => reader.read.push(argument),
@@ -310,6 +327,20 @@ mod tests {
             (&["run ", "a.toml\r", "-n 3"], &["run", "a.toml", "-n=3"]),
         ] {
             assert_eq!(normal(written), read, "{written:?}");
+        }
+    }
+
+    #[test]
+    fn an_empty_value_stays_with_its_flag() {
+        for (written, read) in [
+            (&["--theirs", "", "-v"][..], &["--theirs", "", "-v"][..]),
+            (&["--theirs", " \r", "", "-v"], &["--theirs", "", "-v"]),
+            (&["--their-switch", "", "-v"], &["--their-switch", "-v"]),
+            (&["-f", "", "", "-v"], &["-f", "", "-v"]),
+        ] {
+            let words = ["program"].iter().chain(written).map(OsString::from);
+            let normal = super::normalize_with(program(), words, |flag| flag == "--theirs");
+            assert_eq!(normal[1..], *read, "{written:?}");
         }
     }
 

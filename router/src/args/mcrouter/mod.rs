@@ -57,6 +57,25 @@ pub(super) fn translate(args: impl IntoIterator<Item = String>) -> Result<Mcrout
     Ok(into)
 }
 
+/// Whether `arg` is an option of mcrouter that takes the next argument as its value.
+pub(super) fn takes_value(arg: &str) -> bool {
+    let name = match short(arg) {
+        Some((letter, None)) if !PERHAPS_A_NUMBER.contains(&letter) => {
+            if ['a', 'I', 'p', 's', 't'].contains(&letter) {
+                return true;
+            }
+            SHORT
+                .iter()
+                .find(|(short, _)| *short == letter)
+                .map(|(_, long)| *long)
+        }
+        _ => arg.strip_prefix("--"),
+    };
+    OPTIONS.iter().any(|(known, means)| {
+        Some(*known) == name && matches!(means, As(_) | Renamed(_) | Millis(_) | Threads | Moot(_))
+    })
+}
+
 /// The letter of `-X`, and what stands behind it in the same word: `-X5`, `-X=5`.
 fn short(arg: &str) -> Option<(char, Option<String>)> {
     let mut rest = arg.strip_prefix('-')?.chars();
@@ -182,7 +201,7 @@ impl McrouterArgs {
     }
 
     fn listen(&mut self, addresses: &str) -> Result<(), String> {
-        if addresses.contains(',') {
+        if addresses.contains(',') && super::values::listen(addresses).is_err() {
             return Err(format!(
                 "--listen-addresses {addresses}: a router listens on one address. Use 0.0.0.0 or :: for all addresses"
             ));
@@ -278,6 +297,22 @@ mod tests {
             ("-- --num-proxies", "-- --num-proxies"),
         ] {
             assert_eq!(said(theirs).as_deref(), Ok(ours), "{theirs}");
+        }
+    }
+
+    #[test]
+    fn an_empty_argument_never_swallows_the_next_option() {
+        let long = OPTIONS.iter().map(|(name, _)| format!("--{name}"));
+        let short = super::SHORT.iter().map(|(letter, _)| format!("-{letter}"));
+        for option in long.chain(short) {
+            let words = ["router", "--sharded=a:1", &option, "", "--validate-config"];
+            if let Ok(options) = crate::args::Options::read(words) {
+                assert!(options.check_config, "{option}");
+            }
+        }
+        for option in ["--config-dump-root", "--stats-root", "-P", "--test-mode", "-d"] {
+            let words = ["router", "--sharded=a:1", option, "", "--validate-config"];
+            assert!(crate::args::Options::read(words).is_ok(), "{option}");
         }
     }
 
