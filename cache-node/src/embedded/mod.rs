@@ -122,6 +122,8 @@ pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             ignored,
         }) => (*config, detach, ignored),
         Ok(Invocation::Print(text)) => return answer(&text),
+        #[expect(deprecated, reason = "the match must cover every variant")]
+        Ok(Invocation::Checked) => return answer("config ok\n"),
         Ok(Invocation::Check(config)) => {
             log::to_stderr(config.verbosity, config.log_format);
             return match check::check(&config) {

@@ -4,6 +4,8 @@
 use std::fs::File;
 use std::io;
 use std::ops::{Deref, DerefMut};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use memmap2::{MmapMut, MmapOptions};
@@ -64,6 +66,28 @@ impl MappedFile {
             file: Arc::new(file),
             mapped_bytes: 0,
         })
+    }
+
+    /// Creates and locks a file that only its owner can read. An existing file is emptied after it is locked.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or it is already locked.
+    #[deprecated(note = "open the file and use `MappedFile::new`")]
+    pub fn create(path: &Path) -> io::Result<Self> {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).mode(0o600);
+        let mapped = Self::new(options.open(path)?)?;
+        mapped.file.set_len(0)?;
+        Ok(mapped)
+    }
+
+    /// Opens and locks an existing file.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or it is already locked.
+    #[deprecated(note = "open the file and use `MappedFile::new`")]
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Self::new(File::options().read(true).write(true).open(path)?)
     }
 
     /// The length of the file.

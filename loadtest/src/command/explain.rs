@@ -8,20 +8,29 @@ use crate::former;
 use crate::measure::metrics::METRICS;
 
 /// Everything `explain` was asked for.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub struct ExplainArgs {
     /// Metric, reason for misses or exit code, such as `hit_rate.min`, `remapped` or `99` [default: all metrics]
     #[arg(value_name = "WORD", num_args = 0..)]
     pub word: Vec<String>,
+    /// The metric to explain if `word` is empty. The command line sets only `word`.
+    #[deprecated(note = "use `word`")]
+    #[arg(skip)]
+    pub metric: Option<String>,
 }
 
 /// Prints the meaning.
 #[must_use]
 pub fn main(args: &ExplainArgs) -> Exit {
-    if args.word.is_empty() {
+    #[expect(deprecated, reason = "callers may still set the former field")]
+    let words = match args.word.as_slice() {
+        [] => args.metric.as_slice(),
+        words => words,
+    };
+    if words.is_empty() {
         return super::print(&table());
     }
-    let asked = args.word.join("_").to_lowercase();
+    let asked = words.join("_").to_lowercase();
     let found = meanings(&asked);
     if !found.is_empty() {
         return super::print(&found.concat());

@@ -6,6 +6,7 @@ mod card;
 mod ci;
 pub mod compare;
 mod expectations;
+mod former;
 pub mod kept;
 mod notes;
 pub mod page;
@@ -15,4 +16,6 @@ mod verdict;
 
 pub use self::artefacts::{ArtefactError, Artefacts, read, write};
 pub use self::card::text as end_card;
+#[expect(deprecated, reason = "keeps the former path")]
+pub use self::former::headline;
 pub use self::verdict::Verdict;

@@ -7,10 +7,13 @@ use super::compare::{Comparison, Group, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::spans::{of_changes, of_phases};
-use super::table::Table;
+use super::table;
 use super::verdict::Verdict;
 use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome};
+
+#[expect(deprecated, reason = "keeps the former paths")]
+pub use super::former::{Run, Table, of_runs};
 
 const PAGE: charts::Page<'_> = charts::Page {
     title: "Report",
@@ -26,14 +29,14 @@ const PAGE: charts::Page<'_> = charts::Page {
 
 /// A run and its name in a legend.
 #[derive(Debug, Serialize)]
-struct Run<'a> {
+struct Series<'a> {
     name: String,
     outcome: &'a Outcome,
     /// The texts of its events on a chart. `None`: the event has no mark.
     marks: Vec<Option<String>>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> Series<'a> {
     fn new(name: String, outcome: &'a Outcome) -> Self {
         // An event that stops each server in turn is followed by one event per server.
         let mark = |event: &EventSummary| (event.label != "stop node").then(|| happened(event));
@@ -59,14 +62,14 @@ struct Data<'a> {
     mood: &'static str,
     answers: Vec<Answer>,
     notes: Vec<String>,
-    changes: Table,
-    figures: Table,
+    changes: table::Table,
+    figures: table::Table,
     expectations: Expectations<'a>,
     compared: Option<Compared>,
     method: Vec<String>,
     /// Charts count in reads instead of seconds.
     is_replay: bool,
-    runs: Vec<Run<'a>>,
+    runs: Vec<Series<'a>>,
 }
 
 fn of_run(outcome: &Outcome) -> Data<'_> {
@@ -88,7 +91,7 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
         compared: None,
         method: method(outcome),
         is_replay: outcome.is_replay(),
-        runs: vec![Run::new(String::new(), outcome)],
+        runs: vec![Series::new(String::new(), outcome)],
     }
 }
 
@@ -106,7 +109,7 @@ pub fn report(outcome: &Outcome) -> String {
 pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
     let runs = groups
         .iter()
-        .map(|group| Run::new(group.name_of_first_run(), &group.runs[0]));
+        .map(|group| Series::new(group.name_of_first_run(), &group.runs[0]));
     PAGE.html(&Data {
         title: comparison.title.clone(),
         headline: comparison.sentence.clone(),
@@ -123,6 +126,33 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
         runs: runs.collect(),
         ..of_run(&groups[0].runs[0])
     })
+}
+
+/// The report of the first run, with the curves of all runs. A comparison replaces its headline and figures.
+pub(super) fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Comparison>) -> String {
+    let series = runs.iter().map(|&(name, run)| Series::new(name.to_owned(), run));
+    let mut data = Data {
+        runs: series.collect(),
+        ..of_run(runs[0].1)
+    };
+    if let Some(comparison) = comparison {
+        data = Data {
+            title: comparison.title.clone(),
+            headline: comparison.sentence.clone(),
+            state: "Comparison",
+            mood: "dim",
+            answers: Vec::new(),
+            figures: comparison.table(),
+            notes: Vec::new(),
+            compared: Some(Compared {
+                heading: comparison.heading(),
+                quiet: comparison.quiet(),
+                noise: String::new(),
+            }),
+            ..data
+        };
+    }
+    PAGE.html(&data)
 }
 
 /// The page of a run that goes on. It asks for [`json_so_far`] every second.
@@ -144,7 +174,7 @@ pub fn json_so_far(outcome: &Outcome) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Run, report};
+    use super::{Series, report};
     use crate::measure::outcome::{EventSummary, Outcome};
 
     #[test]
@@ -155,7 +185,7 @@ mod tests {
             label: label.to_owned(),
             ..EventSummary::default()
         }));
-        let marks = Run::new(String::new(), &outcome).marks;
+        let marks = Series::new(String::new(), &outcome).marks;
         assert_eq!(marks, [None, Some("node1 stopped".to_owned())]);
     }
 

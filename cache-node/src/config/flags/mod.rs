@@ -33,6 +33,9 @@ pub enum Invocation {
     Print(String),
     /// `--check-config`: open every file and port that a start opens, and report errors.
     Check(Box<Config>),
+    /// A check of the configuration found no error. [`parse_args`] returns [`Self::Check`] instead.
+    #[deprecated(note = "match `Invocation::Check`")]
+    Checked,
 }
 
 /// Whether the node runs in the background (`-d`).

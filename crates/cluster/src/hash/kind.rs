@@ -99,6 +99,22 @@ pub(crate) const RING_POINTS: u32 = 160;
 const POINTS_MAX: u32 = 10_000;
 
 impl HashKind {
+    /// Every name, without options.
+    #[deprecated(note = "use `HashKind::names`")]
+    pub const NAMES: &[&str] = &{
+        let mut names = [""; Self::FORMS.len()];
+        let mut index = 0;
+        while index < names.len() {
+            let (form, mut end) = (Self::FORMS[index], 0);
+            while end < form.len() && form.as_bytes()[end] != b'[' {
+                end += 1;
+            }
+            names[index] = form.split_at(end).0;
+            index += 1;
+        }
+        names
+    };
+
     /// Every name, with the options it takes.
     pub const FORMS: &[&str] = &[
         "rendezvous",
