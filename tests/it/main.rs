@@ -75,6 +75,7 @@ mod shipped;
 mod spool;
 mod staleness;
 mod stalled;
+mod surface;
 mod topology;
 mod transcripts;
 mod warm_up;
