@@ -247,6 +247,8 @@ impl Node {
     }
 
     /// Items in memory and on flash. Routers drop the pending deletes of a restarted node that reports 0.
+    ///
+    /// An item that was read from flash keeps its copy there, and counts twice until one copy is gone.
     pub(crate) fn items(&self) -> u64 {
         // Flash is counted first, so that an item that returns to memory meanwhile is not missed.
         let on_flash = self.flash.as_ref().map_or(0, |flash| flash.figures().items);

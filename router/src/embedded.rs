@@ -192,7 +192,11 @@ fn check_places(options: &Options) -> Result<(), String> {
     }
     // On any free port: a router that runs may have the one that is asked for.
     let listens = |flag: &str, host: &str| {
-        let bound = TcpListener::bind((host.trim_matches(['[', ']']), 0));
+        let bare = host.trim_matches(['[', ']']);
+        let bound = match bare.parse::<std::net::IpAddr>() {
+            Ok(ip) => service::listen::or_ipv4((ip, 0).into(), TcpListener::bind),
+            Err(_a_name) => TcpListener::bind((bare, 0)),
+        };
         let advice = |error: std::io::Error| {
             let more = service::listening_advice(&error);
             format!("{flag}: cannot listen on {host}: {error}{more}")

@@ -29,7 +29,7 @@ fn render() -> Option<String> {
 }
 
 /// The lists behind `args:` and `command:`, in their order.
-fn lists(rendered: &str) -> Vec<Vec<String>> {
+pub(crate) fn lists(rendered: &str) -> Vec<Vec<String>> {
     let mut lists: Vec<Vec<String>> = Vec::new();
     let mut is_open = false;
     for line in rendered.lines().map(str::trim) {

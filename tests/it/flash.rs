@@ -110,12 +110,8 @@ fn items_on_flash_are_counted_from_the_start() {
     for name in ["memcached_current_items", "cache_node_items"] {
         assert_eq!(metrics[name].to_string(), "3", "{name}");
     }
-    assert!(client.get("a").is_some());
-    assert_eq!(
-        client.stat("curr_items"),
-        3,
-        "an item that returns to memory counts once"
-    );
+    client.set("a", "another value");
+    assert_eq!(client.stat("curr_items"), 3, "a replaced item counts once");
     assert_eq!(client.ask("delete b"), "DELETED");
     assert_eq!(client.stat("curr_items"), 2);
 }

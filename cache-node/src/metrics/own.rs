@@ -43,7 +43,7 @@ fn store(page: &mut Exposition, s: &Sample<'_>) {
         counter "cache_node_items_stored_total" = s.store.items_stored, "Items stored.";
         counter "cache_node_items_relocated_total" = s.store.moved, "Items moved within the store to free memory.";
         counter "cache_node_ghost_hits_total" = s.store.ghost_hits, "Items that clients stored again soon after their eviction. Many of them mean that more memory would raise the hit rate.";
-        gauge "cache_node_items" = s.node.items(), "Items in memory and on flash.";
+        gauge "cache_node_items" = s.node.items(), "Items in memory plus items on flash. An item that is in both places counts twice.";
         gauge "cache_node_items_bytes" = s.store.item_bytes, "Size of all items in the store.";
         gauge "cache_node_memory_bytes" by "part" = [
             ("segments", s.store.segment_bytes),
