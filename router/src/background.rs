@@ -14,10 +14,10 @@ use tokio::time::MissedTickBehavior;
 use tracing::warn;
 
 use crate::admin::{self, Admin};
-use crate::args::OnPartition;
 use crate::clock;
 use crate::control::ControlPlane;
 use crate::control::cluster_loop::{Joined, Joining};
+use crate::coordination::records::OnPartition;
 use crate::health::eject::Ejector;
 use crate::running::{Signals, Stop};
 use crate::settings::Shared;

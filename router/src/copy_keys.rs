@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use client::Version;
@@ -24,7 +25,7 @@ use crate::server_lists::other_routers::is_record;
 use crate::tls::Tls;
 use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};
 use crate::upstream::limited::{Lack, learn};
-use crate::upstream::open::Connection;
+use crate::upstream::plain::Connection;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 

@@ -5,9 +5,9 @@
 //! them speak of requests and replies in the words of `wire`. A paragraph of modules names only those of earlier ones.
 
 mod arena;
-mod args;
 mod clock;
 mod hot_keys;
+mod logins;
 pub mod refill;
 mod stream;
 
@@ -28,6 +28,8 @@ mod counters;
 mod upstream;
 
 mod pending_deletes;
+
+mod args;
 
 mod database;
 
@@ -66,6 +68,7 @@ mod verify_placement;
 
 pub mod embedded;
 
-pub use args::{
-    Coordinator, FlushPolicy, GetErrors, OnPartition, Options, ProtectDatabase, SetErrors, SyncPolicy,
-};
+pub use args::{Coordinator, FlushPolicy, GetErrors, Options, ProtectDatabase};
+pub use coordination::records::OnPartition;
+pub use pending_deletes::spool::SyncPolicy;
+pub use server::SetErrors;

@@ -10,13 +10,13 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use crate::args::SetErrors;
 use crate::tls::ServerTls;
 
 /// What a get returns if no server answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum GetErrors {
+#[schemars(rename = "GetErrors")]
+pub(crate) enum FailureReply {
     /// A miss. The application reads its database, as after any other miss.
     Miss,
     /// SERVER_ERROR with the reason.
@@ -24,15 +24,6 @@ pub(crate) enum GetErrors {
     /// Only for a failed set that left a pending delete. See [`Server::set_failure`].
     #[serde(skip)]
     NotStored,
-}
-
-impl From<crate::args::GetErrors> for GetErrors {
-    fn from(option: crate::args::GetErrors) -> Self {
-        match option {
-            crate::args::GetErrors::Miss => Self::Miss,
-            crate::args::GetErrors::Error => Self::Error,
-        }
-    }
 }
 
 /// Where a server listens.
@@ -85,7 +76,7 @@ pub(crate) struct Server {
     pub tls: Option<ServerTls>,
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
-    pub get_errors: GetErrors,
+    pub get_errors: FailureReply,
     pub set_errors: SetErrors,
     /// How many connections each worker has to it, at least one.
     pub connections: usize,
@@ -93,10 +84,10 @@ pub(crate) struct Server {
 
 impl Server {
     /// How a failed set is reported. The caller must have added the pending delete of its key.
-    pub(crate) const fn set_failure(&self) -> GetErrors {
+    pub(crate) const fn set_failure(&self) -> FailureReply {
         match self.set_errors {
-            SetErrors::Error => GetErrors::Error,
-            SetErrors::NotStored => GetErrors::NotStored,
+            SetErrors::Error => FailureReply::Error,
+            SetErrors::NotStored => FailureReply::NotStored,
         }
     }
 }
@@ -113,7 +104,7 @@ impl Server {
             tls: None,
             server_timeout: Duration::from_secs(1),
             connect_timeout: Duration::from_secs(1),
-            get_errors: GetErrors::Miss,
+            get_errors: FailureReply::Miss,
             set_errors: SetErrors::Error,
             connections: 1,
         })
@@ -377,6 +368,18 @@ fn read_address(text: &str) -> Result<(Address, Option<bool>), String> {
     }
     let tls = read_security(parts)?;
     Ok((Address::Tcp(format!("{host}:{port}")), tls))
+}
+
+/// What a plain set returns if its server has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SetErrors {
+    /// SERVER_ERROR with the reason.
+    Error,
+    /// NOT_STORED, after the router has saved a pending delete of the key.
+    #[serde(alias = "not_stored")]
+    NotStored,
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use protocol::RequestLimits;
 use tokio::runtime::Handle;
 
-use crate::args::{FlushPolicy, OnPartition, Options};
+use crate::args::{FlushPolicy, Options};
 use crate::clock;
 use crate::config_file::BuildContext;
 use crate::coordination::link::Cluster;
-use crate::coordination::records::Delay;
+use crate::coordination::records::{Delay, OnPartition};
 use crate::counters::Registry;
 use crate::database::Database;
 use crate::discovery::Resolver;

@@ -9,12 +9,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::args::OnPartition;
 use crate::clock;
 use crate::coordination::marks::{MarkConfig, Marks};
-use crate::coordination::records::View;
-use crate::coordination::store::{MARGIN, SESSION_TTL};
-use crate::coordination::store::{SessionId, Store, StoreError, Swap};
+use crate::coordination::records::{OnPartition, View};
+use crate::coordination::store::{MARGIN, SESSION_TTL, SessionId, Store, StoreError, Swap};
 use crate::pending_deletes::Invalidations;
 
 /// How often the session is renewed.

@@ -13,7 +13,7 @@ use crate::route::explain;
 use crate::server::{Address, Server};
 use crate::startup::configuration;
 use crate::tls::Tls;
-use crate::upstream::open::connection;
+use crate::upstream::plain::connection;
 use crate::wire::request::Op;
 
 /// The proof, for a person; or why there is none.
@@ -28,7 +28,7 @@ pub(crate) fn like(options: &Options, client: &str, key: &str) -> Result<String,
         Ok::<_, String>((config, place.ok_or("no server has a share of the keys")?))
     };
     let (config, place) = placed_by(client)?;
-    let tls = Tls::of(options).map_err(|error| error.to_string())?;
+    let tls = options.load_tls().map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::{Admin, Answer, Refusal, answer, bad};
 use crate::counters::histogram::Totals;
 use crate::database::Durability;
+use crate::database::batch::{Batch, Stage};
 use crate::database::log::Role;
-use crate::database::outbox::{Batch, Stage};
 
 /// The largest body, in bytes: thousands of events with their schemas.
 const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -88,7 +88,7 @@ pub(super) async fn changes(State(admin): State<Admin>, body: Body) -> Answer {
     let mut stage = batch.stage();
     let done = async {
         let ordered = database.invalidate(&changes, &batch, Durability::Own).await;
-        batch.is_complete();
+        batch.seal();
         let problems = ordered.map_err(|error| later(error.to_string()))?;
         let reached = stage.wait_for(|stage| *stage >= Stage::Applied).await;
         reached.map_err(|_stopped| later("the router is stopping".to_owned()))?;

@@ -1,7 +1,5 @@
 //! The options of the coordinator, where several routers agree on changes of servers.
 
-use serde::{Deserialize, Serialize};
-
 /// Where the routers of a cluster agree on their servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Coordinator {
@@ -11,16 +9,6 @@ pub enum Coordinator {
     Router(String),
     /// An etcd cluster with these members.
     Etcd { members: Vec<String>, over_tls: bool },
-}
-
-/// What a router does while it cannot reach the coordinator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum OnPartition {
-    /// Keep serving with the last known servers. Clients may read old values after a change of servers.
-    Serve,
-    /// Answer gets with misses and refuse writes. Clients never read old values.
-    Miss,
 }
 
 /// `own`, `http://HOST:PORT` or `etcd://HOST:PORT,…`, `etcds://` over TLS.
@@ -38,7 +26,7 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
         };
         addresses.map(read).collect()
     };
-    if super::without_login(text) != text {
+    if crate::logins::without_login(text) != text {
         return Err("the URL cannot contain a login; for etcd, use --coordinator-login FILE".to_owned());
     }
     if text == "own" {

@@ -13,12 +13,15 @@ use std::time::Duration;
 
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser};
-pub(crate) use logins::{password_setting, without_login};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service::amount;
 
-pub use coordinator::{Coordinator, OnPartition};
+use crate::coordination::records::OnPartition;
+use crate::pending_deletes::spool::SyncPolicy;
+use crate::server::{FailureReply, SetErrors};
+use crate::tls::{ClientFiles, ServerFiles, Tls, TlsError};
+pub use coordinator::Coordinator;
 use values::{
     admin, bytes, connections, moment, octal, param, port, resolver, route_prefix, threads, timeout,
 };
@@ -809,15 +812,6 @@ fn command() -> Command {
     })
 }
 
-/// When pending deletes are forced to the disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum SyncPolicy {
-    /// Within seconds. They survive a crash of the router, but not a power failure.
-    Off,
-    /// Before the client gets its reply. They survive a power failure too.
-    Each,
-}
-
 /// What a get returns if no server answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -826,18 +820,6 @@ pub enum GetErrors {
     Miss,
     /// SERVER_ERROR with the reason.
     Error,
-}
-
-/// What a plain set returns if its server has failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum SetErrors {
-    /// SERVER_ERROR with the reason.
-    Error,
-    /// NOT_STORED, after the router has saved a pending delete of the key.
-    #[serde(alias = "not_stored")]
-    NotStored,
 }
 
 /// Whether the router limits the misses that clients fill at a time, and what they get beyond the limit.
@@ -928,6 +910,33 @@ impl Options {
 impl Default for Options {
     fn default() -> Self {
         Self::parse_from(["router"])
+    }
+}
+
+impl From<GetErrors> for FailureReply {
+    fn from(option: GetErrors) -> Self {
+        match option {
+            GetErrors::Miss => Self::Miss,
+            GetErrors::Error => Self::Error,
+        }
+    }
+}
+
+impl Options {
+    /// Reads the certificates and keys that the options name.
+    pub(crate) fn load_tls(&self) -> Result<Tls, TlsError> {
+        let clients = ClientFiles {
+            is_enabled: self.tls_port.is_some(),
+            cert: self.tls_cert.clone(),
+            key: self.tls_key.clone(),
+            ca: self.tls_client_ca.clone(),
+        };
+        let servers = ServerFiles {
+            ca: self.tls_ca.clone(),
+            cert: self.tls_upstream_cert.clone().or_else(|| self.tls_cert.clone()),
+            key: self.tls_upstream_key.clone().or_else(|| self.tls_key.clone()),
+        };
+        Tls::new(clients, servers)
     }
 }
 

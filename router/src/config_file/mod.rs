@@ -5,6 +5,7 @@ mod from_yaml;
 mod jsonm;
 mod outline;
 pub(crate) mod runtime_vars;
+mod serde_error;
 pub(crate) mod twemproxy;
 mod yaml;
 

@@ -10,14 +10,12 @@ use cluster::Weight;
 use cluster::transition::{Phase, Server};
 
 use super::participant::{Action, ClusterConfig, Participant};
-use crate::args::OnPartition;
 use crate::clock;
 use crate::coordination::link::Pool;
 use crate::coordination::own::table::Table;
 use crate::coordination::reading::{News, Reading, SMALL_MAX};
-use crate::coordination::records::{View, Want};
-use crate::coordination::store::SESSION_TTL;
-use crate::coordination::store::{SessionId, Swap, Swapped};
+use crate::coordination::records::{OnPartition, View, Want};
+use crate::coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 
 const PREFIX: &str = "/hearth/fleet/";
 /// What a request costs the store, without the records that it reads; and each of these.

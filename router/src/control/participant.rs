@@ -15,9 +15,8 @@ use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord};
 use serde::Serialize;
 
 use super::plan::{Cleaning, Plan, Situation, Step};
-use crate::args::OnPartition;
 use crate::coordination::link::Pool;
-use crate::coordination::records::{KNOWS, Router, Seen, View, Want};
+use crate::coordination::records::{KNOWS, OnPartition, Router, Seen, View, Want};
 use crate::coordination::store::{Revision, SESSION_TTL, SessionId, Swap};
 
 /// When a change is tried again that was withdrawn because not all routers confirmed it in time.
@@ -538,10 +537,9 @@ mod tests {
     use cluster::transition::{ResizeRecord, Server};
 
     use super::{Action, ClusterConfig, Participant, Pool, SESSION_TTL, swap};
-    use crate::args::OnPartition;
     use crate::clock;
     use crate::coordination::own::table::Table;
-    use crate::coordination::records::View;
+    use crate::coordination::records::{OnPartition, View};
     use crate::coordination::store::SessionId;
 
     const PREFIX: &str = "/hearth/test/";

@@ -15,12 +15,11 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::participant::{Action, ClusterConfig, Participant};
 use super::plan::{Cleaning, Items};
-use crate::args::OnPartition;
 use crate::clock;
 use crate::coordination::link::Pool;
 use crate::coordination::own::table::Table;
 use crate::coordination::reading::{News, Reading};
-use crate::coordination::records::{Seen, View, Want};
+use crate::coordination::records::{OnPartition, Seen, View, Want};
 use crate::coordination::store::{SessionId, Swap, Swapped};
 
 const PREFIX: &str = "/hearth/simulation/";

@@ -16,7 +16,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::store::{Revision, SessionId, Snapshot};
-use crate::args::OnPartition;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Want {
@@ -267,4 +266,14 @@ fn put<T: DeserializeOwned>(
     };
     into.insert(name.to_owned(), seen);
     Ok(())
+}
+
+/// What a router does while it cannot reach the coordinator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum OnPartition {
+    /// Keep serving with the last known servers. Clients may read old values after a change of servers.
+    Serve,
+    /// Answer gets with misses and refuse writes. Clients never read old values.
+    Miss,
 }

@@ -1,6 +1,6 @@
 //! Latencies by size, four buckets to the doubling, from one microsecond to an hour. One thread records, any reads.
 
-use super::Counter;
+use super::counter::Counter;
 
 /// Buckets per doubling, as a power of two.
 const SUB_BITS: u32 = 2;
@@ -16,7 +16,7 @@ pub(crate) struct Histogram {
 impl Default for Histogram {
     fn default() -> Self {
         Self {
-            buckets: [const { Counter(std::sync::atomic::AtomicU64::new(0)) }; BUCKETS],
+            buckets: [const { Counter::new() }; BUCKETS],
             sum: Counter::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! What is counted. Each worker counts in its own [`WorkerCounters`] and, per server, [`ServerCounters`]; they
 //! are summed when somebody asks (`stats`, /metrics). A worker's numbers are declared with the names by which they are told.
 
+pub(crate) mod counter;
 pub(crate) mod histogram;
 
 use std::collections::BTreeMap;
@@ -12,40 +13,13 @@ use parking_lot::Mutex;
 use crate::health::ServerState;
 use crate::health::eject::Seen;
 use crate::hot_keys::{self, HotKey, HotKeys, TopKeys};
+use crate::pending_deletes::replayer::WriteTroubles;
 use crate::server::Server;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
+use counter::Counter;
 use histogram::Histogram;
-
-/// A number that one thread changes and any thread reads.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    /// Adds without a locked instruction: each counter has one writer.
-    pub(crate) fn add(&self, more: u64) {
-        self.0.store(
-            self.0.load(Ordering::Relaxed).wrapping_add(more),
-            Ordering::Relaxed,
-        );
-    }
-
-    pub(crate) fn sub(&self, less: u64) {
-        self.0.store(
-            self.0.load(Ordering::Relaxed).wrapping_sub(less),
-            Ordering::Relaxed,
-        );
-    }
-
-    pub(crate) fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
-
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// Replies by what they said.
 #[derive(Debug, Default)]
@@ -332,20 +306,6 @@ impl Registry {
         counters
     }
 
-    /// How often writes were lost on the way to a server, over all workers, and how many it may still carry out though
-    /// nobody waits for them.
-    pub(crate) fn troubles(&self, destination: &Server) -> (u64, u64) {
-        let destinations = self.destinations.lock();
-        let counted = destinations.values().flatten();
-        counted
-            .filter(|counted| counted.destination.address == destination.address)
-            .fold((0, 0), |(losses, given_up), counted| {
-                let counters = &counted.counters;
-                let under_way = counters.given_up.get() + counters.closing.load(Ordering::Acquire);
-                (losses + counters.losses.get(), given_up + under_way)
-            })
-    }
-
     /// What is seen of a server over all workers.
     pub(crate) fn seen(&self, name: &str) -> Seen {
         let is_tko = matches!(self.state(name), ServerState::SoftTko | ServerState::HardTko);
@@ -428,6 +388,20 @@ impl Registry {
                 ServerState::HardTko => 4,
             })
             .unwrap_or(ServerState::New)
+    }
+}
+
+impl WriteTroubles for Registry {
+    fn troubles(&self, destination: &Server) -> (u64, u64) {
+        let destinations = self.destinations.lock();
+        let counted = destinations.values().flatten();
+        counted
+            .filter(|counted| counted.destination.address == destination.address)
+            .fold((0, 0), |(losses, given_up), counted| {
+                let counters = &counted.counters;
+                let under_way = counters.given_up.get() + counters.closing.load(Ordering::Acquire);
+                (losses + counters.losses.get(), given_up + under_way)
+            })
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::url::DatabaseUrl;
-use crate::upstream::open::keep_alive;
+use crate::upstream::plain::keep_alive;
 
 /// How long data may stay unconfirmed until the connection is closed.
 #[cfg(target_os = "linux")]

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf as _, BytesMut};
 use changes::Template;
+use percent_encoding::percent_decode;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -181,36 +182,19 @@ pub(super) async fn keys_like(open: &Connect, forms: &[Template], keys: &mut Vec
         let Some(key) = text.strip_prefix(b"key=") else {
             return Err(io::Error::other(String::from_utf8_lossy(text).into_owned()));
         };
-        let key = decoded(key.split(|byte| *byte == b' ').next().unwrap_or_default());
+        let key: Vec<u8> =
+            percent_decode(key.split(|byte| *byte == b' ').next().unwrap_or_default()).collect();
         if forms.iter().any(|form| form.may_make(&key)) {
             keys.push(key);
         }
     }
 }
 
-/// A key as servers list it: `%20` stands for a blank.
-pub(super) fn decoded(text: &[u8]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let [first, after @ ..] = rest {
-        rest = after;
-        let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) if *first == b'%' => {
-                key.push(byte);
-                rest = &after[2..];
-            }
-            _ => key.push(*first),
-        }
-    }
-    key
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
 
-    use super::{Outcome, decoded, encode, is_key, outcome};
+    use super::{Outcome, encode, is_key, outcome};
 
     #[test]
     fn keys_are_sent_so_that_any_byte_arrives() {
@@ -244,18 +228,6 @@ mod tests {
             ("CLIENT_ERROR bad command line format", None),
         ] {
             assert_eq!(outcome(reply.as_bytes()), expected, "{reply}");
-        }
-    }
-
-    #[test]
-    fn listed_keys_are_decoded() {
-        for (text, key) in [
-            ("user:7", "user:7"),
-            ("a%20b%2525", "a b%25"),
-            ("100%", "100%"),
-            ("%zz", "%zz"),
-        ] {
-            assert_eq!(decoded(text.as_bytes()), key.as_bytes());
         }
     }
 }

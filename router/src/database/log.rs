@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::clock;
-use crate::counters::Counter;
+use crate::counters::counter::Counter;
 use crate::counters::histogram::Histogram;
 
 /// What this router does with the log.

@@ -3,11 +3,10 @@
 //! A file in the --state folder names the tables until that is done, so that it survives a restart.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use changes::{MissedChanges, Table};
 use parking_lot::Mutex;
@@ -15,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use super::outbox::{Batch, Stage};
+use super::batch::{Batch, Stage};
 use super::{Database, Durability, InvalidateError, UnlessAllAnswer};
 
 const FILE: &str = "database-missed.json";
@@ -102,7 +101,7 @@ impl Missed {
 
 impl Database {
     /// Changes of a table, or of all tables, were missed. Their keys are deleted in the background.
-    pub(super) fn missed_changes(&self, table: Option<&Table>, reason: &str) {
+    pub(super) fn record_missed(&self, table: Option<&Table>, reason: &str) {
         self.log.gaps.add(1);
         let tables = table.map_or_else(|| "all tables with a rule".to_owned(), Table::to_string);
         match self.rules.load().missed_changes {
@@ -177,7 +176,7 @@ impl Database {
             self.delete_all(name, forms, &batch, Durability::Log, unless)
                 .await?;
         }
-        batch.is_complete();
+        batch.seal();
         let mut stage = batch.stage();
         let finished = stage.wait_for(|stage| *stage == Stage::Finished).await;
         finished.map(drop).map_err(|_closed| InvalidateError::Stopping)

@@ -9,6 +9,7 @@
 //! - Each delete is repeated after `repeat_after`. A client that read the row before the change may have stored its old value
 //!   after the first delete.
 
+pub(crate) mod batch;
 mod connect;
 mod deletes;
 mod kept;
@@ -18,9 +19,11 @@ mod mysql;
 pub(crate) mod outbox;
 pub(crate) mod positions;
 mod postgres;
+mod retries;
 pub(crate) mod sample;
 pub(crate) mod sampler;
 mod saved;
+mod sink;
 mod track;
 mod url;
 
@@ -28,26 +31,32 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use changes::{Change, ColumnProblem, Rules, RulesError, Template};
+use changes::{Change, ColumnProblem, Rules, RulesError, Table, Template};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use crate::args::{Options, SyncPolicy};
+use crate::args::Options;
 use crate::clock;
-use crate::counters::{Counter, Registry};
+use crate::counters::Registry;
+use crate::counters::counter::Counter;
 use crate::health::ServerState;
+use crate::pending_deletes::spool::SyncPolicy;
 use crate::tls::Tls;
+use async_trait::async_trait;
 pub(crate) use deletes::Connect;
+
+use batch::Batch;
 use kept::Kept;
-use log::{LogStatus, Role};
+use log::LogStatus;
 use missed::Missed;
-use outbox::{Batch, Delete, Outbox};
+use outbox::{Delete, Outbox};
 use positions::Positions;
+use sink::ChangeSink;
 use url::{DatabaseUrl, Kind};
 
 /// Deletes that may wait, in all. The log is read on when some have been done.
@@ -56,10 +65,6 @@ const DELETES_MAX: usize = 200_000;
 const ORDERS_MAX: usize = 1000;
 /// Different problems that are logged.
 const PROBLEMS_MAX: usize = 1000;
-
-/// First and longest wait after an error of the database.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Why the options do not start.
 #[derive(Debug, thiserror::Error)]
@@ -227,11 +232,11 @@ impl Database {
         let follower = self.url.clone().map(|url| match url.kind {
             Kind::Postgres => {
                 let state = self.state.clone();
-                tokio::spawn(postgres::Follower::new(Arc::clone(&self), url, tls, state).run())
+                tokio::spawn(postgres::Follower::new(Arc::clone(&self) as _, url, tls, state).run())
             }
             Kind::MySql => {
                 let state = self.state.clone();
-                tokio::spawn(mysql::Follower::new(Arc::clone(&self), url, tls, state).run())
+                tokio::spawn(mysql::Follower::new(Arc::clone(&self) as _, url, tls, state).run())
             }
         });
         deletes::run(Arc::clone(&self), open, kept, outbox, orders).await;
@@ -294,25 +299,6 @@ impl Database {
                 let unless = UnlessAllAnswer::DeleteNone;
                 self.delete_all(&change.table().to_string(), forms, batch, durability, unless)
                     .await?;
-            }
-        }
-        Ok(problems)
-    }
-
-    /// The same for changes in the log of the database.
-    async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>> {
-        let mut problems = BTreeSet::new();
-        for change in changes {
-            match self
-                .invalidate(std::slice::from_ref(change), batch, Durability::Log)
-                .await
-            {
-                Ok(found) => problems.extend(found),
-                // Not all servers have said which keys they have.
-                Err(error @ InvalidateError::Truncated { .. }) => {
-                    self.missed_changes(Some(change.table()), &error.to_string());
-                }
-                Err(error) => return Err(io::Error::other(error)),
             }
         }
         Ok(problems)
@@ -385,17 +371,6 @@ impl Database {
         })
     }
 
-    /// Logs what tables lack, and what the log of the database does not contain.
-    fn report_tables(&self, problems: BTreeSet<ColumnProblem>) {
-        self.counts.table_problems.set(problems.len() as u64);
-        self.log_once(&problems);
-    }
-
-    fn report(&self, problems: &BTreeSet<ColumnProblem>) {
-        self.counts.problems.add(problems.len() as u64);
-        self.log_once(problems);
-    }
-
     /// Logs each problem once.
     fn log_once(&self, problems: &BTreeSet<ColumnProblem>) {
         for problem in problems {
@@ -407,38 +382,57 @@ impl Database {
     }
 }
 
-/// Waits between attempts to read the log, longer each time.
-struct Retries {
-    wait: Duration,
-    /// When the last attempt began.
-    began: Instant,
-    told: String,
-}
-
-impl Default for Retries {
-    fn default() -> Self {
-        Self {
-            wait: RETRY_MIN,
-            began: clock::now(),
-            told: String::new(),
+#[async_trait]
+impl ChangeSink for Database {
+    async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>> {
+        let mut problems = BTreeSet::new();
+        for change in changes {
+            match self
+                .invalidate(std::slice::from_ref(change), batch, Durability::Log)
+                .await
+            {
+                Ok(found) => problems.extend(found),
+                // Not all servers have said which keys they have.
+                Err(error @ InvalidateError::Truncated { .. }) => {
+                    self.missed_changes(Some(change.table()), &error.to_string());
+                }
+                Err(error) => return Err(io::Error::other(error)),
+            }
         }
+        Ok(problems)
     }
-}
 
-impl Retries {
-    /// Tells of an error once, and waits.
-    async fn wait(&mut self, database: &Database, url: &DatabaseUrl, error: String) {
-        database.log.set_role(Role::Disconnected);
-        if self.began.elapsed() > 2 * RETRY_MAX {
-            *self = Self::default();
-        }
-        if self.told != error {
-            error!(database = %url.shown(), error, "cannot read the log of the database: trying again");
-            self.told.clone_from(&error);
-        }
-        *database.log.error.lock() = Some(error);
-        sleep(self.wait).await;
-        self.wait = (self.wait * 2).min(RETRY_MAX);
-        self.began = clock::now();
+    fn report_tables(&self, problems: BTreeSet<ColumnProblem>) {
+        self.counts.table_problems.set(problems.len() as u64);
+        self.log_once(&problems);
+    }
+
+    fn report(&self, problems: &BTreeSet<ColumnProblem>) {
+        self.counts.problems.add(problems.len() as u64);
+        self.log_once(problems);
+    }
+
+    fn missed_changes(&self, table: Option<&Table>, reason: &str) {
+        self.record_missed(table, reason);
+    }
+
+    fn expect_missed_changes(&self) {
+        self.missed.expect();
+    }
+
+    fn withdraw_missed_changes(&self) {
+        self.missed.withdraw();
+    }
+
+    fn rules(&self) -> Arc<Rules> {
+        self.rules.load_full()
+    }
+
+    fn status(&self) -> &LogStatus {
+        &self.log
+    }
+
+    fn positions(&self) -> Option<&Arc<Positions>> {
+        self.positions.as_ref()
     }
 }

@@ -9,87 +9,16 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::OwnedSemaphorePermit;
 
+use super::batch::Batch;
 use super::positions::Positions;
-use super::sampler::Sample;
 
 /// First and longest wait after a failed delete.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-
-/// How far the deletes of a transaction or a request are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
-    Begun,
-    /// All keys have been deleted once, or their deletes are stored durably.
-    Applied,
-    /// All deletes have been repeated, too.
-    Finished,
-}
-
-/// The deletes of a transaction or a request.
-#[derive(Debug)]
-pub(crate) struct Batch {
-    /// Deletes that are not applied yet, and one more until all are known.
-    unapplied: AtomicUsize,
-    unfinished: AtomicUsize,
-    stage: watch::Sender<Stage>,
-    /// Keys whose reads are followed.
-    samples: Mutex<Vec<Sample>>,
-}
-
-impl Batch {
-    pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self {
-            unapplied: AtomicUsize::new(1),
-            unfinished: AtomicUsize::new(1),
-            stage: watch::Sender::new(Stage::Begun),
-            samples: Mutex::default(),
-        })
-    }
-
-    pub(super) fn sample(&self, key: &[u8]) {
-        if let Some(sample) = Sample::of(key) {
-            self.samples.lock().push(sample);
-        }
-    }
-
-    pub(super) fn take_samples(&self) -> Vec<Sample> {
-        std::mem::take(&mut self.samples.lock())
-    }
-
-    pub(crate) fn stage(&self) -> watch::Receiver<Stage> {
-        self.stage.subscribe()
-    }
-
-    pub(crate) fn expect(&self, deletes: usize) {
-        self.unapplied.fetch_add(deletes, Ordering::AcqRel);
-        self.unfinished.fetch_add(deletes, Ordering::AcqRel);
-    }
-
-    /// All deletes have been announced by [`Batch::expect`].
-    pub(crate) fn is_complete(&self) {
-        self.one_applied();
-        self.one_finished();
-    }
-
-    fn one_applied(&self) {
-        if self.unapplied.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.stage.send_replace(Stage::Applied);
-        }
-    }
-
-    fn one_finished(&self) {
-        if self.unfinished.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.stage.send_replace(Stage::Finished);
-        }
-    }
-}
 
 /// Keys whose deletes survive this process.
 pub(crate) trait KeptKeys {
@@ -310,8 +239,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
-    use super::{Batch, Delete, KeptKeys, Outbox, Outcome, Stage};
+    use super::{Delete, KeptKeys, Outbox, Outcome};
     use crate::clock;
+    use crate::database::batch::{Batch, Stage};
 
     const REPEAT: Duration = Duration::from_secs(1);
 
@@ -334,7 +264,7 @@ mod tests {
         for key in keys {
             outbox.add(Delete::new(key.as_bytes().into(), Arc::clone(&batch), now, None));
         }
-        batch.is_complete();
+        batch.seal();
         batch
     }
 

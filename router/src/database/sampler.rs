@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use crate::clock;
-use crate::counters::Counter;
+use crate::counters::counter::Counter;
 use crate::counters::histogram::Histogram;
 
 /// One of so many keys is sampled.

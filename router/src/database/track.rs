@@ -4,9 +4,9 @@ use std::io;
 
 use tokio::sync::{mpsc, watch};
 
-use super::Database;
-use super::outbox::{Batch, Stage};
+use super::batch::{Batch, Stage};
 use super::sampler::Sample;
+use super::sink::ChangeSink;
 
 /// Transactions that are not finished.
 const TRANSACTIONS_MAX: usize = 100_000;
@@ -51,7 +51,7 @@ pub(super) fn tracker<P>() -> (Tracker<P>, Tracked<P>) {
 impl<P: Clone> Tracker<P> {
     /// All deletes of a transaction are ordered.
     pub(super) async fn add(&self, batch: &Batch, end: P, committed_us: Option<u64>) -> io::Result<()> {
-        batch.is_complete();
+        batch.seal();
         let mut samples = batch.take_samples();
         for queue in [&self.to_apply, &self.to_finish] {
             let read = Read {
@@ -70,7 +70,7 @@ impl<P> Tracked<P> {
     /// Calls back as transactions are applied, and as they are finished, in the order of the log.
     pub(super) async fn run(
         self,
-        database: &Database,
+        database: &dyn ChangeSink,
         applied: impl FnMut(P),
         finished: impl FnMut(P),
     ) -> io::Result<()> {
@@ -82,22 +82,22 @@ impl<P> Tracked<P> {
 }
 
 async fn follow<P>(
-    database: Option<&Database>,
+    database: Option<&dyn ChangeSink>,
     mut read: mpsc::Receiver<Read<P>>,
     stage: Stage,
     mut reached: impl FnMut(P),
 ) -> io::Result<()> {
     while let Some(mut next) = read.recv().await {
         if let Some(database) = database.filter(|_| *next.stage.borrow() < stage) {
-            database.log.begin(next.committed_us);
+            database.status().begin(next.committed_us);
         }
         next.stage
             .wait_for(|now| *now >= stage)
             .await
             .map_err(|_closed| stopping())?;
         if let Some(database) = database {
-            database.log.end(next.committed_us);
-            if let (Some(positions), Some(committed_us)) = (&database.positions, next.committed_us) {
+            database.status().end(next.committed_us);
+            if let (Some(positions), Some(committed_us)) = (database.positions(), next.committed_us) {
                 for sample in next.samples {
                     positions.sampler.deleted(sample, committed_us);
                 }

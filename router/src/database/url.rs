@@ -60,7 +60,9 @@ impl std::fmt::Debug for DatabaseUrl {
 }
 
 fn decoded(text: &str) -> String {
-    String::from_utf8_lossy(&super::deletes::decoded(text.as_bytes())).into_owned()
+    percent_encoding::percent_decode_str(text)
+        .decode_utf8_lossy()
+        .into_owned()
 }
 
 /// Advice for a URL whose password may have been taken for another part. Such errors quote nothing of the URL.
@@ -84,7 +86,7 @@ fn check_password_is_apart(authority: &str, database: &str, settings: &str) -> R
         setting.contains('@') && !(authority.contains('@') && MAY_CONTAIN_AT.contains(&name))
     };
     let address = authority.rsplit('@').next().unwrap_or_default();
-    if crate::args::password_setting(&decoded(&format!("{address}/{database}?{settings}"))).is_some() {
+    if crate::logins::password_setting(&decoded(&format!("{address}/{database}?{settings}"))).is_some() {
         return Err(
             "the password cannot be a setting of the URL; write USER:PASSWORD@HOST, or set PGPASSWORD or MYSQL_PWD"
                 .to_owned(),

@@ -11,7 +11,7 @@ use crate::clock;
 use crate::tls::Tls;
 use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};
 use crate::upstream::limited::{Lack, learn};
-use crate::upstream::open::Connection;
+use crate::upstream::plain::Connection;
 
 /// Deletes sent at once: enough to keep the server busy, few enough that its clients do not notice.
 const BATCH: usize = 500;

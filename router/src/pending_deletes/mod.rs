@@ -613,19 +613,17 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::Path;
     use std::sync::Arc;
-    use std::task::Waker;
     use std::thread::JoinHandle;
     use std::time::Duration;
 
-    use super::ack::{Ack, AckQueue, Waiter};
+    use super::ack::Ack;
     use super::delete_backlog::ReplayBatch;
     use super::record::Record;
     use super::replayers::ReplicatedPool;
+    use super::spool::SyncPolicy;
     use super::{BacklogConfig, Invalidations, Marks, ServerBacklog, writer};
-    use crate::args::SyncPolicy;
     use crate::clock;
     use crate::server::{Address, Server};
-    use crate::wire::ids::ReplyTo;
 
     fn start(folder: &Path) -> (Arc<Invalidations>, JoinHandle<()>) {
         let limits = BacklogConfig {
@@ -650,13 +648,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a scratch folder");
         let server = BTreeSet::from(["h:1".to_owned()]);
         let (invalidations, thread) = start(folder.path());
-        let ack = Ack {
-            ack_queue: AckQueue::new(Waker::noop().clone()),
-            waiter: Waiter::Client {
-                to: ReplyTo::Probe,
-                quiet: false,
-            },
-        };
+        let ack = Ack::new(|_outcome| {});
         let behind = replica(&invalidations, "h:1");
         invalidations.enqueue(&behind, b"k", Some(ack));
         assert_eq!(invalidations.to_be_announced(), server, "somebody waits");

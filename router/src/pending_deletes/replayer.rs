@@ -17,11 +17,10 @@ use super::delete_backlog::{EVERYTHING, ReplayBatch};
 use super::read_lease::ReadLease;
 use super::{Invalidations, ServerBacklog, micros, stale_flags};
 use crate::clock;
-use crate::counters::Registry;
 use crate::health::tko;
 use crate::server::Server;
 use crate::tls::Tls;
-use crate::upstream::open::{self, Connection};
+use crate::upstream::plain::{Connection, connection};
 use crate::upstream::proxy::{self, ServerKind};
 
 /// Deletes sent before their replies are read.
@@ -49,7 +48,7 @@ const FLAG_TRIES: usize = 8;
 pub(crate) struct ReplayContext {
     pub invalidations: Arc<Invalidations>,
     /// Tells what went wrong with a server.
-    pub registry: Arc<Registry>,
+    pub registry: Arc<dyn WriteTroubles>,
     pub tls: Tls,
 }
 
@@ -151,7 +150,7 @@ impl Replayer {
     pub(crate) async fn run(self) {
         let mut failures = 0_u32;
         while self.has_business() {
-            let opening = open::connection(self.server(), &self.context.tls, self.reply_patience());
+            let opening = connection(self.server(), &self.context.tls, self.reply_patience());
             let opened = timeout(self.patience(), opening).await.map_err(io::Error::from);
             let error = match opened.flatten() {
                 Ok(connection) => {
@@ -568,6 +567,12 @@ async fn store_item(
         ReplyKind::Exists | ReplyKind::NotStored | ReplyKind::NotFound => Ok(false),
         _ => Err(reply.unexpected()),
     }
+}
+
+/// Reports writes to a server whose fate is unknown.
+pub(crate) trait WriteTroubles: std::fmt::Debug + Send + Sync {
+    /// How often writes to `server` were lost, and how many abandoned writes it may still carry out.
+    fn troubles(&self, server: &Server) -> (u64, u64);
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The thread that writes invalidations: takes all that wait, writes them at once, and lets their acks go. So a disk that
 //! takes its time is waited for by the deletes that need it and by no worker.
 
-use crate::args::SyncPolicy;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use tracing::{info, warn};
 
 use super::ack::AckOutcome;
 use super::record::Record;
-use super::spool::{Segments, Spool, SpoolError};
+use super::spool::{Segments, Spool, SpoolError, SyncPolicy};
 use super::{BacklogConfig, Invalidations, State, finish_deletes};
 use crate::clock;
 use crate::server::Address;

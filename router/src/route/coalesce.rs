@@ -21,7 +21,7 @@ use super::{
     WorkerContext,
 };
 use crate::route::config::check::Checker;
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, ReplyFormat};
@@ -83,7 +83,7 @@ impl Drop for Leader {
         }
         self.shared.reply.borrow_mut().get_or_insert(Reply::Failed {
             error: UpstreamError::Closed,
-            gets: GetErrors::Miss,
+            gets: FailureReply::Miss,
         });
         for waker in self.shared.waiting.take() {
             waker.wake();

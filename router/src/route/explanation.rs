@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Handle;
 use super::step::{RouteContext, Step};
 use super::task::WorkerContext;
-use crate::server::{GetErrors, Server};
+use crate::server::{FailureReply, Server};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::RequestRef;
@@ -56,7 +56,7 @@ impl Explanation {
     fn steps(&mut self, handle: &Handle, request: &RequestRef<'_>, worker: &WorkerContext) {
         let failed = Reply::Failed {
             error: UpstreamError::Timeout,
-            gets: GetErrors::Error,
+            gets: FailureReply::Error,
         };
         let missed = ReplyRef::Said {
             kind: Kind::Miss,

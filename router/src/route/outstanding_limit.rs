@@ -11,7 +11,7 @@ use super::task::TaskWaker;
 use super::{Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::route::config::amounts::Count;
 use crate::route::config::check::Checker;
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
@@ -130,7 +130,7 @@ impl Route for OutstandingLimitRoute {
             if !self.gate.wait(&cx).await {
                 return Reply::Failed {
                     error: UpstreamError::Busy,
-                    gets: GetErrors::Error,
+                    gets: FailureReply::Error,
                 };
             }
             let reply = cx.ask(&self.target, &request).await;

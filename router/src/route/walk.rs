@@ -27,7 +27,7 @@ use super::Handle;
 use super::step::{Beside, Detached, RouteContext, Step, Tried};
 use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
 use crate::arena::Arena;
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, TaskTag, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
@@ -73,7 +73,7 @@ pub(crate) trait RequestSink {
         &mut self,
         server: ServerId,
         request: &RequestRef<'_>,
-    ) -> Result<(), (UpstreamError, GetErrors)>;
+    ) -> Result<(), (UpstreamError, FailureReply)>;
 
     /// Queues a request for a server, if that takes it.
     fn send(
@@ -82,7 +82,7 @@ pub(crate) trait RequestSink {
         request: &RequestRef<'_>,
         to: ReplyTo,
         quiet: bool,
-    ) -> Result<(), (UpstreamError, GetErrors)>;
+    ) -> Result<(), (UpstreamError, FailureReply)>;
 
     /// Takes the answer for a client, or for nobody.
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>);
@@ -309,7 +309,7 @@ fn contain<C: RequestSink>(sink: &mut C, to: ReplyTo, part: impl FnOnce(&mut C))
 /// What becomes of a request that has hit a bug: nobody knows what servers have done of it.
 const AFTER_A_BUG: Reply = Reply::Failed {
     error: UpstreamError::Protocol,
-    gets: GetErrors::Error,
+    gets: FailureReply::Error,
 };
 
 /// Nobody will answer a request, because of a bug.
@@ -681,7 +681,7 @@ pub(crate) fn begin_task<C: RequestSink>(
         calls.worker.counters.background_dropped.add(1);
         let busy = ReplyRef::Failed {
             error: UpstreamError::Busy,
-            gets: GetErrors::Error,
+            gets: FailureReply::Error,
         };
         return conclude(sink, &RequestRef::from(&request), (to, quiet), Some(busy));
     }

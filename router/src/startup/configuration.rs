@@ -15,7 +15,6 @@ use crate::discovery::Resolver;
 use crate::route::config::check::ConfigError;
 use crate::route::config::{self, Config};
 use crate::settings::{ConfigStatus, Settings};
-use crate::tls::Tls;
 
 /// What the configuration is read from, and what there is to watch.
 pub(super) struct ConfigOrigin {
@@ -25,7 +24,7 @@ pub(super) struct ConfigOrigin {
 }
 
 /// The file that `--config` names, unless it is the configuration itself.
-fn config_file(options: &Options) -> Option<PathBuf> {
+fn config_path(options: &Options) -> Option<PathBuf> {
     let said = options.config.as_ref()?.to_string_lossy();
     let path = said.strip_prefix("file:").unwrap_or(&said);
     (!said.trim_start().starts_with('{')).then(|| path.into())
@@ -34,7 +33,7 @@ fn config_file(options: &Options) -> Option<PathBuf> {
 fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result<ConfigOrigin, StartError> {
     if let Some(given) = &options.config {
         let said = given.to_string_lossy();
-        let Some(path) = config_file(options) else {
+        let Some(path) = config_path(options) else {
             // mcrouter takes a file's text in the place of its name too: there is nothing to watch then.
             let here = std::path::Path::new("--config");
             let source = config_file::read(here, said.into_owned(), &settings.outside)
@@ -77,7 +76,7 @@ fn last_good(
     options: &Options,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
 ) -> Option<(ConfigOrigin, Config)> {
-    let file = config_file(options)?;
+    let file = config_path(options)?;
     let history = ConfigHistory::open(options.spool.as_deref()?);
     let source = history.configurations().pop()?;
     let config = check(&source).ok()?;
@@ -94,7 +93,7 @@ pub(super) fn check(options: &Options) -> Result<Config, StartError> {
     let embedded: Vec<String> = (1..=options.embedded.unwrap_or(0))
         .map(|number| format!("node{number}=127.0.0.1:{number}"))
         .collect();
-    let settings = Settings::new(options, 1, Tls::of(options)?);
+    let settings = Settings::new(options, 1, options.load_tls()?);
     let origin = origin(options, &settings, &embedded)?;
     Config::check(origin.source, &settings.defaults, 1)
         .map_err(|error| place(error, origin.file.as_ref()).into())

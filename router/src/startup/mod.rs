@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use service::admin::{Access, Token};
 use tracing::info;
 
-use crate::args::{Coordinator, Options, SyncPolicy};
+use crate::args::{Coordinator, Options};
 use crate::background::Background;
 use crate::config_history::ConfigHistory;
 use crate::control::{Change, ConfigFile, ControlPlane};
@@ -26,9 +26,10 @@ use crate::database::Database;
 use crate::net::timer::TimerThread;
 use crate::old_values::{OldValues, OwnKeys};
 use crate::pending_deletes::replayer::ReplayContext;
-use crate::pending_deletes::replayers::Replayers;
+use crate::pending_deletes::replayers::{self, Replayers};
+use crate::pending_deletes::spool::SyncPolicy;
 use crate::pending_deletes::spool::key_set::KeySet;
-use crate::pending_deletes::{BacklogConfig, Invalidations, Marks, replayers, writer};
+use crate::pending_deletes::{BacklogConfig, Invalidations, Marks, writer};
 use crate::route::config::Config;
 use crate::route::config::defaults::Defaults;
 use crate::route::failover::gutter_writes::GutterWrites;
@@ -36,7 +37,6 @@ use crate::running::{Running, Signals, Stop, Vital};
 use crate::server_lists::ServerLists;
 use crate::settings::{ChangeStatus, Settings, Shared};
 use crate::takeover;
-use crate::tls::Tls;
 pub(crate) use error::StartError;
 
 /// Has servers forget what they should not have, by what this router used before. Gives back the change of servers in the middle
@@ -84,7 +84,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     options.notes.iter().for_each(|note| info!("{note}"));
     let threads = workers::count(&options);
     let nodes = embedded_nodes(&options)?;
-    let settings = Arc::new(Settings::new(&options, threads, Tls::of(&options)?));
+    let settings = Arc::new(Settings::new(&options, threads, options.load_tls()?));
     let database = Database::new(&options, settings.defaults.positions.clone())?;
     let users = users(&options)?;
     let etcd = cluster::etcd(&options, &settings.tls)?;
@@ -185,7 +185,7 @@ fn leave_of_predecessor(options: &Options, access: &Access) -> Result<Duration, 
 fn replayers(shared: &Shared, config: &Config) -> Result<(Replayers, JoinHandle<()>), StartError> {
     let context = ReplayContext {
         invalidations: Arc::clone(&shared.invalidations),
-        registry: Arc::clone(&shared.registry),
+        registry: Arc::clone(&shared.registry) as _,
         tls: shared.settings.tls.clone(),
     };
     let (replayers, thread) = replayers::start(Arc::new(context)).map_err(StartError::Thread)?;

@@ -10,7 +10,6 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TlsError;
-use crate::args::Options;
 
 /// The files by which servers are known and we to them; each is the command line's, or a pool's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -23,18 +22,6 @@ pub(crate) struct ServerFiles {
 }
 
 impl ServerFiles {
-    /// What the command line says.
-    pub(super) fn of(options: &Options) -> Self {
-        let own = |of_servers: &Option<PathBuf>, of_both: &Option<PathBuf>| {
-            of_servers.as_ref().or(of_both.as_ref()).cloned()
-        };
-        Self {
-            ca: options.tls_ca.clone(),
-            cert: own(&options.tls_upstream_cert, &options.tls_cert),
-            key: own(&options.tls_upstream_key, &options.tls_key),
-        }
-    }
-
     fn paths(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.ca, &self.cert, &self.key].into_iter().flatten()
     }
@@ -42,22 +29,14 @@ impl ServerFiles {
 
 /// What the command line says of TLS with clients.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ClientFiles {
-    taken: bool,
-    cert: Option<PathBuf>,
-    key: Option<PathBuf>,
-    ca: Option<PathBuf>,
-}
-
-impl ClientFiles {
-    pub(super) fn of(options: &Options) -> Self {
-        Self {
-            taken: options.tls_port.is_some(),
-            cert: options.tls_cert.clone(),
-            key: options.tls_key.clone(),
-            ca: options.tls_client_ca.clone(),
-        }
-    }
+pub(crate) struct ClientFiles {
+    /// Whether the router accepts TLS from clients.
+    pub is_enabled: bool,
+    /// The certificate chain that clients see.
+    pub cert: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    /// CA certificates used to verify clients. Without them, clients need no certificate.
+    pub ca: Option<PathBuf>,
 }
 
 /// Towards servers.
@@ -112,7 +91,7 @@ impl SessionConfigs {
             acceptor: None,
             shown: None,
         };
-        if clients.taken {
+        if clients.is_enabled {
             let own = identity(clients.cert.as_deref(), clients.key.as_deref())?;
             let own = own.ok_or(TlsError::NoIdentity)?;
             made.shown = clients.cert.clone().zip(own.ends);

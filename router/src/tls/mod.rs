@@ -18,7 +18,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tracing::{error, info, warn};
 
-use crate::args::Options;
 /// When files are read again: certificates here, the configuration elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReloadMode {
@@ -26,8 +25,8 @@ pub(crate) enum ReloadMode {
     Always,
 }
 
-pub(crate) use files::ServerFiles;
-use files::{ClientFiles, SessionConfigs, UpstreamTls, texts};
+pub(crate) use files::{ClientFiles, ServerFiles};
+use files::{SessionConfigs, UpstreamTls, texts};
 pub(crate) use session::Session;
 
 /// Why TLS cannot be had.
@@ -125,8 +124,7 @@ impl std::fmt::Debug for Tls {
 
 impl Tls {
     /// Reads certificates and keys.
-    pub(crate) fn of(options: &Options) -> Result<Self, TlsError> {
-        let (clients, servers) = (ClientFiles::of(options), ServerFiles::of(options));
+    pub(crate) fn new(clients: ClientFiles, servers: ServerFiles) -> Result<Self, TlsError> {
         let seen = texts(&clients, [&servers]);
         let made = SessionConfigs::of(&clients, [&servers])?;
         Ok(Self(Arc::new(Inner {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::open::{Connection, connection};
+use super::plain::{Connection, connection};
 use crate::server::Server;
 use crate::tls::Tls;
 

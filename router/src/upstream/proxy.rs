@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::open::connection;
+use super::plain::connection;
 use crate::server::Server;
 use crate::tls::Tls;
 

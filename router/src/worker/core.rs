@@ -8,13 +8,13 @@ use std::task::Waker;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
+use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::arena::Arena;
 use crate::clock::Micros;
 use crate::net::ready::{Readiness, SocketWaker, Token};
-use crate::pending_deletes::ack::AckQueue;
 use crate::route::config::Config;
 use crate::route::task::{Mailbox, WorkerContext};
 use crate::route::walk::{self, RequestTable};

@@ -4,6 +4,7 @@
 //! A worker is one task. Each turn it takes the sockets that became ready, reads requests and replies, lets tasks
 //! go on, and then sends: first to servers, then to clients. So what arrived together leaves together.
 
+mod acks;
 mod backpressure;
 mod batch_delay;
 mod clients;

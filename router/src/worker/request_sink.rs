@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
 
+use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
 use crate::pending_deletes::Invalidations;
-use crate::pending_deletes::ack::{Ack, AckOutcome, Waiter};
+use crate::pending_deletes::ack::AckOutcome;
 use crate::route::step::Tried;
 use crate::route::task::PendingWrite;
 use crate::route::walk::{self, ReplyTarget, RequestSink, RequestTable};
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::settings::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
@@ -33,10 +34,10 @@ impl RequestSink for Core {
         &mut self,
         server: ServerId,
         request: &RequestRef<'_>,
-    ) -> Result<(), (UpstreamError, GetErrors)> {
+    ) -> Result<(), (UpstreamError, FailureReply)> {
         match self.servers.get(server) {
             Some(upstream) => takes(upstream, request, &self.shared),
-            None => Err((UpstreamError::Removed, GetErrors::Miss)),
+            None => Err((UpstreamError::Removed, FailureReply::Miss)),
         }
     }
 
@@ -46,9 +47,9 @@ impl RequestSink for Core {
         request: &RequestRef<'_>,
         to: ReplyTo,
         quiet: bool,
-    ) -> Result<(), (UpstreamError, GetErrors)> {
+    ) -> Result<(), (UpstreamError, FailureReply)> {
         let Some(upstream) = self.servers.get_mut(server) else {
-            return Err((UpstreamError::Removed, GetErrors::Miss));
+            return Err((UpstreamError::Removed, FailureReply::Miss));
         };
         takes(upstream, request, &self.shared)?;
         if let Some(batch) = self.batch
@@ -103,13 +104,10 @@ impl RequestSink for Core {
     }
 
     fn enqueue(&mut self, pending_writes: PendingWrite) {
-        let ack = Ack {
-            ack_queue: Arc::clone(&self.ack_queue),
-            waiter: Waiter::Task {
-                id: pending_writes.task,
-                place: pending_writes.place,
-            },
-        };
+        let ack = self.ack_queue.ack_for(Waiter::Task {
+            id: pending_writes.task,
+            place: pending_writes.place,
+        });
         self.shared
             .invalidations
             .enqueue(&pending_writes.replica, &pending_writes.key, Some(ack));
@@ -182,7 +180,7 @@ fn takes(
     upstream: &ServerConnection,
     request: &RequestRef<'_>,
     shared: &Shared,
-) -> Result<(), (UpstreamError, GetErrors)> {
+) -> Result<(), (UpstreamError, FailureReply)> {
     match upstream.admits() {
         Ok(()) => Ok(()),
         Err(error) => refused(upstream, error, request, &shared.invalidations),
@@ -196,7 +194,7 @@ fn refused(
     error: UpstreamError,
     request: &RequestRef<'_>,
     invalidations: &Invalidations,
-) -> Result<(), (UpstreamError, GetErrors)> {
+) -> Result<(), (UpstreamError, FailureReply)> {
     let server = &upstream.destination;
     if error == UpstreamError::Enqueued
         && (request.op.ignores_item() || !invalidations.has(server, request.key))
@@ -362,7 +360,7 @@ impl Core {
         entry: &Entry,
         (kind, body): (Kind, &[u8]),
         values: &[ValueAt],
-        (keys, gets): (&[u8], GetErrors),
+        (keys, gets): (&[u8], FailureReply),
     ) {
         if let ReplyTo::Line { id, part } = entry.tag.to {
             return self.line_replied((id, part), (kind, body), values, (keys, gets));
@@ -433,7 +431,7 @@ impl Core {
         (id, part): (MultigetId, u32),
         (kind, body): (Kind, &[u8]),
         values: &[ValueAt],
-        (keys, gets): (&[u8], GetErrors),
+        (keys, gets): (&[u8], FailureReply),
     ) {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
@@ -446,7 +444,7 @@ impl Core {
             retrieval.answered(part, values, body);
         } else {
             // An error: its keys, as its pool has it.
-            if gets == GetErrors::Error {
+            if gets == FailureReply::Error {
                 retrieval.fail_with_line(body);
             } else {
                 self.sessions.counters.masked_get_errors.add(1);
@@ -535,14 +533,14 @@ impl Core {
     }
 
     /// A server did not answer one line of a retrieval: misses, or an error, and other ways for keys that have them.
-    fn line_failed(&mut self, (id, part): (MultigetId, u32), (error, gets): (UpstreamError, GetErrors)) {
+    fn line_failed(&mut self, (id, part): (MultigetId, u32), (error, gets): (UpstreamError, FailureReply)) {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
         let (op, nobody_else) = (retrieval.op, retrieval.misses_of(part) > 0);
         if nobody_else {
             self.sessions.counters.failures.count(error);
-            if gets == GetErrors::Error {
+            if gets == FailureReply::Error {
                 retrieval.fail(error);
             } else {
                 self.sessions.counters.masked_get_errors.add(1);
@@ -570,7 +568,7 @@ impl Core {
                     self.calls.reply_to_task(id, place, kept);
                 }
                 Waiter::Task { id, place } => {
-                    let (error, gets) = (UpstreamError::NotSpooled, GetErrors::Error);
+                    let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
                     self.calls.reply_to_task(id, place, Reply::Failed { error, gets });
                 }
                 Waiter::Set { to, expect } => {

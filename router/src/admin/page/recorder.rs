@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::transition::Phase;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
@@ -15,17 +16,15 @@ use tracing::warn;
 
 use super::events::{Look, ServerLook, between};
 use super::forecast;
-use crate::clock;
 use crate::counters::ConnectionCounters;
 use crate::counters::histogram::Totals;
 use crate::health::ServerState;
 use crate::route::config::Config;
 use crate::server::Server;
 use crate::settings::Shared;
-use crate::stats;
-use crate::upstream::open::connection;
+use crate::upstream::plain::connection;
 use crate::wire::request::Op;
-use cluster::transition::Phase;
+use crate::{clock, stats};
 
 /// How often the router looks for events.
 const TICK: Duration = Duration::from_secs(1);
@@ -429,8 +428,9 @@ impl Recorder {
 
 #[cfg(test)]
 mod tests {
-    use super::fingerprint;
     use serde_json::json;
+
+    use super::fingerprint;
 
     #[test]
     fn other_servers_are_no_new_configuration() {

@@ -20,16 +20,17 @@ use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout_at};
 use tracing::{info, warn};
 
+use super::batch::Batch;
 use super::log::Role;
-use super::outbox::Batch;
 use super::positions::Position;
+use super::retries::Retries;
+use super::saved;
+use super::sink::ChangeSink;
 use super::track::{Tracker, tracker};
 use super::url::DatabaseUrl;
-use super::{Database, Retries, saved};
 use crate::clock;
 use crate::tls::Tls;
-use connection::Start;
-use connection::{Connection, code};
+use connection::{Connection, Start, code};
 use start::{Saved, Server, backlog};
 use unread::Unread;
 
@@ -70,7 +71,7 @@ enum Then {
 }
 
 pub(super) struct Follower {
-    database: Arc<Database>,
+    database: Arc<dyn ChangeSink>,
     url: DatabaseUrl,
     tls: Tls,
     state: Option<PathBuf>,
@@ -83,7 +84,12 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(database: Arc<Database>, url: DatabaseUrl, tls: Tls, state: Option<PathBuf>) -> Self {
+    pub(super) fn new(
+        database: Arc<dyn ChangeSink>,
+        url: DatabaseUrl,
+        tls: Tls,
+        state: Option<PathBuf>,
+    ) -> Self {
         let from = state
             .as_deref()
             .and_then(|state| saved::read(state, POSITION_FILE));
@@ -112,7 +118,7 @@ impl Follower {
                     "the database cannot send its log from {place} on: {error}"
                 ));
             }
-            retries.wait(&self.database, &self.url, advice(&error)).await;
+            retries.wait(&*self.database, &self.url, advice(&error)).await;
         }
     }
 
@@ -133,19 +139,19 @@ impl Follower {
         // Two clients with one number would end each other's connection.
         let number = rand::random::<u32>() | 1 << 31;
         log.follow(number, server.flavor, &start).await?;
-        self.database.log.set_role(Role::Reader);
+        self.database.status().set_role(Role::Reader);
         info!(database = %self.url.shown(), %start, "reading the log of the database");
 
         let (tracker, tracked) = tracker::<End>();
         let finished = watch::Sender::new(from);
         let database = Arc::clone(&self.database);
         let applied = |end: End| {
-            if let Some(positions) = &database.positions {
+            if let Some(positions) = database.positions() {
                 end.positions().for_each(|position| positions.apply(position));
             }
         };
         let follow_finished = |end: End| {
-            if let Some(positions) = &database.positions {
+            if let Some(positions) = database.positions() {
                 end.positions().for_each(|position| positions.finish(position));
             }
             finished.send_modify(|saved| {
@@ -158,7 +164,7 @@ impl Follower {
         let state = self.state.clone();
         let ended = tokio::select! {
             ended = self.read(log, queries, &tracker, finished.subscribe()) => ended,
-            ended = tracked.run(&database, applied, follow_finished) => ended,
+            ended = tracked.run(&*database, applied, follow_finished) => ended,
             ended = saved::keep_saving(state, POSITION_FILE, finished.subscribe()) => ended,
         };
         self.from = Some(finished.borrow().clone());
@@ -179,7 +185,7 @@ impl Follower {
                 };
                 match found {
                     Ok(start) => {
-                        if let Some(positions) = &self.database.positions {
+                        if let Some(positions) = self.database.positions() {
                             positions.go_on(&from.gtids);
                         }
                         return Ok((from.clone(), start));
@@ -262,7 +268,7 @@ impl Follower {
                         position: header.next_position,
                         gtid: ended.gtid,
                     };
-                    self.database.log.transactions.add(1);
+                    self.database.status().transactions.add(1);
                     let batch = ended.batch.unwrap_or_else(Batch::new);
                     tracker.add(&batch, end, ended.committed_us).await?;
                 }
@@ -331,7 +337,7 @@ impl Follower {
                         Err(error) if code(&error).is_some() => continue,
                         files => files?,
                     };
-                    self.database.log.backlog_bytes.set(backlog(&files, &finished.borrow()));
+                    self.database.status().backlog_bytes.set(backlog(&files, &finished.borrow()));
                 }
             }
         }
@@ -347,7 +353,7 @@ impl Follower {
     /// Has the keys of changed rows deleted.
     async fn change(&mut self, rows: &Rows, queries: &mut Connection, batch: &Arc<Batch>) -> io::Result<()> {
         let table = rows.table();
-        if self.database.rules.load().of(table).next().is_none() {
+        if self.database.rules().of(table).next().is_none() {
             return Ok(());
         }
         let is_known = |columns: &Vec<Column>| columns.len() == rows.column_count();

@@ -21,12 +21,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
+use super::batch::Batch;
 use super::log::Role;
-use super::outbox::Batch;
 use super::positions::Position;
+use super::retries::Retries;
+use super::saved;
+use super::sink::ChangeSink;
 use super::track::{stopping, tracker};
 use super::url::DatabaseUrl;
-use super::{Database, Retries, saved};
 use crate::clock;
 use crate::tls::Tls;
 use connection::{Connection, Purpose, code};
@@ -67,7 +69,7 @@ struct Progress {
 }
 
 pub(super) struct Follower {
-    database: Arc<Database>,
+    database: Arc<dyn ChangeSink>,
     url: DatabaseUrl,
     tls: Tls,
     slot: String,
@@ -78,7 +80,12 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(database: Arc<Database>, url: DatabaseUrl, tls: Tls, state: Option<PathBuf>) -> Self {
+    pub(super) fn new(
+        database: Arc<dyn ChangeSink>,
+        url: DatabaseUrl,
+        tls: Tls,
+        state: Option<PathBuf>,
+    ) -> Self {
         let seen = state.as_deref().and_then(|state| saved::read(state, seen::FILE));
         let slot = url.slot.clone().unwrap_or_else(|| SLOT.to_owned());
         Self {
@@ -98,7 +105,7 @@ impl Follower {
         let saving = saved::keep_saving(self.state.clone(), seen::FILE, self.seen.subscribe());
         let following = async {
             while let Err(error) = self.follow().await {
-                retries.wait(&self.database, &self.url, advice(&error)).await;
+                retries.wait(&*self.database, &self.url, advice(&error)).await;
             }
         };
         tokio::select! {
@@ -160,7 +167,7 @@ impl Follower {
         let was_lost = found.is_some();
         let has_missed = was_lost || was_read;
         if has_missed {
-            self.database.missed.expect();
+            self.database.expect_missed_changes();
         }
         if was_lost {
             let drop = format!("SELECT pg_drop_replication_slot('{slot}')");
@@ -188,7 +195,7 @@ impl Follower {
                 "replication slot created: the router applies all changes from now on"
             ),
             // Another router was faster, and knows what was missed.
-            Err(error) if code(&error) == Some("42710") => self.database.missed.withdraw(),
+            Err(error) if code(&error) == Some("42710") => self.database.withdraw_missed_changes(),
             Err(error) => return Err(error),
         }
         Ok(false)
@@ -211,16 +218,16 @@ impl Follower {
             if active.as_deref() != Some("t") {
                 return Ok(());
             }
-            self.database.log.set_role(Role::Standby);
+            self.database.status().set_role(Role::Standby);
             extend(&self.seen, end.as_deref().and_then(Lsn::parse));
             if let Some(finished) = finished.as_deref().and_then(Lsn::parse)
-                && let Some(positions) = &self.database.positions
+                && let Some(positions) = self.database.positions()
             {
                 positions.finish(Position::Offset(finished.0));
             }
             if looked.elapsed() > LOOK_TICK {
                 looked = clock::now();
-                look(&self.database, &mut self.parts, slot, queries).await?;
+                look(&*self.database, &mut self.parts, slot, queries).await?;
             }
             sleep(STANDBY_TICK).await;
         }
@@ -229,9 +236,9 @@ impl Follower {
     /// Reads the log. Returns `Ok` after it has released the slot in order to advance it.
     async fn read(&mut self, log: Connection, queries: &mut Connection) -> io::Result<()> {
         let checks = Connection::open(&self.url, &self.tls, Purpose::Queries).await?;
-        let mut confirmer = Confirmer::new(checks, &self.slot, &self.database.log).await?;
-        if self.database.log.role() != Role::Reader {
-            self.database.log.set_role(Role::Reader);
+        let mut confirmer = Confirmer::new(checks, &self.slot, self.database.status()).await?;
+        if self.database.status().role() != Role::Reader {
+            self.database.status().set_role(Role::Reader);
             info!(database = %self.url.shown(), slot = self.slot, "reading the log of the database");
         }
         let (entries, to_carry_out) = mpsc::channel(MESSAGES_MAX);
@@ -244,7 +251,7 @@ impl Follower {
             confirmer.advance_slot(finished).await
         };
         let deleting = carry_out(
-            &self.database,
+            &*self.database,
             &mut self.parts,
             &self.slot,
             queries,
@@ -268,7 +275,7 @@ fn extend(seen: &watch::Sender<Option<Seen>>, end: Option<Lsn>) {
 
 /// Compares the tables with the rules, and reads the size of the backlog.
 async fn look(
-    database: &Database,
+    database: &dyn ChangeSink,
     parts: &mut Parts,
     slot: &str,
     queries: &mut Connection,
@@ -281,7 +288,7 @@ async fn look(
     );
     let rows = queries.query(&query).await?;
     let bytes = rows.first().and_then(|row| row.first()?.as_deref()?.parse().ok());
-    database.log.backlog_bytes.set(bytes.unwrap_or(0));
+    database.status().backlog_bytes.set(bytes.unwrap_or(0));
     Ok(())
 }
 
@@ -364,7 +371,7 @@ fn entry(tag: u8, mut body: Bytes) -> io::Result<(Option<Entry>, bool)> {
 
 /// Has the keys of all changes deleted.
 async fn carry_out(
-    database: &Database,
+    database: &dyn ChangeSink,
     parts: &mut Parts,
     slot: &str,
     queries: &mut Connection,
@@ -372,7 +379,7 @@ async fn carry_out(
     progress: &watch::Sender<Progress>,
 ) -> io::Result<()> {
     let (tracker, tracked) = tracker::<Lsn>();
-    let positions = database.positions.as_ref();
+    let positions = database.positions();
     let work = async {
         let mut tick = interval(LOOK_TICK);
         let mut parts_tick = interval(PARTS_TICK);
@@ -407,7 +414,7 @@ async fn carry_out(
                             continue;
                         }
                         Some(Message::Commit { at_us }) => {
-                            database.log.transactions.add(1);
+                            database.status().transactions.add(1);
                             (lsn, at_us)
                         }
                         None => {

@@ -12,8 +12,8 @@ use changes::{Change, ColumnProblem, Table};
 
 use super::catalog::Catalog;
 use super::connection::Connection;
-use crate::database::Database;
-use crate::database::outbox::Batch;
+use crate::database::batch::Batch;
+use crate::database::sink::ChangeSink;
 
 /// How often all tables are read again. The list of a large database takes the server some work.
 const CATALOG_AGE_MAX: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ impl Parts {
     /// Has the keys of changed rows deleted.
     pub(super) async fn carry_out(
         &mut self,
-        database: &Database,
+        database: &dyn ChangeSink,
         queries: &mut Connection,
         changes: Vec<Change>,
         batch: &Arc<Batch>,
@@ -76,7 +76,11 @@ impl Parts {
     }
 
     /// Looks whether tables have become parts of others.
-    pub(super) async fn check(&mut self, database: &Database, queries: &mut Connection) -> io::Result<()> {
+    pub(super) async fn check(
+        &mut self,
+        database: &dyn ChangeSink,
+        queries: &mut Connection,
+    ) -> io::Result<()> {
         if !self.unchecked.is_empty() && !self.catalog.is_current(queries).await? {
             self.read_again(database, queries).await?;
         }
@@ -85,7 +89,7 @@ impl Parts {
     }
 
     /// Reads all tables, and applies the rules of new parents to the last changes.
-    async fn read_again(&mut self, database: &Database, queries: &mut Connection) -> io::Result<()> {
+    async fn read_again(&mut self, database: &dyn ChangeSink, queries: &mut Connection) -> io::Result<()> {
         let before = std::mem::replace(&mut self.catalog, Catalog::read(queries).await?);
         let mut of_parents = Vec::new();
         for change in std::mem::take(&mut self.unchecked) {
@@ -102,12 +106,12 @@ impl Parts {
     /// What rules need and tables do not have.
     pub(super) async fn problems(
         &mut self,
-        database: &Database,
+        database: &dyn ChangeSink,
         queries: &mut Connection,
     ) -> io::Result<BTreeSet<ColumnProblem>> {
         if self.catalog.age() > CATALOG_AGE_MAX {
             self.read_again(database, queries).await?;
         }
-        Ok(self.catalog.problems(&database.rules.load()))
+        Ok(self.catalog.problems(&database.rules()))
     }
 }

@@ -12,7 +12,6 @@ mod segments;
 #[cfg(test)]
 mod tests;
 
-use crate::args::SyncPolicy;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -152,4 +151,13 @@ pub(crate) fn folder_name(server: &str) -> String {
         .take(100)
         .collect();
     format!("{plain}.{:08x}", crc32fast::hash(server.as_bytes()))
+}
+
+/// When pending deletes are forced to the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum SyncPolicy {
+    /// Within seconds. They survive a crash of the router, but not a power failure.
+    Off,
+    /// Before the client gets its reply. They survive a power failure too.
+    Each,
 }

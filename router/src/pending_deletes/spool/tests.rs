@@ -1,10 +1,10 @@
 //! What is on disk after every way in which a router can end.
 
-use super::{Spool, SpoolError};
-use crate::args::SyncPolicy;
-use crate::pending_deletes::record::Record;
 use std::io::Write as _;
 use std::path::Path;
+
+use super::{Spool, SpoolError, SyncPolicy};
+use crate::pending_deletes::record::Record;
 
 fn open(folder: &Path) -> Spool {
     Spool::open(folder, SyncPolicy::Off).expect("a spool")

@@ -13,7 +13,7 @@ use crate::route::failover::lease::Leases;
 use crate::route::lease::guard::Guards;
 use crate::route::near_cache::store::NearCaches;
 use crate::route::transition::moving::Transitions;
-use crate::server::{GetErrors, SetErrors};
+use crate::server::{FailureReply, SetErrors};
 use crate::tls::{ServerTls, Tls};
 
 /// What settings fall back to.
@@ -52,7 +52,7 @@ pub(crate) struct Defaults {
     /// How far away servers are, for pools that are read nearby.
     pub round_trips: RoundTrips,
     /// What gets that no server answered are, unless their pool says otherwise.
-    pub get_errors: GetErrors,
+    pub get_errors: FailureReply,
     pub set_errors: SetErrors,
     /// Whether what mcrouter ignores is left out of the configuration instead of refused.
     pub lenient: bool,
@@ -87,7 +87,7 @@ impl Default for Defaults {
             guards: Arc::default(),
             near_caches: Arc::default(),
             round_trips: RoundTrips::default(),
-            get_errors: GetErrors::Miss,
+            get_errors: FailureReply::Miss,
             set_errors: SetErrors::Error,
             lenient: false,
             only_gets: false,

@@ -9,7 +9,7 @@ use super::amounts::{Count, TimeOrOff, Timeout};
 use crate::args::CONNECTIONS_MAX;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FailureDomain};
-use crate::server::{GetErrors, SetErrors};
+use crate::server::{FailureReply, SetErrors};
 
 /// A named list of servers with their settings. With `inherit`, the pool uses the settings of another pool where it
 /// has none.
@@ -31,7 +31,7 @@ pub(crate) struct PoolSettings {
     /// How keys are placed on servers. The `hash` of a route overrides it. Example: `"rendezvous"`
     pub(super) hash: Option<HashSettings>,
     /// What a get returns if no server answers: `miss` or `error`. Default: that of `--get-errors`.
-    pub(super) get_errors: Option<GetErrors>,
+    pub(super) get_errors: Option<FailureReply>,
     /// What a plain set returns if its server has failed: `error` or `not-stored`. Default: that of `--set-errors`.
     pub(super) set_errors: Option<SetErrors>,
     /// While one client fills a missing key, the others get its last value, if a server returned it no longer ago than this.

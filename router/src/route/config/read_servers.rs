@@ -12,7 +12,7 @@ use super::pool_settings::{SecurityMechanism, TlsSettings};
 use crate::config_file::error::ConfigError;
 use crate::discovery::table::{Query, literal};
 use crate::route::Blueprint;
-use crate::server::{Address, GetErrors, Listed, Server, SetErrors, Source};
+use crate::server::{Address, FailureReply, Listed, Server, SetErrors, Source};
 use crate::tls::{ServerTls, Verification};
 
 /// What is the same for all servers of a pool.
@@ -23,7 +23,7 @@ pub(super) struct PoolDefaults {
     pub tls_if_written: ServerTls,
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
-    pub get_errors: GetErrors,
+    pub get_errors: FailureReply,
     pub set_errors: SetErrors,
     pub connections: usize,
     /// Instead of their own ports.

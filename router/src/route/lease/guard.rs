@@ -14,7 +14,7 @@ use super::last_values::LastValues;
 use super::settings::MissLimit;
 use crate::args::ProtectDatabase;
 use crate::route::task::RemoteWaker;
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::ids::ClientId;
 
 /// The limits of this process, by the places of their routes in the configuration. What they have learned outlives a change of the
@@ -31,8 +31,8 @@ impl Guards {
     pub(crate) fn new(protects: ProtectDatabase, serve_stale: Option<Duration>) -> Arc<Self> {
         let overload = match protects {
             ProtectDatabase::Off if serve_stale.is_none() => None,
-            ProtectDatabase::Off | ProtectDatabase::Miss => Some(GetErrors::Miss),
-            ProtectDatabase::Error => Some(GetErrors::Error),
+            ProtectDatabase::Off | ProtectDatabase::Miss => Some(FailureReply::Miss),
+            ProtectDatabase::Error => Some(FailureReply::Error),
         };
         Arc::new(Self {
             of_all_routes: overload.map(|overload| MissLimit::with(overload, serve_stale)),

@@ -37,7 +37,7 @@ use super::{
 use crate::clock::{self, Micros};
 use crate::refill::Outcome;
 use crate::route::config::check::{Checker, Pool};
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
@@ -78,7 +78,7 @@ pub(crate) fn of_pool(route: Blueprint, pool: &Pool, checker: &Checker<'_>) -> B
     if pool.serve_stale.is_none() {
         return route;
     }
-    let limit = MissLimit::with(GetErrors::Miss, pool.serve_stale);
+    let limit = MissLimit::with(FailureReply::Miss, pool.serve_stale);
     blueprint(
         route,
         OldValues::Store,
@@ -216,7 +216,7 @@ impl LeaseRoute {
             && matches!(
                 reply,
                 ReplyRef::Failed {
-                    gets: GetErrors::Miss,
+                    gets: FailureReply::Miss,
                     ..
                 }
             )

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::refill::Settings;
 use crate::route::Blueprint;
 use crate::route::config::amounts::{TimeOrOff, Timeout};
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 
 /// From these shares of a thread's requests on, a key is popular, or very popular.
 const POPULAR: f64 = 0.0;
@@ -31,7 +31,7 @@ pub(crate) struct MissLimit {
     /// Milliseconds, or a text with a unit. Default: 200 ms. Example: `"100ms"`
     wait: Option<Timeout>,
     /// What a client gets that has waited so long, while the database is overloaded: `miss` or `error`. Default: `miss`.
-    overload: Option<GetErrors>,
+    overload: Option<FailureReply>,
     /// Importance of keys by their beginning, for clients that wait: `low`, `normal` or `high`. The longest matching
     /// beginning decides. Example: `{"report:": "low"}`
     #[serde(default)]
@@ -60,7 +60,7 @@ enum Importance {
 
 impl MissLimit {
     /// With these answers to clients that have waited too long.
-    pub(crate) fn with(overload: GetErrors, serve_stale: Option<Duration>) -> Self {
+    pub(crate) fn with(overload: FailureReply, serve_stale: Option<Duration>) -> Self {
         Self {
             overload: Some(overload),
             serve_stale: serve_stale.map(TimeOrOff::from),
@@ -78,7 +78,7 @@ impl MissLimit {
             wait_us: self.wait.map_or(usual.wait_us, |wait| {
                 u64::try_from(wait.0.as_micros()).unwrap_or(u64::MAX)
             }),
-            refuses: self.overload == Some(GetErrors::Error),
+            refuses: self.overload == Some(FailureReply::Error),
             ..usual
         }
     }

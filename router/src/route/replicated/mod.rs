@@ -42,7 +42,7 @@ use crate::hot_keys;
 use crate::pending_deletes::{ServerBacklog, stale_flags};
 use crate::route::config::amounts::Share;
 use crate::route::config::check::{Checker, ConfigError, Pool};
-use crate::server::{GetErrors, Server};
+use crate::server::{FailureReply, Server};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef, Value};
@@ -138,7 +138,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
 struct ReplicaServer {
     handle: Handle,
     replica: Arc<ServerBacklog>,
-    gets: GetErrors,
+    gets: FailureReply,
     round_trip: RoundTrip,
     /// It was found to know the meta commands when so many of the worker's connections had ended.
     knows_meta: Cell<Option<u64>>,

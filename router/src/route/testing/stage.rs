@@ -8,7 +8,7 @@ use protocol::{Response, responses};
 use super::Recording;
 use crate::route::task::PendingWrite;
 use crate::route::walk::{ReplyTarget, RequestSink, RequestTable, deliver, run_tasks};
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::ReplyTo;
 use crate::wire::ids::{ClientId, ServerId, TaskId};
@@ -44,7 +44,7 @@ impl RequestSink for TestCall<'_> {
         &mut self,
         server: ServerId,
         request: &RequestRef<'_>,
-    ) -> Result<(), (UpstreamError, GetErrors)> {
+    ) -> Result<(), (UpstreamError, FailureReply)> {
         let name = self.tree.name(server);
         let said = self.says.iter().find(|(known, _)| *known == name);
         let down = match said.map(|(_, says)| *says) {
@@ -55,7 +55,7 @@ impl RequestSink for TestCall<'_> {
             _ => return Ok(()),
         };
         self.told.push(format!("{name}: down"));
-        Err((down, GetErrors::Miss))
+        Err((down, FailureReply::Miss))
     }
 
     fn send(
@@ -64,7 +64,7 @@ impl RequestSink for TestCall<'_> {
         request: &RequestRef<'_>,
         to: ReplyTo,
         _quiet: bool,
-    ) -> Result<(), (UpstreamError, GetErrors)> {
+    ) -> Result<(), (UpstreamError, FailureReply)> {
         if !matches!(to, ReplyTo::Call(_)) {
             self.admits(server, request)?;
         }
@@ -191,7 +191,7 @@ impl<'t> TestCall<'t> {
 }
 
 fn reply(said: &str, expect: ReplyFormat) -> Reply {
-    let gets = GetErrors::Miss;
+    let gets = FailureReply::Miss;
     for error in [UpstreamError::Timeout, UpstreamError::Tko] {
         if said == error.name() {
             return Reply::Failed { error, gets };

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub(crate) use client::ReplyKind as Kind;
 use protocol::encode::response as lines;
 
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -36,8 +36,14 @@ pub(crate) const fn severity(kind: Kind) -> u8 {
 /// A reply where it lies: in the buffer it came in, or in a [`Reply`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReplyRef<'a> {
-    Said { kind: Kind, bytes: &'a [u8] },
-    Failed { error: UpstreamError, gets: GetErrors },
+    Said {
+        kind: Kind,
+        bytes: &'a [u8],
+    },
+    Failed {
+        error: UpstreamError,
+        gets: FailureReply,
+    },
 }
 
 impl ReplyRef<'_> {
@@ -102,7 +108,10 @@ pub(crate) enum Reply {
     /// A server said this.
     Said { kind: Kind, bytes: Bytes },
     /// No server said anything; a get may read that as a miss.
-    Failed { error: UpstreamError, gets: GetErrors },
+    Failed {
+        error: UpstreamError,
+        gets: FailureReply,
+    },
 }
 
 impl Reply {

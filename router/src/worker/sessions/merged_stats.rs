@@ -166,7 +166,7 @@ pub(super) fn listed(stats: Vec<(String, String)>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::{general, merged};
-    use crate::server::GetErrors;
+    use crate::server::FailureReply;
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, Reply};
 
@@ -183,7 +183,7 @@ mod tests {
 
     const DOWN: Reply = Reply::Failed {
         error: UpstreamError::Timeout,
-        gets: GetErrors::Miss,
+        gets: FailureReply::Miss,
     };
 
     #[test]

@@ -24,12 +24,12 @@ use std::sync::Arc;
 pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
+use super::acks::{AckQueue, Waiter};
 use crate::arena::Arena;
 use crate::counters::WorkerCounters;
 use crate::pending_deletes::Invalidations;
-use crate::pending_deletes::ack::{Ack, AckQueue, Waiter};
 use crate::route::walk::ReplyTarget;
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag, ReplyTo};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};
@@ -212,32 +212,30 @@ impl Sessions {
     }
 
     /// Whether the client of a delete is answered later, when what a server missed of it is kept.
-    fn waits_until_kept(&self, target: &ReplyTarget<'_>, (error, gets): (UpstreamError, GetErrors)) -> bool {
+    fn waits_until_kept(
+        &self,
+        target: &ReplyTarget<'_>,
+        (error, gets): (UpstreamError, FailureReply),
+    ) -> bool {
         let Some((invalidations, ack_queue)) = &self.keeps else {
             return false;
         };
-        if target.op == Op::Set && gets == GetErrors::NotStored && error.leaves_pending() {
+        if target.op == Op::Set && gets == FailureReply::NotStored && error.leaves_pending() {
             self.counters.failures.count(error);
-            invalidations.when_kept(Ack {
-                ack_queue: Arc::clone(ack_queue),
-                waiter: Waiter::Set {
-                    to: target.to,
-                    expect: target.expect,
-                },
-            });
+            invalidations.when_kept(ack_queue.ack_for(Waiter::Set {
+                to: target.to,
+                expect: target.expect,
+            }));
             return true;
         }
         let is_kept = target.expect == ReplyFormat::Delete
             && error.leaves_pending()
             && invalidations.stand_for_deletes();
         if is_kept {
-            invalidations.when_kept(Ack {
-                ack_queue: Arc::clone(ack_queue),
-                waiter: Waiter::Client {
-                    to: target.to,
-                    quiet: target.quiet,
-                },
-            });
+            invalidations.when_kept(ack_queue.ack_for(Waiter::Client {
+                to: target.to,
+                quiet: target.quiet,
+            }));
         }
         is_kept
     }
@@ -248,10 +246,10 @@ impl Sessions {
         &mut self,
         (id, seq): (ClientId, u32),
         target: &ReplyTarget<'_>,
-        (error, gets): (UpstreamError, GetErrors),
+        (error, gets): (UpstreamError, FailureReply),
     ) {
         self.counters.failures.count(error);
-        if reads(target.expect) && gets == GetErrors::Miss {
+        if reads(target.expect) && gets == FailureReply::Miss {
             self.counters.masked_get_errors.add(1);
             self.counters.get_misses.add(1);
             let hidden = target.quiet && Kind::Miss.hidden_when_quiet(target.expect);
@@ -285,7 +283,7 @@ impl Sessions {
             }
             ReplyRef::Failed { error, gets } => {
                 self.counters.failures.count(error);
-                if reply::reads(awaited.tag) && gets == GetErrors::Miss {
+                if reply::reads(awaited.tag) && gets == FailureReply::Miss {
                     self.counters.masked_get_errors.add(1);
                     self.counters.get_misses.add(1);
                 }
@@ -314,7 +312,7 @@ impl Sessions {
             }
             ReplyRef::Failed { error, gets } => {
                 self.counters.failures.count(error);
-                if gets == GetErrors::Error {
+                if gets == FailureReply::Error {
                     retrieval.fail(error);
                 } else {
                     self.counters.masked_get_errors.add(1);

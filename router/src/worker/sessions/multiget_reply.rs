@@ -6,7 +6,7 @@
 
 use protocol::binary::Tag;
 
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, ClientId, Watcher};
 use crate::wire::reply::{Kind, ReplyRef};
@@ -315,7 +315,7 @@ impl Multiget {
         self.error.as_ref().map(|error| match error {
             Failure::ServerConnection(error) => ReplyRef::Failed {
                 error: *error,
-                gets: GetErrors::Error,
+                gets: FailureReply::Error,
             },
             Failure::Line(bytes) => ReplyRef::Said {
                 kind: Kind::ServerError,

@@ -16,7 +16,7 @@ use crate::health::ServerState;
 use crate::old_values::own_keys::lists_router_state;
 use crate::server::Server;
 use crate::tls::Tls;
-use crate::upstream::open::connection;
+use crate::upstream::plain::connection;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
 

@@ -6,7 +6,7 @@ use protocol::meta::SetMode;
 use protocol::{Response, ResponseDecoder, ResponseStep};
 
 use super::PendingFrame;
-use crate::server::GetErrors;
+use crate::server::FailureReply;
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::worker::sessions::Multiget;
 
@@ -40,7 +40,7 @@ fn write(out: &mut Vec<u8>, tag: Tag, key: &[u8], reply: ReplyRef<'_>) {
     let (kind, bytes) = match reply {
         ReplyRef::Said { kind, bytes } => (kind, bytes),
         ReplyRef::Failed {
-            gets: GetErrors::Miss,
+            gets: FailureReply::Miss,
             ..
         } if reads(tag) => (Kind::Miss, &[][..]),
         ReplyRef::Failed { error, .. } => (Kind::ServerError, error.line()),
@@ -157,7 +157,7 @@ mod tests {
     use protocol::binary::Tag;
 
     use super::write;
-    use crate::server::GetErrors;
+    use crate::server::FailureReply;
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, ReplyRef};
 
@@ -241,9 +241,9 @@ mod tests {
             error: UpstreamError::Timeout,
             gets,
         };
-        assert_eq!(told(0x00, lost(GetErrors::Miss)), "1 c0 Not found");
-        assert_eq!(told(0x09, lost(GetErrors::Miss)), "");
-        assert_eq!(told(0x09, lost(GetErrors::Error)), "86 c0 Reply timeout");
-        assert_eq!(told(0x11, lost(GetErrors::Miss)), "86 c0 Reply timeout");
+        assert_eq!(told(0x00, lost(FailureReply::Miss)), "1 c0 Not found");
+        assert_eq!(told(0x09, lost(FailureReply::Miss)), "");
+        assert_eq!(told(0x09, lost(FailureReply::Error)), "86 c0 Reply timeout");
+        assert_eq!(told(0x11, lost(FailureReply::Miss)), "86 c0 Reply timeout");
     }
 }

@@ -1,0 +1,51 @@
+//! Carries the outcomes of pending deletes from other threads back to a worker.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use parking_lot::Mutex;
+
+use crate::pending_deletes::ack::{Ack, AckOutcome};
+use crate::wire::ids::{ReplyTo, TaskId};
+use crate::wire::request::ReplyFormat;
+
+/// The request that waits for a pending delete to be saved.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Waiter {
+    /// A task. It gets the outcome in place of a server's reply.
+    Task { id: TaskId, place: u32 },
+    /// A client whose delete missed a server.
+    Client { to: ReplyTo, quiet: bool },
+    /// A client whose set missed a server of a pool with `set_errors: not-stored`.
+    Set { to: ReplyTo, expect: ReplyFormat },
+}
+
+/// The outcomes that a worker has not processed yet.
+#[derive(Debug)]
+pub(crate) struct AckQueue {
+    outcome: Mutex<Vec<(Waiter, AckOutcome)>>,
+    waker: Waker,
+}
+
+impl AckQueue {
+    pub(crate) fn new(waker: Waker) -> Arc<Self> {
+        Arc::new(Self {
+            outcome: Mutex::default(),
+            waker,
+        })
+    }
+
+    /// An acknowledgement that queues its outcome for `waiter` and wakes the worker.
+    pub(crate) fn ack_for(self: &Arc<Self>, waiter: Waiter) -> Ack {
+        let queue = Arc::clone(self);
+        Ack::new(move |outcome| {
+            queue.outcome.lock().push((waiter, outcome));
+            queue.waker.wake_by_ref();
+        })
+    }
+
+    /// Removes and returns the queued outcomes.
+    pub(crate) fn take(&self) -> Vec<(Waiter, AckOutcome)> {
+        std::mem::take(&mut self.outcome.lock())
+    }
+}
