@@ -6,6 +6,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use coordination::records::OnPartition;
+use servers::clock;
+use servers::health::eject::Ejector;
+use servers::tls::ReloadMode;
 use service::admin::Access;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -14,14 +18,10 @@ use tokio::time::MissedTickBehavior;
 use tracing::warn;
 
 use crate::admin::{self, Admin};
-use crate::clock;
 use crate::control::ControlPlane;
 use crate::control::cluster_loop::{Joined, Joining};
-use crate::coordination::records::OnPartition;
-use crate::health::eject::Ejector;
 use crate::running::{Signals, Stop};
 use crate::settings::Shared;
-use crate::tls::ReloadMode;
 
 /// What the thread works with.
 pub(crate) struct Background {

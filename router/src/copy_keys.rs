@@ -11,21 +11,21 @@ use std::time::{Duration, Instant};
 
 use client::Version;
 use cluster::transition::LEASE;
+use invalidation::pending_deletes::Invalidations;
+use servers::clock;
+use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::limited::{Lack, learn};
+use servers::plain::Connection;
+use servers::run_all::run_all;
+use servers::server::Server;
+use servers::tls::Tls;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
-use crate::clock;
-use crate::net::run_all::run_all;
-use crate::pending_deletes::Invalidations;
 use crate::route::hash::ring::KeyRing;
 use crate::route::task::{join_all, unix};
 use crate::route::transition::Moving;
-use crate::server::Server;
 use crate::server_lists::other_routers::is_record;
-use crate::tls::Tls;
-use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};
-use crate::upstream::limited::{Lack, learn};
-use crate::upstream::plain::Connection;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 

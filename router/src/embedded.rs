@@ -6,14 +6,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::ExitCode;
 
+use config_file::twemproxy;
+use coordination::etcd::Login;
 use service::admin::Token;
 use service::mistake;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::args::{Options, log};
-use crate::config_file::twemproxy;
-use crate::coordination::etcd::Login;
 use crate::database::{Database, sample};
 use crate::net::inherited;
 use crate::route::config::{Config, PoolView};

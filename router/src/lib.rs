@@ -5,37 +5,21 @@
 //! them speak of requests and replies in the words of `wire`. A paragraph of modules names only those of earlier ones.
 
 mod arena;
-mod clock;
 mod hot_keys;
-mod logins;
-pub mod refill;
-mod stream;
 
-mod health;
-mod tls;
-
-mod coordination;
 mod net;
 
-mod server;
 mod takeover;
 
-mod discovery;
 mod wire;
 
 mod counters;
 
 mod upstream;
 
-mod pending_deletes;
-
 mod args;
 
 mod database;
-
-mod stale_server_marks;
-
-mod config_file;
 
 mod route;
 
@@ -70,5 +54,8 @@ pub mod embedded;
 
 pub use args::{Coordinator, FlushPolicy, GetErrors, Options, ProtectDatabase};
 pub use coordination::records::OnPartition;
-pub use pending_deletes::spool::SyncPolicy;
-pub use server::SetErrors;
+pub use invalidation::pending_deletes::spool::SyncPolicy;
+pub use servers::server::SetErrors;
+
+/// The limit for misses. It is also a crate of its own.
+pub use refill;

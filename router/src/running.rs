@@ -8,11 +8,11 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use invalidation::pending_deletes::Invalidations;
+use servers::clock;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::clock;
-use crate::pending_deletes::Invalidations;
 use crate::worker::{Control, WorkerHandle};
 
 /// Whether the process's signals are this router's.

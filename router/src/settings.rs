@@ -8,24 +8,25 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use cluster::transition::Phase;
+use config_file::BuildContext;
+use coordination::link::Cluster;
+use coordination::records::{Delay, OnPartition};
+use discovery::Resolver;
+use discovery::round_trips::RoundTrips;
+use invalidation::pending_deletes::{Invalidations, PendingStatus};
 use login::Users;
 use parking_lot::Mutex;
 use protocol::RequestLimits;
+use servers::clock;
+use servers::health::eject::Ejected;
+use servers::tls::{ServerTls, Tls, Verification};
 use tokio::runtime::Handle;
 
 use crate::args::{FlushPolicy, Options};
-use crate::clock;
-use crate::config_file::BuildContext;
-use crate::coordination::link::Cluster;
-use crate::coordination::records::{Delay, OnPartition};
 use crate::counters::Registry;
 use crate::database::Database;
-use crate::discovery::Resolver;
-use crate::discovery::round_trips::RoundTrips;
-use crate::health::eject::Ejected;
 use crate::net::timer::TimerThread;
 use crate::old_values::OldValues;
-use crate::pending_deletes::{Invalidations, PendingStatus};
 use crate::route::big_value::sizes::{BigValues, THRESHOLD_MIN};
 use crate::route::config::Config;
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
@@ -34,7 +35,6 @@ use crate::route::failover::gutter_writes::GutterWrites;
 use crate::route::lease::guard::Guards;
 use crate::route::transition::MovingCounters;
 use crate::server_lists::ServerLists;
-use crate::tls::{ServerTls, Tls, Verification};
 use crate::upstream::connection;
 
 /// From the command line; never changes.
@@ -104,7 +104,7 @@ impl Settings {
             warm_rate: options.warm_rate,
             defaults: defaults(options, &tls),
             outside: BuildContext {
-                params: crate::config_file::params(
+                params: config_file::params(
                     &host_id(),
                     threads,
                     options.route_prefix.as_deref(),

@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
+use servers::clock;
 use service::admin::Token;
 use service::admin::client::{RequestError, request};
-
-use crate::clock;
 
 /// How much longer than its drain timeout a predecessor may take.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);

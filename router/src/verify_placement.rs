@@ -6,14 +6,14 @@ use std::io;
 use client::ReplyKind;
 use cluster::HashKind;
 use protocol::{Get, Key, Keys, Request};
+use servers::plain::connection;
+use servers::server::{Address, Server};
+use servers::tls::Tls;
 use tokio::net::lookup_host;
 
 use crate::args::Options;
 use crate::route::explain;
-use crate::server::{Address, Server};
 use crate::startup::configuration;
-use crate::tls::Tls;
-use crate::upstream::plain::connection;
 use crate::wire::request::Op;
 
 /// The proof, for a person; or why there is none.

@@ -2,13 +2,16 @@
 
 pub mod amount;
 pub mod arguments;
+pub mod counter;
 pub mod exposition;
 pub mod listen;
+pub mod logins;
 pub mod mistake;
 mod nearest;
 mod open_files;
 mod print;
 
+pub mod histogram;
 pub mod text_file;
 
 pub mod admin;

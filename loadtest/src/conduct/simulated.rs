@@ -10,7 +10,7 @@ use ahash::{AHashMap, AHashSet};
 use bytes::BytesMut;
 use client::ReplyKind;
 use rand::RngExt as _;
-use router::refill::{Decision, Gate, Missed, Outcome as Decided, Settings};
+use refill::{Decision, Gate, Missed, Outcome as Decided, Settings};
 
 use super::world::{NODE_JITTER, TICK, World, lookaside};
 use super::{Prepared, Progress, RunError};
@@ -162,7 +162,7 @@ fn gates(routers: Option<&RouterSpec>) -> Vec<Gate<Ticket>> {
 }
 
 /// What gates count in.
-fn micros(now: Nanos) -> router::refill::Micros {
+fn micros(now: Nanos) -> refill::Micros {
     now / 1000
 }
 

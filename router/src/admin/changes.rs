@@ -7,13 +7,13 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use changes::debezium;
+use database_log::batch::{Batch, Stage};
+use database_log::log::Role;
 use serde_json::{Value, json};
+use service::histogram::Totals;
 
 use super::{Admin, Answer, Refusal, answer, bad};
-use crate::counters::histogram::Totals;
 use crate::database::Durability;
-use crate::database::batch::{Batch, Stage};
-use crate::database::log::Role;
 
 /// The largest body, in bytes: thousands of events with their schemas.
 const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;

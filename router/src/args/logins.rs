@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::fmt;
 
+use service::logins::without_login;
+
 use super::Options;
-use crate::logins::without_login;
 
 /// clap quotes the arguments that it refuses. This returns the error for the same arguments without their logins.
 pub(super) fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {

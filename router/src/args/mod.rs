@@ -13,15 +13,14 @@ use std::time::Duration;
 
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser};
+use coordination::records::OnPartition;
+pub use coordinator::Coordinator;
+use invalidation::pending_deletes::spool::SyncPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use servers::server::{FailureReply, SetErrors};
+use servers::tls::{ClientFiles, ServerFiles, Tls, TlsError};
 use service::amount;
-
-use crate::coordination::records::OnPartition;
-use crate::pending_deletes::spool::SyncPolicy;
-use crate::server::{FailureReply, SetErrors};
-use crate::tls::{ClientFiles, ServerFiles, Tls, TlsError};
-pub use coordinator::Coordinator;
 use values::{
     admin, bytes, connections, moment, octal, param, port, resolver, route_prefix, threads, timeout,
 };

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use cluster::Weight;
 use cluster::transition::{Phase, ResizeRecord, Server};
+use coordination::records::{Seen, Want};
+use servers::clock;
 use tracing::warn;
 
 use super::change::Change;
 use super::plan::{Plan, Situation, Step};
 use super::{ApplyError, ControlPlane, END_LOOK, Order, SwitchMode};
-use crate::clock;
-use crate::coordination::records::{Seen, Want};
 use crate::route::config::Config;
 
 /// When a change of servers is tried again that was withdrawn because requests under way do not end.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::transition::{self, Phase, ResizeRecord};
+use coordination::link::Event;
+use coordination::records::Want;
+use servers::clock;
 use tracing::info;
 
 use super::{ChangeError, ControlPlane, SwitchMode};
-use crate::clock;
-use crate::coordination::link::Event;
-use crate::coordination::records::Want;
 use crate::copy_keys::{self, Copied, Copying};
 use crate::route::config::{Config, Definition, PoolView};
 use crate::route::transition::{Moving, MovingCounters, Transitions};

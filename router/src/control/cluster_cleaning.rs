@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster::Weight;
 use cluster::transition::{self, ResizeRecord};
+use servers::server::Server;
 use tracing::warn;
 
 use super::ControlPlane;
@@ -12,7 +13,6 @@ use super::plan::{Cleaning, Items};
 use crate::old_values::{Belongings, Deletion, Pace};
 use crate::route::config::Config;
 use crate::route::hash::ring::KeyRing;
-use crate::server::Server;
 
 impl ControlPlane {
     /// Has the servers of a pool forget what may have become old while this router went by the ring `was`, and the others by

@@ -7,6 +7,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::transition::ResizeRecord;
+use coordination::etcd::Etcd;
+use coordination::link::{Cluster, Event};
+use coordination::marks;
+use coordination::own::{Own, served};
+use coordination::peer::Peer;
+use coordination::reading::{News, Reading, SMALL_MAX};
+use coordination::records::{OnPartition, ROOT, Unreadable, View, servers_of_others};
+use coordination::store::{MARGIN, Revision, SESSION_TTL, Store, StoreError, Swap, Swapped};
+use invalidation::notices::announce;
+use invalidation::pending_deletes::Invalidations;
+use servers::clock;
 use service::admin::Token;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
@@ -16,17 +27,6 @@ use tracing::{info, warn};
 use super::participant::{Action, ClusterConfig, Participant};
 use super::plan::Cleaning;
 use super::{ChangeError, ControlPlane};
-use crate::clock;
-use crate::coordination::etcd::Etcd;
-use crate::coordination::link::{Cluster, Event};
-use crate::coordination::marks;
-use crate::coordination::own::{Own, served};
-use crate::coordination::peer::Peer;
-use crate::coordination::reading::{News, Reading, SMALL_MAX};
-use crate::coordination::records::{OnPartition, ROOT, Unreadable, View, servers_of_others};
-use crate::coordination::store::{MARGIN, Revision, SESSION_TTL, Store, StoreError, Swap, Swapped};
-use crate::pending_deletes::Invalidations;
-use crate::stale_server_marks::announce;
 
 /// How often a session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);

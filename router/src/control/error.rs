@@ -3,7 +3,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use crate::clock;
+use servers::clock;
+
 use crate::route::config::check::ConfigError;
 
 /// When a server is looked for again that is to join and does not answer.

@@ -8,19 +8,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, Server};
+use coordination::link::{Cluster, Event, Pool};
+use coordination::records::Want;
+use discovery::table::{DiscoveredServer, Query};
+use servers::clock;
+use servers::server::Listed;
 use tracing::warn;
 
 use super::change::{Change, PoolChange, hash, servers};
 use super::{ChangeError, ControlPlane, Order, SwitchMode};
-use crate::clock;
-use crate::coordination::link::Pool;
-use crate::coordination::link::{Cluster, Event};
-use crate::coordination::records::Want;
-use crate::discovery::table::{DiscoveredServer, Query};
 use crate::old_values::Safety;
 use crate::route::config::{Config, Definition, PoolView, ServerList};
 use crate::route::transition::Moving;
-use crate::server::Listed;
 
 /// How often it is looked whether something is over.
 const LOOK: Duration = Duration::from_millis(2);

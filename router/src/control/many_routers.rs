@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use cluster::Weight;
 use cluster::transition::{Phase, Server};
+use coordination::link::Pool;
+use coordination::own::table::Table;
+use coordination::reading::{News, Reading, SMALL_MAX};
+use coordination::records::{OnPartition, View, Want};
+use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
+use servers::clock;
 
 use super::participant::{Action, ClusterConfig, Participant};
-use crate::clock;
-use crate::coordination::link::Pool;
-use crate::coordination::own::table::Table;
-use crate::coordination::reading::{News, Reading, SMALL_MAX};
-use crate::coordination::records::{OnPartition, View, Want};
-use crate::coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 
 const PREFIX: &str = "/hearth/fleet/";
 /// What a request costs the store, without the records that it reads; and each of these.

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord};
+use coordination::link::Pool;
+use coordination::records::{KNOWS, OnPartition, Router, Seen, View, Want};
+use coordination::store::{Revision, SESSION_TTL, SessionId, Swap};
 use serde::Serialize;
 
 use super::plan::{Cleaning, Plan, Situation, Step};
-use crate::coordination::link::Pool;
-use crate::coordination::records::{KNOWS, OnPartition, Router, Seen, View, Want};
-use crate::coordination::store::{Revision, SESSION_TTL, SessionId, Swap};
 
 /// When a change is tried again that was withdrawn because not all routers confirmed it in time.
 const FENCE_REST: Duration = Duration::from_secs(5);
@@ -535,12 +535,12 @@ mod tests {
 
     use cluster::Weight;
     use cluster::transition::{ResizeRecord, Server};
+    use coordination::own::table::Table;
+    use coordination::records::{OnPartition, View};
+    use coordination::store::SessionId;
+    use servers::clock;
 
     use super::{Action, ClusterConfig, Participant, Pool, SESSION_TTL, swap};
-    use crate::clock;
-    use crate::coordination::own::table::Table;
-    use crate::coordination::records::{OnPartition, View};
-    use crate::coordination::store::SessionId;
 
     const PREFIX: &str = "/hearth/test/";
     const RING: &str = "/hearth/test/ring/main";

@@ -21,9 +21,8 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, Server};
-
-use crate::coordination::records::{Seen, View, Want};
-use crate::coordination::store::Revision;
+use coordination::records::{Seen, View, Want};
+use coordination::store::Revision;
 
 /// A change that was withdrawn so often goes on without copies: that waits for no request.
 const FENCES_MAX: u32 = 3;
@@ -361,10 +360,10 @@ mod tests {
 
     use cluster::Weight;
     use cluster::transition::{FENCE_MAX, ResizeRecord, Server};
+    use coordination::records::{Seen, Want};
+    use servers::clock;
 
     use super::{FENCES_MAX, Plan, Situation, Step};
-    use crate::clock;
-    use crate::coordination::records::{Seen, Want};
 
     fn servers(names: &str) -> Vec<Server> {
         let server = |name: &str| Server {

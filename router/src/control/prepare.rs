@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use servers::server::Address;
 use tracing::warn;
 
 use super::{ApplyError, ChangeError, ControlPlane};
 use crate::old_values::{Renames, Safety};
 use crate::route::config::Config;
-use crate::server::Address;
 use crate::upstream::connection::AdminState;
 
 impl ControlPlane {

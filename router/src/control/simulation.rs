@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 
 use cluster::Weight;
 use cluster::transition::{Phase, ResizeRecord, Server};
+use coordination::link::Pool;
+use coordination::own::table::Table;
+use coordination::reading::{News, Reading};
+use coordination::records::{OnPartition, Seen, View, Want};
+use coordination::store::{SessionId, Swap, Swapped};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use servers::clock;
 
 use super::participant::{Action, ClusterConfig, Participant};
 use super::plan::{Cleaning, Items};
-use crate::clock;
-use crate::coordination::link::Pool;
-use crate::coordination::own::table::Table;
-use crate::coordination::reading::{News, Reading};
-use crate::coordination::records::{OnPartition, Seen, View, Want};
-use crate::coordination::store::{SessionId, Swap, Swapped};
 
 const PREFIX: &str = "/hearth/simulation/";
 /// Pools, each with its own servers and keys.
@@ -336,7 +336,7 @@ impl World {
             Action::OpenSession => {
                 let session = SessionId(self.rng.random());
                 self.store
-                    .open_session(session, crate::coordination::store::SESSION_TTL, self.now);
+                    .open_session(session, coordination::store::SESSION_TTL, self.now);
                 router.renewed = self.now;
                 router.member.opened(session, self.now + router.ahead);
             }

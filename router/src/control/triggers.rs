@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use discovery::membership_damping::Standing;
+use discovery::table::DiscoveredServer;
+use servers::clock;
+use servers::health::ServerState;
+use servers::health::eject::Ejected;
+
 use super::participant::LEAVE_MAX;
 use super::{ChangeError, ControlPlane, KeyMigration, Order};
-use crate::clock;
-use crate::discovery::membership_damping::Standing;
-use crate::discovery::table::DiscoveredServer;
-use crate::health::ServerState;
-use crate::health::eject::Ejected;
 use crate::old_values::Safety;
 
 impl ControlPlane {

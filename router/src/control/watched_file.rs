@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
+use config_file::error::ConfigError;
+use config_file::{self, BuildContext, Source};
 use parking_lot::Mutex;
-
-use crate::config_file::error::ConfigError;
-use crate::config_file::{self, BuildContext, Source};
-use crate::tls::ReloadMode;
+use servers::tls::ReloadMode;
 
 /// Files and their texts.
 type Files = Vec<(PathBuf, String)>;

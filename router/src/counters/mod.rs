@@ -1,25 +1,22 @@
 //! What is counted. Each worker counts in its own [`WorkerCounters`] and, per server, [`ServerCounters`]; they
 //! are summed when somebody asks (`stats`, /metrics). A worker's numbers are declared with the names by which they are told.
 
-pub(crate) mod counter;
-pub(crate) mod histogram;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use invalidation::pending_deletes::replayer::WriteTroubles;
 use parking_lot::Mutex;
+use servers::health::ServerState;
+use servers::health::eject::Seen;
+use servers::server::Server;
+use service::counter::Counter;
+use service::histogram::Histogram;
 
-use crate::health::ServerState;
-use crate::health::eject::Seen;
 use crate::hot_keys::{self, HotKey, HotKeys, TopKeys};
-use crate::pending_deletes::replayer::WriteTroubles;
-use crate::server::Server;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
-use counter::Counter;
-use histogram::Histogram;
 
 /// Replies by what they said.
 #[derive(Debug, Default)]

@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf as _, BytesMut};
 use changes::Template;
 use percent_encoding::percent_decode;
+use servers::clock;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -19,7 +20,6 @@ use tracing::warn;
 use super::kept::Kept;
 use super::outbox::{Delete, Outbox, Outcome};
 use super::{Database, Durability};
-use crate::clock;
 
 /// Deletes that wait for their answers.
 const IN_FLIGHT_MAX: usize = 1000;

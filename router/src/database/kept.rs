@@ -4,10 +4,10 @@ use std::io;
 use std::path::Path;
 
 use ahash::AHashMap;
+use invalidation::pending_deletes::spool::key_set::KeySet;
 use tracing::error;
 
 use super::outbox::KeptKeys;
-use crate::pending_deletes::spool::key_set::KeySet;
 
 /// Limit for the keys in the file.
 const KEYS_MAX: usize = 1_000_000;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use std::{fs, io};
 
 use changes::{MissedChanges, Table};
+use database_log::batch::{Batch, Stage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use super::batch::{Batch, Stage};
 use super::{Database, Durability, InvalidateError, UnlessAllAnswer};
 
 const FILE: &str = "database-missed.json";

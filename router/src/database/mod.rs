@@ -9,23 +9,11 @@
 //! - Each delete is repeated after `repeat_after`. A client that read the row before the change may have stored its old value
 //!   after the first delete.
 
-pub(crate) mod batch;
-mod connect;
 mod deletes;
 mod kept;
-pub(crate) mod log;
 mod missed;
-mod mysql;
 pub(crate) mod outbox;
-pub(crate) mod positions;
-mod postgres;
-mod retries;
 pub(crate) mod sample;
-pub(crate) mod sampler;
-mod saved;
-mod sink;
-mod track;
-mod url;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -34,30 +22,32 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use async_trait::async_trait;
 use changes::{Change, ColumnProblem, Rules, RulesError, Table, Template};
+use invalidation::pending_deletes::spool::SyncPolicy;
 use parking_lot::Mutex;
+use servers::clock;
+use servers::health::ServerState;
+use servers::tls::Tls;
+use service::counter::Counter;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::args::Options;
-use crate::clock;
 use crate::counters::Registry;
-use crate::counters::counter::Counter;
-use crate::health::ServerState;
-use crate::pending_deletes::spool::SyncPolicy;
-use crate::tls::Tls;
-use async_trait::async_trait;
 pub(crate) use deletes::Connect;
 
-use batch::Batch;
+use database_log::batch::Batch;
+use database_log::log::LogStatus;
+use database_log::positions::Positions;
+use database_log::sink::ChangeSink;
+use database_log::url::{DatabaseUrl, Kind};
+use database_log::{mysql, postgres};
+
 use kept::Kept;
-use log::LogStatus;
 use missed::Missed;
 use outbox::{Delete, Outbox};
-use positions::Positions;
-use sink::ChangeSink;
-use url::{DatabaseUrl, Kind};
 
 /// Deletes that may wait, in all. The log is read on when some have been done.
 const DELETES_MAX: usize = 200_000;

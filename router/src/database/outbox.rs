@@ -11,10 +11,9 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use database_log::batch::Batch;
+use database_log::positions::Positions;
 use tokio::sync::OwnedSemaphorePermit;
-
-use super::batch::Batch;
-use super::positions::Positions;
 
 /// First and longest wait after a failed delete.
 const RETRY_MIN: Duration = Duration::from_millis(50);
@@ -239,9 +238,10 @@ mod tests {
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
+    use database_log::batch::{Batch, Stage};
+    use servers::clock;
+
     use super::{Delete, KeptKeys, Outbox, Outcome};
-    use crate::clock;
-    use crate::database::batch::{Batch, Stage};
 
     const REPEAT: Duration = Duration::from_secs(1);
 

@@ -1,11 +1,11 @@
 //! Metrics of changes of the database.
 
+use database_log::log::{LogStatus, Role};
 use service::exposition::Exposition;
+use service::histogram::Totals;
 use service::metrics;
 
 use super::latency::histogram;
-use crate::counters::histogram::Totals;
-use crate::database::log::{LogStatus, Role};
 use crate::settings::Shared;
 
 pub(super) fn database(page: &mut Exposition, shared: &Shared) {

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use invalidation::pending_deletes::PendingStatus;
+use servers::clock;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::clock;
-use crate::pending_deletes::PendingStatus;
 use crate::settings::Shared;
 
 pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {

@@ -1,8 +1,7 @@
 //! Converts the router's histograms to the Prometheus format.
 
 use service::exposition::{Exposition, Labels};
-
-use crate::counters::histogram::Totals;
+use service::histogram::Totals;
 
 /// Upper bounds of the latency buckets, in microseconds. Each is also the end of a bucket in the router's histogram, so
 /// the counts are exact.
@@ -29,8 +28,9 @@ fn seconds(micros: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use service::histogram::{Histogram, Totals};
+
     use super::BOUNDS_MICROS;
-    use crate::counters::histogram::{Histogram, Totals};
 
     #[test]
     fn each_published_bound_is_the_end_of_a_bucket() {

@@ -1,11 +1,11 @@
 //! Metrics with the names of mcrouter_exporter, so that its dashboards keep working.
 
+use servers::health::ServerState;
 use service::exposition::Exposition;
 use service::metrics;
 
 use super::by::By;
 use crate::counters::ConnectionCounters;
-use crate::health::ServerState;
 use crate::settings::Shared;
 use crate::stats;
 use crate::wire::failure::UpstreamError;

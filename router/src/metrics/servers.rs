@@ -1,14 +1,14 @@
 //! Metrics of each server.
 
+use servers::health::ServerState;
+use servers::limited::{self, Lack};
 use service::exposition::Exposition;
 use service::metrics;
 
 use super::by::By;
 use super::latency::histogram;
-use crate::health::ServerState;
 use crate::settings::Shared;
 use crate::stats;
-use crate::upstream::limited::{self, Lack};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 

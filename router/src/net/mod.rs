@@ -2,6 +2,5 @@
 
 pub(crate) mod inherited;
 pub(crate) mod ready;
-pub(crate) mod run_all;
 pub(crate) mod socket;
 pub(crate) mod timer;

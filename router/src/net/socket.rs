@@ -8,10 +8,9 @@ use std::task::{Context, Poll};
 
 use bytes::BytesMut;
 use rustix::net::{RecvFlags, SendFlags};
+use servers::tls::Session;
 use tokio::io::{AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
-
-use crate::tls::Session;
 
 /// A connected stream.
 #[derive(Debug)]

@@ -8,8 +8,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
-
-use crate::clock;
+use servers::clock;
 
 /// The thread that waits for everybody's next moment; it ends when this is dropped.
 pub(crate) struct TimerThread {
@@ -132,8 +131,9 @@ mod tests {
     use std::task::{Wake, Waker};
     use std::time::{Duration, Instant};
 
+    use servers::clock;
+
     use super::TimerThread;
-    use crate::clock;
 
     struct Tell(u32, Sender<(u32, Instant)>);
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use client::ReplyKind;
 use protocol::{FlushAll, Request};
+use servers::clock;
+use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::limited::{Lack, learn};
+use servers::plain::Connection;
+use servers::tls::Tls;
 
 use super::stale_servers::Cleaning;
-use crate::clock;
-use crate::tls::Tls;
-use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};
-use crate::upstream::limited::{Lack, learn};
-use crate::upstream::plain::Connection;
 
 /// Deletes sent at once: enough to keep the server busy, few enough that its clients do not notice.
 const BATCH: usize = 500;

@@ -15,18 +15,18 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde_json::Value;
+use servers::clock;
+use servers::key_list::{self, InspectError};
+use servers::proxy::{self, ServerKind};
+use servers::run_all::run_all;
+use servers::server::Server;
+use servers::tls::Tls;
 use tracing::{info, warn};
 
-use crate::clock;
 use crate::config_history::ConfigHistory;
-use crate::net::run_all::run_all;
 use crate::route::config::Config;
 use crate::route::hash::ring::KeyRing;
-use crate::server::Server;
 use crate::server_lists::other_routers;
-use crate::tls::Tls;
-use crate::upstream::key_list::{self, InspectError};
-use crate::upstream::proxy::{self, ServerKind};
 pub(crate) use delete::Pace;
 pub(crate) use own_keys::OwnKeys;
 pub(crate) use renamed_servers::Renames;

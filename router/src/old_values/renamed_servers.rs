@@ -6,8 +6,9 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use servers::server::Address;
+
 use crate::route::config::Config;
-use crate::server::Address;
 
 /// How the newer of two configurations writes the addresses that only the older one has.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -75,8 +76,9 @@ impl Renames {
 mod tests {
     use std::sync::Arc;
 
+    use discovery::table::{Answer, Query, Table};
+
     use super::Renames;
-    use crate::discovery::table::{Answer, Query, Table};
     use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
 

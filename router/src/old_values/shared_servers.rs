@@ -1,8 +1,9 @@
 //! Servers that another program uses, too: how that shows in their keys.
 
+use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::tls::Tls;
+
 use super::stale_servers::Cleaning;
-use crate::tls::Tls;
-use crate::upstream::key_list::{InspectError, KeyList, listed_key, open};
 
 /// So many keys of a server are looked at, at most.
 const SAMPLE: u64 = 20_000;

@@ -15,11 +15,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use servers::server::{Address, Server};
+
 use super::own_keys::OwnKeys;
 use super::renamed_servers::Renames;
 use crate::route::config::Config;
 use crate::route::hash::ring::KeyRing;
-use crate::server::{Address, Server};
 use crate::server_lists::other_routers::is_record;
 
 /// So many rings are remembered of a server, until it is taken to have owned any key.
@@ -407,11 +408,12 @@ pub(crate) enum Ended {
 
 #[cfg(test)]
 mod tests {
+    use servers::clock;
+    use servers::server::Server;
+
     use super::{Ended, LEFT_MAX, Needs, StaleServers};
-    use crate::clock;
     use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
-    use crate::server::Server;
 
     /// `pool: servers` of each pool, hashed by rendezvous.
     fn config(pools: &str) -> Config {
@@ -438,7 +440,7 @@ mod tests {
             text.join(", "),
             routes.join(", ")
         );
-        Config::check(crate::config_file::parse(&text).unwrap(), &Defaults::default(), 1).unwrap()
+        Config::check(config_file::parse(&text).unwrap(), &Defaults::default(), 1).unwrap()
     }
 
     /// What each of these configurations needs before it takes the place of the one before it: `name` for a server that is

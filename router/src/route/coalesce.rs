@@ -13,6 +13,7 @@ use std::task::Poll;
 
 use ahash::AHashMap;
 use bytes::Bytes;
+use servers::server::FailureReply;
 
 use super::task::TaskWaker;
 use super::write_versions::{WriteVersion, WriteVersions};
@@ -21,11 +22,9 @@ use super::{
     WorkerContext,
 };
 use crate::route::config::check::Checker;
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
-use crate::wire::request::{Op, ReplyFormat};
-use crate::wire::request::{OwnedRequest, RequestRef};
+use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
 pub(crate) fn build(Around { target }: Around, _: &mut Checker<'_>) -> Built {
     let stamps = Arc::new(WriteVersions::new());

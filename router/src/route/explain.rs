@@ -3,8 +3,9 @@
 
 use std::rc::Rc;
 
+use invalidation::pending_deletes::{BacklogConfig, Invalidations};
+
 use crate::arena::Id;
-use crate::pending_deletes::{BacklogConfig, Invalidations};
 use crate::route::config::Config;
 use crate::route::task::WorkerContext;
 use crate::route::{Builder, Explanation};
@@ -13,7 +14,7 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef};
 /// The way of a request under `config`, for a person.
 pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, String> {
     let names = Op::ALL.map(Op::name);
-    let op = Op::named(op).ok_or_else(|| crate::config_file::error::unknown("operation", op, &names))?;
+    let op = Op::named(op).ok_or_else(|| config_file::error::unknown("operation", op, &names))?;
     let plan = plan(config, op, key);
     let mut told = plan.text().to_owned();
     let servers: Vec<&str> = plan.servers().iter().map(|server| server.name.as_str()).collect();

@@ -4,10 +4,11 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use servers::server::{FailureReply, Server};
+
 use super::Handle;
 use super::step::{RouteContext, Step};
 use super::task::WorkerContext;
-use crate::server::{FailureReply, Server};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::RequestRef;

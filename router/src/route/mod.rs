@@ -68,12 +68,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use invalidation::pending_deletes::Invalidations;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
+use servers::server::Server;
 
-use crate::pending_deletes::Invalidations;
 use crate::route::config::check::{Checker, Children, ConfigError, HANDLE};
-use crate::server::Server;
 use crate::wire::ids::ServerId;
 use crate::wire::reply::Reply;
 use all::Pick;

@@ -145,7 +145,7 @@ mod tests {
         }
         let with_default = route.replacen('{', r#"{"default_policy": "ErrorRoute|other", "#, 1);
         assert_eq!(tree(&with_default).goes("gets k~"), "SERVER_ERROR other~");
-        let source = crate::config_file::parse(&format!("{{{POOLS}, \"route\": {route}}}")).expect("JSON");
+        let source = config_file::parse(&format!("{{{POOLS}, \"route\": {route}}}")).expect("JSON");
         let config = crate::route::config::Config::check(
             source,
             &crate::route::config::defaults::Defaults::default(),

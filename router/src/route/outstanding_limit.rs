@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::task::Poll;
 
+use servers::server::FailureReply;
+
 use super::task::TaskWaker;
 use super::{Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::route::config::amounts::Count;
 use crate::route::config::check::Checker;
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use servers::clock;
+
 use super::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, null};
-use crate::clock;
 use crate::route::config::amounts::Number;
 use crate::route::config::check::Checker;
 use crate::wire::request::{Op, OpGroup, RequestRef};

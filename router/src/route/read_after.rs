@@ -9,9 +9,10 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use database_log::positions::{Position, Positions};
+use database_log::sampler::Sample;
+
 use super::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
-use crate::database::positions::{Position, Positions};
-use crate::database::sampler::Sample;
 use crate::wire::request::{KeyRequest, RequestRef};
 
 /// What stands between the key and the position.
@@ -91,7 +92,8 @@ impl Route for ReadAfterRoute {
 mod tests {
     use std::sync::Arc;
 
-    use crate::database::positions::{Position, Positions};
+    use database_log::positions::{Position, Positions};
+
     use crate::route::config::defaults::Defaults;
     use crate::route::testing::{POOLS, Recording};
 

@@ -7,11 +7,12 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use servers::server::Server;
+
 use super::dialect::Lane;
 use super::{
     Answer, Blueprint, Explanation, FailureDomain, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::server::Server;
 use crate::wire::ids::ServerId;
 use crate::wire::request::{OwnedRequest, RequestRef};
 

@@ -325,7 +325,7 @@ mod tests {
                 r#"{{{}, "route": {{"type": "PoolRoute", "pool": "A", "shard_splits": {splits}}}}}"#,
                 crate::route::testing::POOLS
             );
-            let source = crate::config_file::parse(&config).expect("JSON");
+            let source = config_file::parse(&config).expect("JSON");
             let defaults = crate::route::config::defaults::Defaults::default();
             let error = crate::route::config::Config::check(source, &defaults, 1)
                 .err()

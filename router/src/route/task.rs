@@ -16,15 +16,15 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use bytes::Bytes;
+use invalidation::pending_deletes::ServerBacklog;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
+use servers::clock::{self, Micros};
 
 use super::failover::gutter_writes::GutterWrites;
 use super::{Answer, Handle, Route};
-use crate::clock::{self, Micros};
 use crate::counters::{Registry, WorkerCounters};
 use crate::hot_keys::HotKeys;
-use crate::pending_deletes::ServerBacklog;
 use crate::wire::ids::{ClientId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;

@@ -22,12 +22,12 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 use protocol::meta::KeyScratch;
+use servers::server::FailureReply;
 
 use super::Handle;
 use super::step::{Beside, Detached, RouteContext, Step, Tried};
 use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
 use crate::arena::Arena;
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, TaskTag, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};

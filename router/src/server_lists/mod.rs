@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use servers::clock;
+use servers::run_all::run_all;
+use servers::tls::Tls;
 use tracing::warn;
 
-use crate::clock;
 use crate::config_history::{ConfigHistory, PublishedList};
-use crate::net::run_all::run_all;
 use crate::route::config::Config;
-use crate::tls::Tls;
 use other_routers::{Differences, Line};
 pub(crate) use version::VersionBy;
 

@@ -13,12 +13,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use cluster::spooky64;
+use servers::key_list::open;
+use servers::server::Server;
+use servers::tls::Tls;
 
 use super::version;
 use crate::route::config::{Config, PoolView};
-use crate::server::Server;
-use crate::tls::Tls;
-use crate::upstream::key_list::open;
 
 /// The item's key. Nobody copies or cleans it.
 const KEY: &str = "hearth.routers";
@@ -246,8 +246,9 @@ mod tests {
     use std::slice::from_ref;
     use std::time::Duration;
 
+    use servers::clock;
+
     use super::{Differences, FORGET_AFTER, LINES_MAX, Line, merged};
-    use crate::clock;
 
     fn line(router: &str, unix: u64, servers: u64) -> Line {
         Line {

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use servers::clock;
+
 use crate::args::Options;
-use crate::clock;
 use crate::route::config::Config;
 use crate::route::step::{Route, RouteContext, Step, Tried};
 use crate::route::task::TaskContext;

@@ -4,21 +4,21 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use coordination::etcd::{Etcd, Login};
+use coordination::http::Secured;
+use coordination::link::Cluster;
+use discovery::members::Gossip;
+use discovery::{Resolver, Sources};
+use invalidation::pending_deletes::Invalidations;
+use servers::clock;
+use servers::tls::{ServerFiles, Tls};
 use service::admin::{Access, Token};
 
 use super::error::StartError;
 use crate::args::{Coordinator, Options};
-use crate::clock;
 use crate::control::cluster_loop::{Joining, Keeper};
 use crate::control::participant::ClusterConfig;
-use crate::coordination::etcd::{Etcd, Login};
-use crate::coordination::http::Secured;
-use crate::coordination::link::Cluster;
-use crate::discovery::members::Gossip;
-use crate::discovery::{Resolver, Sources};
-use crate::pending_deletes::Invalidations;
 use crate::settings::Settings;
-use crate::tls::{ServerFiles, Tls};
 
 /// Where servers are looked for that are not listed by their addresses.
 pub(super) fn resolver(

@@ -3,15 +3,14 @@
 use std::path::PathBuf;
 
 use cache_node::embedded::Handle;
+use discovery::Resolver;
 use serde_json::Value;
+use servers::clock;
 use tracing::error;
 
 use super::error::StartError;
 use crate::args::Options;
-use crate::clock;
-use crate::config_file;
 use crate::config_history::ConfigHistory;
-use crate::discovery::Resolver;
 use crate::route::config::check::ConfigError;
 use crate::route::config::{self, Config};
 use crate::settings::{ConfigStatus, Settings};

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
+use config_file::error::ConfigError;
+use invalidation::pending_deletes::spool::SpoolError;
+use servers::tls::TlsError;
 use service::admin::{TokenError, client};
 
-use crate::config_file::error::ConfigError;
 use crate::database::DatabaseError;
-use crate::pending_deletes::spool::SpoolError;
-use crate::tls::TlsError;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {

@@ -4,12 +4,13 @@ pub(crate) mod process;
 
 use std::time::Duration;
 
+use config_file::md5_of;
+use servers::clock;
+use servers::health::ServerState;
+use service::histogram::Totals;
+
 use crate::args::FlushPolicy;
-use crate::clock;
-use crate::config_file::md5_of;
-use crate::counters::histogram::Totals;
 use crate::counters::{ConnectionCounters, ServerCounters, WORKER_COUNTERS, WorkerCounters};
-use crate::health::ServerState;
 use crate::route::config::Config;
 use crate::settings::Shared;
 use crate::wire::failure::UpstreamError;

@@ -22,18 +22,18 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use client::Pipeline;
+use servers::clock::Micros;
+use servers::health::ServerState;
+use servers::health::tko::{self, Change, Health, Outcome};
+use servers::server::Server;
+use servers::tls::Tls;
 use tracing::{debug, warn};
 
 use super::open::open;
 use super::{Entry, PendingRequest, closing};
-use crate::clock::Micros;
 use crate::counters::ServerCounters;
-use crate::health::ServerState;
-use crate::health::tko::{self, Change, Health, Outcome};
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
-use crate::server::Server;
-use crate::tls::Tls;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{MultigetId, ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use servers::clock::Micros;
 use tracing::debug;
 
 use super::connection::{ConnectionState, ServerConnection};
-use crate::clock::Micros;
 
 /// A connection over which nothing came for so long may have been forgotten.
 const IDLE_MIN: Duration = Duration::from_secs(1);

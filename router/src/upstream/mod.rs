@@ -3,11 +3,7 @@
 mod closing;
 pub(crate) mod connection;
 mod idle;
-pub(crate) mod key_list;
-pub(crate) mod limited;
 mod open;
-pub(crate) mod plain;
-pub(crate) mod proxy;
 mod receive;
 mod timeouts;
 
@@ -15,8 +11,8 @@ pub(crate) use connection::ServerConnection;
 pub(crate) use receive::Received;
 
 use client::Tag;
+use servers::clock::Micros;
 
-use crate::clock::Micros;
 use crate::wire::ids::{ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};
 

@@ -3,12 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
+use servers::plain::tcp;
+use servers::server::{Address, Server};
+use servers::tls::Tls;
 use tokio::net::UnixStream;
 
-use super::plain::tcp;
 use crate::net::socket::Socket;
-use crate::server::{Address, Server};
-use crate::tls::Tls;
 
 /// A connection to `destination`, hands shaken.
 pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {

@@ -4,13 +4,13 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BytesMut};
 use client::{ParsedReply, ValueAt, without_placeholders};
+use servers::clock::Micros;
+use servers::health::ServerState;
+use servers::health::tko::{Change, Outcome};
 use tracing::{debug, info};
 
 use super::connection::{ConnectionState, FULL, ServerConnection};
 use super::{Entry, PendingRequest};
-use crate::clock::Micros;
-use crate::health::ServerState;
-use crate::health::tko::{Change, Outcome};
 use crate::net::socket::Read;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ReplyTo, Watcher};

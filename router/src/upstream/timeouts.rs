@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use bytes::{Buf as _, BytesMut};
 use protocol::{RequestDecoder, RequestLimits, Step};
+use servers::clock::Micros;
+use servers::health::tko::{Change, Outcome};
 use tracing::debug;
 
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
-use crate::clock::Micros;
-use crate::health::tko::{Change, Outcome};
 use crate::wire::failure::UpstreamError;
 
 /// Whether requests ran out of time: those that ran out together are one sign of a server's health, not many.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::task::Waker;
 
+use invalidation::pending_deletes::ack::{Ack, AckOutcome};
 use parking_lot::Mutex;
 
-use crate::pending_deletes::ack::{Ack, AckOutcome};
 use crate::wire::ids::{ReplyTo, TaskId};
 use crate::wire::request::ReplyFormat;
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Micros;
+use servers::clock::Micros;
 
 /// Over so long a time it is judged whether the worker is busy.
 const WINDOW_US: u64 = 10_000;
@@ -115,8 +115,9 @@ impl BatchDelay {
 
 #[cfg(test)]
 mod tests {
-    use super::{BatchDelay, Micros, PLENTY};
     use std::time::Duration;
+
+    use super::{BatchDelay, Micros, PLENTY};
 
     const MANY: usize = 50;
 

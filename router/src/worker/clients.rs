@@ -8,12 +8,12 @@ use std::task::Context;
 
 use bytes::{Buf, BytesMut};
 use protocol::RequestDecoder;
+use servers::clock::Micros;
 use tokio::net::UnixStream;
 use tracing::debug;
 
 use super::SCRATCH_BYTES;
 use super::core::Core;
-use crate::clock::Micros;
 use crate::net::ready::{SocketWaker, Token};
 use crate::net::socket::{Read, Socket};
 use crate::wire::ids::ClientId;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
+use servers::clock::Micros;
 use tokio::task::JoinSet;
 
 use super::acks::AckQueue;
@@ -13,7 +14,6 @@ use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::arena::Arena;
-use crate::clock::Micros;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::config::Config;
 use crate::route::task::{Mailbox, WorkerContext};
@@ -131,7 +131,7 @@ impl Core {
         let mut known: ahash::AHashMap<_, _> = in_use
             .map(|(id, upstream)| ((Arc::clone(&upstream.destination), upstream.lane), id))
             .collect();
-        let mut connect = |destination: &Arc<crate::server::Server>, lane: usize| {
+        let mut connect = |destination: &Arc<servers::server::Server>, lane: usize| {
             let id = *known.entry((Arc::clone(destination), lane)).or_insert_with(|| {
                 let counters = shared.registry.destination((*number, lane), destination);
                 servers.insert_with(|id| {
@@ -330,7 +330,7 @@ impl Core {
     }
 
     /// A server that does not answer over one connection is not asked over the others either.
-    fn share(&mut self, dead: &[Arc<crate::server::Server>]) {
+    fn share(&mut self, dead: &[Arc<servers::server::Server>]) {
         if dead.is_empty() {
             return;
         }

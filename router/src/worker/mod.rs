@@ -23,15 +23,14 @@ use std::net::IpAddr;
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use servers::clock::{self, Micros};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tracing::{error, info, warn};
 
-use crate::clock::{self, Micros};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::net::socket::Socket;
 use crate::net::timer::Timer;
@@ -43,6 +42,7 @@ use crate::worker::sessions::admin_gets;
 use config_barrier::BarrierSlot;
 pub(crate) use core::Core;
 use core::nearer;
+
 use listener::Listeners;
 
 /// Room for one read.

@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
+use invalidation::pending_deletes::Invalidations;
+use invalidation::pending_deletes::ack::AckOutcome;
+use servers::server::FailureReply;
 
 use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
-use crate::pending_deletes::Invalidations;
-use crate::pending_deletes::ack::AckOutcome;
 use crate::route::step::Tried;
 use crate::route::task::PendingWrite;
 use crate::route::walk::{self, ReplyTarget, RequestSink, RequestTable};
-use crate::server::FailureReply;
 use crate::settings::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;

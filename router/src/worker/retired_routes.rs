@@ -3,7 +3,8 @@
 
 use std::rc::{Rc, Weak};
 
-use crate::clock::Micros;
+use servers::clock::Micros;
+
 use crate::route::{Handle, Route};
 
 #[derive(Default)]

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 pub(crate) use recorder::Recorder;
 
+use servers::limited::{self, Lack};
 use service::admin::pages::{self, HistoryQuery};
 use service::charts::{Page, dashboard};
 
@@ -23,7 +24,6 @@ use crate::counters::ConnectionCounters;
 use crate::route::config::PoolView;
 use crate::settings::Shared;
 use crate::stats;
-use crate::upstream::limited::{self, Lack};
 use crate::wire::request::Op;
 use forecast::Keys;
 

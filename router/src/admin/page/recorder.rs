@@ -9,6 +9,11 @@ use std::time::Duration;
 use cluster::transition::Phase;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
+use servers::clock;
+use servers::health::ServerState;
+use servers::plain::connection;
+use servers::server::Server;
+use service::histogram::Totals;
 use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -17,14 +22,10 @@ use tracing::warn;
 use super::events::{Look, ServerLook, between};
 use super::forecast;
 use crate::counters::ConnectionCounters;
-use crate::counters::histogram::Totals;
-use crate::health::ServerState;
 use crate::route::config::Config;
-use crate::server::Server;
 use crate::settings::Shared;
-use crate::upstream::plain::connection;
+use crate::stats;
 use crate::wire::request::Op;
-use crate::{clock, stats};
 
 /// How often the router looks for events.
 const TICK: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
 //! Routers start with what was converted from twemproxy's files, and ask the servers that twemproxy asked.
 
+use config_file::twemproxy::{HASH, convert};
 use serde::Deserialize;
 
 use super::Config;
 use super::defaults::Defaults;
-use crate::config_file::twemproxy::{HASH, convert};
 use crate::route::explain;
 use crate::wire::request::Op;
 

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use database_log::positions::Positions;
+use discovery::round_trips::RoundTrips;
+use discovery::table::Table;
+use servers::health::eject::Ejected;
+use servers::server::{FailureReply, SetErrors};
+use servers::tls::{ServerTls, Tls};
+
 use super::timeouts::LocalityTimeouts;
-use crate::database::positions::Positions;
-use crate::discovery::round_trips::RoundTrips;
-use crate::discovery::table::Table;
-use crate::health::eject::Ejected;
 use crate::route::big_value::sizes::BigValues;
 use crate::route::failover::lease::Leases;
 use crate::route::lease::guard::Guards;
 use crate::route::near_cache::store::NearCaches;
 use crate::route::transition::moving::Transitions;
-use crate::server::{FailureReply, SetErrors};
-use crate::tls::{ServerTls, Tls};
 
 /// What settings fall back to.
 #[derive(Debug, Clone)]

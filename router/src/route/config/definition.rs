@@ -9,8 +9,7 @@ use std::sync::Arc;
 use cluster::Weight;
 use cluster::transition::Server;
 use serde_json::{Map, Value, json};
-
-use crate::server::{Listed, Source};
+use servers::server::{Listed, Source};
 
 /// Settings of a pool that have one value for each server, and that a new list of servers leaves as they are.
 const LABELS: [&str; 3] = ["tags", "failure_domains", "hostnames"];

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use cluster::HashKind;
+use config_file::error::ConfigError;
 
 use super::check::Checker;
 use super::pool::Pool;
-use crate::config_file::error::ConfigError;
-use crate::route::hash;
 use crate::route::hash::bucket::Buckets;
 use crate::route::hash::placing::Placing;
 use crate::route::hash::ring::KeyRing;
 use crate::route::hash::settings::HashSettings;
-use crate::route::{Built, error, null, transition};
+use crate::route::{Built, error, hash, null, transition};
 
 impl Pool {
     /// Only the servers at `places`, and `settings` for these.

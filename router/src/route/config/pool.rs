@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Topology, Weight};
+use config_file::error::ConfigError;
+use invalidation::pending_deletes::replayers::ReplicatedPool;
+use servers::health::eject::Ejecting;
+use servers::server::Server;
 
 use super::announced::SrvWeights;
-use crate::config_file::error::ConfigError;
-use crate::health::eject::Ejecting;
-use crate::pending_deletes::replayers::ReplicatedPool;
 use crate::route::hash::placing::Placing;
 use crate::route::hash::ring::KeyRing;
 use crate::route::hash::settings::HashSettings;
 use crate::route::{Blueprint, FailureDomain};
-use crate::server::Server;
 
 /// A pool, checked.
 #[derive(Clone)]

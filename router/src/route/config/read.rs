@@ -7,6 +7,7 @@
 use std::any::Any;
 use std::cell::Cell;
 
+use config_file::error::{ConfigError, REMARKS};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{
     DeserializeSeed, Deserializer, Error, IgnoredAny, IntoDeserializer, MapAccess, SeqAccess, Visitor,
@@ -15,7 +16,6 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::{Number, Value};
 
 use super::pool::Pool;
-use crate::config_file::error::{ConfigError, REMARKS};
 use crate::route::Blueprint;
 
 /// Settings that are more than data.

@@ -4,7 +4,10 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config_file::DEFAULT_PREFIX;
+use config_file::error::{ConfigError, unknown};
 use serde_json::{Map, Value};
+use servers::health::eject::Ejecting;
 
 use super::amounts::Timeout;
 use super::check::{Checker, HANDLE};
@@ -12,9 +15,6 @@ use super::pool::Pool;
 use super::pool_settings::{Domain, PoolSettings};
 use super::read;
 use super::read_servers::{Listing, PoolDefaults, Servers};
-use crate::config_file::DEFAULT_PREFIX;
-use crate::config_file::error::{ConfigError, unknown};
-use crate::health::eject::Ejecting;
 use crate::route::hash::settings::weights;
 use crate::route::{keep_prefix, server as server_route};
 
@@ -71,7 +71,7 @@ impl<'v> Checker<'v> {
 
     /// Reads what is written of a pool, after those that it inherits from.
     fn define_pool(&mut self, name: &str, written: Option<Fields>) -> Result<Pool, ConfigError> {
-        crate::server::check_name(name).map_err(ConfigError::here)?;
+        servers::server::check_name(name).map_err(ConfigError::here)?;
         let written = self.inherited(written, &mut vec![name.to_owned()])?;
         let settings = self.settings(&Value::Object(written), &HANDLE)?;
         let pool = self.read_pool(name, settings)?;

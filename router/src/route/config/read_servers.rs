@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ahash::AHashMap;
+use config_file::error::ConfigError;
+use discovery::table::{Query, literal};
 use serde_json::Value;
+use servers::server::{Address, FailureReply, Listed, Server, SetErrors, Source};
+use servers::tls::{ServerTls, Verification};
 
 use super::announced::SrvWeights;
 use super::check::Checker;
 use super::pool_settings::{SecurityMechanism, TlsSettings};
-use crate::config_file::error::ConfigError;
-use crate::discovery::table::{Query, literal};
 use crate::route::Blueprint;
-use crate::server::{Address, FailureReply, Listed, Server, SetErrors, Source};
-use crate::tls::{ServerTls, Verification};
 
 /// What is the same for all servers of a pool.
 pub(super) struct PoolDefaults {
@@ -181,8 +181,8 @@ impl<'v> Checker<'v> {
     }
 
     fn server(&mut self, found: ServerEntry, alike: &PoolDefaults) -> Result<Server, ConfigError> {
-        crate::server::check_name(&found.name).map_err(ConfigError::here)?;
-        crate::server::check_name(&found.address.to_string()).map_err(ConfigError::here)?;
+        servers::server::check_name(&found.name).map_err(ConfigError::here)?;
+        servers::server::check_name(&found.address.to_string()).map_err(ConfigError::here)?;
         let at = match &found.address {
             Address::Tcp(address) => match address.rsplit_once(':') {
                 Some((host, port)) => {

@@ -1,10 +1,10 @@
 //! Configurations that are read, and mistakes with the words they earn.
 
+use config_file::parse;
 use serde_json::json;
 
 use super::Config;
 use super::defaults::Defaults;
-use crate::config_file::parse;
 
 /// Reads and checks: the names of the pools, or the complaint.
 fn check(text: &str) -> Result<String, String> {

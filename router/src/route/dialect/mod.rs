@@ -18,11 +18,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use client::Version;
+use servers::limited::{self, Lack};
+use servers::server::Server;
 
 use super::task::WorkerContext;
 use super::{Explanation, Handle, Route, RouteContext, Step, TaskContext};
-use crate::server::Server;
-use crate::upstream::limited::{self, Lack};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::ServerId;
 use crate::wire::reply::{Kind, Reply};

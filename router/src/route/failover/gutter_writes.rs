@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ahash::AHashMap;
 use bytes::Bytes;
+use invalidation::pending_deletes::spool::key_set::{FoundKeys, KeySet};
 use parking_lot::Mutex;
 use tracing::error;
 
-use crate::pending_deletes::spool::key_set::{FoundKeys, KeySet};
 use crate::wire::request::Op;
 
 /// Keys remembered, at about 100 bytes each. What is written elsewhere beyond that is deleted there at once.
@@ -121,8 +121,9 @@ impl GutterWrites {
 
 #[cfg(test)]
 mod tests {
+    use invalidation::pending_deletes::spool::key_set::KeySet;
+
     use super::{GutterWrites, STRAYS_MAX};
-    use crate::pending_deletes::spool::key_set::KeySet;
     use crate::wire::request::Op;
 
     #[test]

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use parking_lot::Mutex;
+use servers::clock;
 
-use crate::clock;
 use crate::wire::reply::Reply;
 use crate::wire::request::{KeyRequest, RequestRef};
 
@@ -153,8 +153,9 @@ impl Reply {
 
 #[cfg(test)]
 mod tests {
+    use servers::clock;
+
     use super::{KEPT, Lease, Leases, MARK, TOKENS_MAX};
-    use crate::clock;
     use crate::route::testing::tree;
 
     const ROUTE: &str = r#"{"type": "FailoverRoute", "name": "f", "children": ["PoolRoute|A", "PoolRoute|B"],

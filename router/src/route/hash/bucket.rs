@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{ch3_bucket, hashed_part};
+use config_file::error::ConfigError;
 use serde::de::Error;
 
-use crate::config_file::error::ConfigError;
 use crate::route::config::amounts::Count;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -139,7 +139,7 @@ mod tests {
         ] {
             let config =
                 format!(r#"{{{POOLS}, "route": {{"type": "PoolRoute", "pool": "AB", {settings}}}}}"#);
-            let source = crate::config_file::parse(&config).expect("JSON");
+            let source = config_file::parse(&config).expect("JSON");
             let error = crate::route::config::Config::check(source, &Default::default(), 1)
                 .err()
                 .expect("odd");

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use cluster::{HashKind, PlacementError, Topology, Weight};
+use servers::server::{Address, Server};
 
 use super::{HashSettings, Placing};
-use crate::server::{Address, Server};
 
 /// Who owns the keys of a pool: its servers without those that are out of the ring.
 #[derive(Debug, Clone)]
@@ -99,9 +99,9 @@ impl KeyRing {
 #[cfg(test)]
 mod tests {
     use cluster::{HashKind, Server};
+    use servers::server::Address;
 
     use super::{HashSettings, KeyRing};
-    use crate::server::Address;
 
     fn ring(hash: &str, servers: &[&str]) -> KeyRing {
         let kind: HashKind = hash.parse().unwrap();

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use crate::refill::{Decision, Figures, Gate, Micros, Missed, Outcome, Settings};
 use ahash::RandomState;
 use parking_lot::{Mutex, MutexGuard};
+use refill::{Decision, Figures, Gate, Micros, Missed, Outcome, Settings};
+use servers::server::FailureReply;
 
 use super::last_values::LastValues;
 use super::settings::MissLimit;
 use crate::args::ProtectDatabase;
 use crate::route::task::RemoteWaker;
-use crate::server::FailureReply;
 use crate::wire::ids::ClientId;
 
 /// The limits of this process, by the places of their routes in the configuration. What they have learned outlives a change of the

@@ -5,7 +5,8 @@
 //! routers' writes are not seen: a value is given out for `serve_stale` at most after a server last returned it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ahash::RandomState;
@@ -13,8 +14,8 @@ use bytes::Bytes;
 use moka::policy::EvictionPolicy;
 use moka::sync::Cache;
 use parking_lot::Mutex;
+use refill::Micros;
 
-use crate::refill::Micros;
 use crate::wire::request::Op;
 
 /// Memory for the values of one handle or pool. Those that were read least recently go first.

@@ -28,16 +28,16 @@ use std::time::Duration;
 use ahash::AHashMap;
 use bytes::Bytes;
 use protocol::encode::response::STORED;
+use refill::Outcome;
+use servers::clock::{self, Micros};
+use servers::server::FailureReply;
 
 use super::copy::{Claim, Place, claim, claim_missing, look, past_claims};
 use super::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
 };
-use crate::clock::{self, Micros};
-use crate::refill::Outcome;
 use crate::route::config::check::{Checker, Pool};
-use crate::server::FailureReply;
 use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::refill::Settings;
+use refill::Settings;
+use servers::server::FailureReply;
+
 use crate::route::Blueprint;
 use crate::route::config::amounts::{TimeOrOff, Timeout};
-use crate::server::FailureReply;
 
 /// From these shares of a thread's requests on, a key is popular, or very popular.
 const POPULAR: f64 = 0.0;

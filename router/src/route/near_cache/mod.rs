@@ -15,14 +15,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use moka::policy::EvictionPolicy;
 use moka::sync::Cache;
+use servers::clock;
 
 use super::write_versions::{WriteVersion, WriteVersions};
 use super::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, WorkerContext};
+use crate::hot_keys;
 use crate::route::config::amounts::{Share, Timeout};
 use crate::route::config::check::Checker;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, ReplyFormat, RequestRef};
-use crate::{clock, hot_keys};
 use store::{Kept, Store};
 
 /// Unless the route says otherwise.

@@ -19,7 +19,7 @@
 //! forgotten; what that one lacks is copied from the leader behind the client's back.
 //!
 //! For a server that missed something a delete of the key is pending, and it is not read until that is done; see
-//! [`crate::pending_deletes`]. The client hears of success only when that is kept. A delete that is neither done nor durably pending
+//! [`invalidation::pending_deletes`]. The client hears of success only when that is kept. A delete that is neither done nor durably pending
 //! everywhere is an error.
 
 mod read;
@@ -33,16 +33,16 @@ use std::sync::Arc;
 
 use cluster::Preference;
 use cluster::transition::LEASE;
+use discovery::round_trips::RoundTrip;
+use invalidation::pending_deletes::{ServerBacklog, stale_flags};
+use servers::server::{FailureReply, Server};
 
 use super::copy::{Claim, CopyRoute, fetch};
 use super::task::{Subrequest, join_all};
 use super::{Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
-use crate::discovery::round_trips::RoundTrip;
 use crate::hot_keys;
-use crate::pending_deletes::{ServerBacklog, stale_flags};
 use crate::route::config::amounts::Share;
 use crate::route::config::check::{Checker, ConfigError, Pool};
-use crate::server::{FailureReply, Server};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef, Value};

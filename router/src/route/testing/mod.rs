@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use stage::TestCall;
+use servers::server::{Address, Server};
 
 use super::task::WorkerContext;
 use super::walk::{RequestTable, begin};
@@ -18,12 +18,11 @@ use crate::counters::{Registry, ServerCounters};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::config::Config;
 use crate::route::config::defaults::Defaults;
-use crate::server::{Address, Server};
 use crate::upstream::ServerConnection;
 use crate::upstream::connection::UpstreamConfig;
-use crate::wire::ids::ReplyTo;
-use crate::wire::ids::ServerId;
+use crate::wire::ids::{ReplyTo, ServerId};
 use crate::wire::request::{OwnedRequest, RequestRef};
+use stage::TestCall;
 
 /// A tree over servers that record.
 pub(crate) struct Recording {
@@ -42,7 +41,7 @@ impl Recording {
 
     /// The same, started with other flags.
     pub(crate) fn with(config: &str, defaults: &Defaults) -> Self {
-        let source = crate::config_file::parse(config).expect("JSON");
+        let source = config_file::parse(config).expect("JSON");
         let config = Config::check(source, defaults, 1).expect("a good configuration");
         let ready = Arc::new(Readiness::default());
         let mut servers = Arena::new();
@@ -50,7 +49,7 @@ impl Recording {
         let limits = UpstreamConfig {
             timeouts_until_tko: 3,
             max_inflight: 10,
-            tls: crate::tls::Tls::default(),
+            tls: servers::tls::Tls::default(),
         };
         let mut connect = |destination: &Arc<Server>, lane: usize| {
             if let Some((id, _)) = destinations.iter().find(|(_, known)| known == destination) {
@@ -79,7 +78,7 @@ impl Recording {
         let worker = Rc::clone(&calls.worker);
         let mut builder = Builder {
             connect: &mut connect,
-            invalidations: crate::pending_deletes::Invalidations::for_tests(),
+            invalidations: invalidation::pending_deletes::Invalidations::for_tests(),
             worker: Rc::clone(&worker),
             named: ahash::AHashMap::new(),
         };

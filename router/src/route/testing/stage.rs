@@ -4,14 +4,13 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 use protocol::{Response, responses};
+use servers::server::FailureReply;
 
 use super::Recording;
 use crate::route::task::PendingWrite;
 use crate::route::walk::{ReplyTarget, RequestSink, RequestTable, deliver, run_tasks};
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::ReplyTo;
-use crate::wire::ids::{ClientId, ServerId, TaskId};
+use crate::wire::ids::{ClientId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
 use cluster::transition::{LEASE, Phase};
 use parking_lot::Mutex;
+use servers::clock;
+use servers::server::Server;
 
-use crate::clock;
 use crate::route::config::pool::PoolView;
 use crate::route::hash::ring::KeyRing;
-use crate::server::Server;
 
 /// Keys remembered that an old owner could not be told to forget. Beyond that, writes that miss it are errors, as they are
 /// while nothing changes.

@@ -14,7 +14,7 @@ fn tree(phase: Phase) -> Recording {
     let config = |server: &str| {
         format!(r#"{{"pools": {{"main": {{"servers": ["{server}"]}}}}, "route": "PoolRoute|main"}}"#)
     };
-    let source = crate::config_file::parse(&config("a=h:1")).unwrap();
+    let source = config_file::parse(&config("a=h:1")).unwrap();
     let old = Config::check(source, &Defaults::default(), 1).unwrap();
     let moving = Moving::new(&old.pools[0], &Arc::default()).unwrap();
     let defaults = Defaults {

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 pub(crate) use client::ReplyKind as Kind;
 use protocol::encode::response as lines;
+use servers::server::FailureReply;
 
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use protocol::encode::response as lines;
 use serde_json::{Map, Value, json};
+use servers::clock;
+use servers::server::Server;
 
-use crate::clock;
 use crate::route::Explanation;
-use crate::server::Server;
 use crate::stats;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
@@ -114,7 +114,7 @@ fn answer(core: &Core, question: &str) -> Result<String, String> {
 }
 
 fn unknown(name: &str) -> String {
-    crate::config_file::error::unknown("command", name, &QUESTIONS)
+    config_file::error::unknown("command", name, &QUESTIONS)
 }
 
 /// What is asked about where the configuration comes from.
@@ -177,7 +177,7 @@ fn failure_domains(core: &Core, pool: &str) -> Result<String, String> {
         .collect();
     let found = core.config.pools.iter().find(|view| view.pool.name == pool);
     let found = &found
-        .ok_or_else(|| crate::config_file::error::unknown("pool", pool, &known))?
+        .ok_or_else(|| config_file::error::unknown("pool", pool, &known))?
         .pool;
     let servers = found.servers.iter().zip(&found.domains);
     let told: Map<String, Value> = servers

@@ -6,14 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 
 use protocol::encode::response as lines;
-use protocol::{Admin, AdminVerb};
+use protocol::{Admin, AdminVerb, Expiry, UnixSeconds};
+use servers::clock;
 use tracing::info;
 
 use super::merged_stats;
-use protocol::{Expiry, UnixSeconds};
-
 use crate::args::FlushPolicy;
-use crate::clock;
 use crate::route::all::worst;
 use crate::route::step::{Route, RouteContext, Step, Tried};
 use crate::route::task::{TaskContext, join_all};

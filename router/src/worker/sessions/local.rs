@@ -3,11 +3,11 @@
 use protocol::encode::response as lines;
 use protocol::{AdminVerb, Request};
 use rustix::process::{Signal, getpid, kill_process};
+use servers::tls::ReloadMode;
 
 use super::merged_stats;
 use crate::server_lists::VersionBy;
 use crate::stats;
-use crate::tls::ReloadMode;
 use crate::worker::Core;
 
 /// The answer to a command that no server is asked about.

@@ -165,8 +165,9 @@ pub(super) fn listed(stats: Vec<(String, String)>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use servers::server::FailureReply;
+
     use super::{general, merged};
-    use crate::server::FailureReply;
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, Reply};
 

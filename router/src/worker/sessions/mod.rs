@@ -24,12 +24,13 @@ use std::sync::Arc;
 pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
+use invalidation::pending_deletes::Invalidations;
+use servers::server::FailureReply;
+
 use super::acks::{AckQueue, Waiter};
 use crate::arena::Arena;
 use crate::counters::WorkerCounters;
-use crate::pending_deletes::Invalidations;
 use crate::route::walk::ReplyTarget;
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag, ReplyTo};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};

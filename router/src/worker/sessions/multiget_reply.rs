@@ -4,14 +4,14 @@
 //! the order the client asked. A part that fails is so many misses, or an error, as its pool says; keys that handles wait
 //! for have their own ways on.
 
+use client::ValueAt;
 use protocol::binary::Tag;
+use servers::server::FailureReply;
 
-use crate::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, ClientId, Watcher};
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::wire::request::Op;
-use client::ValueAt;
 
 /// Room a used one keeps for the next.
 const DATA_KEPT_BYTES: usize = 64 * 1024;
@@ -350,10 +350,11 @@ impl Multiget {
 
 #[cfg(test)]
 mod tests {
+    use client::ValueAt;
+
     use super::Multiget;
     use crate::arena::Id;
     use crate::wire::request::Op;
-    use client::ValueAt;
 
     /// Asks for keys 0.. in parts given as digits, answers the parts in `order` with the keys that hit.
     fn gathered(parts: &[&str], order: &[(usize, &str)]) -> String {

@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use protocol::encode::{self, response as lines};
 use protocol::{Admin, AdminVerb};
+use servers::health::ServerState;
+use servers::plain::connection;
+use servers::server::Server;
+use servers::tls::Tls;
 use tokio::sync::mpsc;
 
-use crate::health::ServerState;
 use crate::old_values::own_keys::lists_router_state;
-use crate::server::Server;
-use crate::tls::Tls;
-use crate::upstream::plain::connection;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
 

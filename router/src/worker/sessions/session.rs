@@ -5,6 +5,7 @@ use std::task::{Context, Waker};
 
 use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
+use servers::clock::Micros;
 use tracing::debug;
 
 use super::binary::conversation::Conversation;
@@ -12,7 +13,6 @@ use super::multiget_keys::Rest;
 use super::relay::Relay;
 use super::replies::ReplyQueue;
 use super::writes::Writes;
-use crate::clock::Micros;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::ids::ClientId;

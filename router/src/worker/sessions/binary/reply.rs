@@ -4,9 +4,9 @@ use protocol::binary::{Operation, Status, Tag, encode};
 use protocol::encode::CRLF;
 use protocol::meta::SetMode;
 use protocol::{Response, ResponseDecoder, ResponseStep};
+use servers::server::FailureReply;
 
 use super::PendingFrame;
-use crate::server::FailureReply;
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::worker::sessions::Multiget;
 
@@ -155,9 +155,9 @@ pub(super) fn statistics(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
 #[cfg(test)]
 mod tests {
     use protocol::binary::Tag;
+    use servers::server::FailureReply;
 
     use super::write;
-    use crate::server::FailureReply;
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, ReplyRef};
 

@@ -1,0 +1,256 @@
+//! From a configuration's text to plain JSON: comments, macros, pools and imports from other files.
+
+pub mod error;
+mod from_yaml;
+mod jsonm;
+mod outline;
+pub mod runtime_vars;
+mod serde_error;
+pub mod twemproxy;
+mod yaml;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use error::ConfigError;
+
+/// The prefix of a pool that is in a file of its own.
+const FILE: &str = "file:";
+
+/// The largest configuration file that is read. Two thousand pools of ten servers are less than 1 MiB.
+const FILE_MAX_BYTES: usize = 16 * 1024 * 1024;
+
+/// What `%…%` may name in every file, by mcrouter's names.
+pub type Params = BTreeMap<String, Value>;
+
+/// The parameters of this process, and those of `--config-params`.
+pub fn params(
+    host_id: &str,
+    threads: usize,
+    route_prefix: Option<&str>,
+    given: &[(String, String)],
+) -> Params {
+    let prefix = route_prefix.unwrap_or(DEFAULT_PREFIX);
+    let mut parts = prefix.split('/').skip(1);
+    let own = [
+        ("default-route", json!(prefix)),
+        ("default-region", json!(parts.next().unwrap_or("."))),
+        ("default-cluster", json!(parts.next().unwrap_or("."))),
+        ("hostid", json!(host_id)),
+        ("num-proxies", json!(threads)),
+        ("router-name", json!("router")),
+        ("service-name", json!("router")),
+        // The protocol whose requests are routed, by mcrouter's name for it.
+        ("router-info-name", json!("Memcache")),
+    ];
+    own.into_iter()
+        .map(|(name, value)| (name.to_owned(), value))
+        .chain(given.iter().map(|(name, value)| (name.clone(), json!(value))))
+        .collect()
+}
+
+/// A configuration that was read.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub value: Value,
+    /// The files it was read from and their texts, its own first.
+    pub files: Vec<(PathBuf, String)>,
+}
+
+impl Source {
+    /// Whether all files still say the same.
+    pub fn unchanged(files: &[(PathBuf, String)]) -> bool {
+        files
+            .iter()
+            .all(|(path, known)| text(path).is_ok_and(|now| now == *known))
+    }
+}
+
+/// The text of a configuration file as JSON.
+///
+/// # Errors
+/// Why it cannot be read.
+pub fn text(path: &Path) -> Result<String, String> {
+    let text = as_saved(path)?;
+    if from_yaml::is_yaml(&text) {
+        return from_yaml::json(&text);
+    }
+    Ok(text)
+}
+
+/// The text of a file, however it was saved. UTF-8 stays as it is, to the byte: who watches the file compares it.
+fn as_saved(path: &Path) -> Result<String, String> {
+    let size = std::fs::metadata(path).map_or(0, |file| file.len());
+    if size > FILE_MAX_BYTES as u64 {
+        return Err(too_large(size));
+    }
+    match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            service::text_file::read(path, FILE_MAX_BYTES as u64)
+                .map_err(|error| format!("cannot read: {error}"))
+        }
+        read => read.map_err(|error| format!("cannot read: {error}")),
+    }
+}
+
+/// The files by name, and the MD5 of each.
+pub fn digests(files: &[(PathBuf, String)]) -> Vec<(String, String)> {
+    let digest = |(path, text): &(PathBuf, String)| (path.display().to_string(), md5_of(text));
+    files.iter().map(digest).collect()
+}
+
+/// What is said of every configuration, outside of it.
+#[derive(Debug, Clone, Default)]
+pub struct BuildContext {
+    pub params: Params,
+    /// mcrouter's runtime variables, if there is a file of them.
+    pub runtime_vars: Option<PathBuf>,
+}
+
+/// Reads a configuration whose file says `text`.
+pub fn read(path: &Path, text: String, outside: &BuildContext) -> Result<Source, ConfigError> {
+    let params = &outside.params;
+    let parsed = parse(&text)?;
+    let mut files = vec![(path.to_owned(), text)];
+    let folder = path.parent().unwrap_or(Path::new(".")).to_owned();
+    let mut open = |written: &str| {
+        let path = folder.join(written.strip_prefix(FILE).unwrap_or(written));
+        let text = self::text(&path)?;
+        files.push((path, text.clone()));
+        Ok(text)
+    };
+    let mut value = jsonm::expand(parsed, params, &mut open)?;
+    if let Some(pools) = value.get_mut("pools").and_then(Value::as_object_mut) {
+        for (name, pool) in pools {
+            let Some(written) = pool.as_str().filter(|written| written.starts_with(FILE)) else {
+                continue;
+            };
+            let place = |message: String| ConfigError {
+                path: format!("pools.{name}"),
+                message: format!("{written}: {message}"),
+            };
+            let text = open(written).map_err(place)?;
+            let inside = parse(&text).map_err(|error| place(error.to_string()))?;
+            *pool = jsonm::expand(inside, params, &mut open).map_err(|error| place(error.to_string()))?;
+        }
+    }
+    if let Some(vars) = &outside.runtime_vars {
+        let place = |message: String| ConfigError {
+            path: vars.display().to_string(),
+            message,
+        };
+        let text = self::text(vars).map_err(place)?;
+        let inside = parse(&text).map_err(|error| place(error.to_string()))?;
+        runtime_vars::write_into(&mut value, &inside)?;
+        files.push((vars.clone(), text));
+    }
+    Ok(Source { value, files })
+}
+
+fn too_large(bytes: u64) -> String {
+    let [given, most] = [bytes, FILE_MAX_BYTES as u64].map(service::amount::bytes_text);
+    format!("{given} is more than a configuration file may have, which is {most}")
+}
+
+/// The MD5 of a text, in hexadecimal.
+pub fn md5_of(text: &str) -> String {
+    use md5::{Digest, Md5};
+    let digest = Md5::digest(text.as_bytes());
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// mcrouter's default routing prefix, which a key without prefix belongs to.
+pub const DEFAULT_PREFIX: &str = "/././";
+
+/// Reads JSON with comments and trailing commas.
+pub fn parse(text: &str) -> Result<Value, ConfigError> {
+    // The byte-order mark with which editors on Windows save UTF-8.
+    let text = text.trim_start_matches('\u{feff}');
+    let options = jsonc_parser::ParseOptions {
+        allow_comments: true,
+        allow_trailing_commas: true,
+        allow_loose_object_property_names: false,
+        ..jsonc_parser::ParseOptions::default()
+    };
+    if text.len() > FILE_MAX_BYTES {
+        return Err(ConfigError {
+            path: "config".to_owned(),
+            message: too_large(text.len() as u64),
+        });
+    }
+    outline::check(text, &options)?;
+    match jsonc_parser::parse_to_serde_value::<Value>(text, &options) {
+        Ok(value) if value.is_null() => Err(ConfigError {
+            path: "config".to_owned(),
+            message: "expected an object, found nothing".to_owned(),
+        }),
+        Ok(value) => Ok(value),
+        Err(_) if text.lines().any(|line| line.trim_start().starts_with("listen:")) => Err(ConfigError {
+            path: "config".to_owned(),
+            message: "this is a file of twemproxy; `router --convert FILE` converts it".to_owned(),
+        }),
+        Err(_) if !text.trim_start().starts_with(['{', '/', '[', '"']) => Err(ConfigError {
+            path: "1".to_owned(),
+            message: r#"expected JSON such as {"pools": {"main": {"servers": ["10.0.0.1:11211"]}}, "route": "PoolRoute|main"}"#
+                .to_owned(),
+        }),
+        Err(error) => {
+            let told = error.to_string();
+            let placed = told
+                .rsplit_once(" on line ")
+                .and_then(|(message, place)| Some((message, place.split_once(" column ")?)));
+            Err(match placed {
+                Some((message, (line, column))) => ConfigError {
+                    path: format!("{line}:{}", column.trim_end_matches('.')),
+                    message: message.to_owned(),
+                },
+                None => ConfigError {
+                    path: "config".to_owned(),
+                    message: told,
+                },
+            })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BuildContext, Source, params, read};
+    use serde_json::json;
+
+    #[test]
+    fn pools_and_imports_come_from_files_of_their_own_and_are_watched() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
+        write("pool.json", "{\"servers\": [\"%host%:1\",]} // a pool");
+        write("route.json", "\"PoolRoute|A\"");
+        let text = r#"{"pools": {"A": "file:pool.json"}, "route": "@import(route.json)"}"#;
+        let path = folder.path().join("config.json");
+        std::fs::write(&path, text).expect("written");
+        write("vars.json", "{}");
+        let outside = BuildContext {
+            params: params("h7", 1, None, &[("host".to_owned(), "10.0.0.1".to_owned())]),
+            runtime_vars: Some(folder.path().join("vars.json")),
+        };
+        let source = read(&path, text.to_owned(), &outside).expect("a good configuration");
+        assert_eq!(
+            source.value,
+            json!({"pools": {"A": {"servers": ["10.0.0.1:1"]}}, "route": "PoolRoute|A"})
+        );
+        assert!(Source::unchanged(&source.files));
+        write("vars.json", "{\"range\": [0, 1]}");
+        assert!(!Source::unchanged(&source.files));
+        write("vars.json", "{}");
+        assert!(Source::unchanged(&source.files));
+        write("pool.json", "{\"servers\": []}");
+        assert!(!Source::unchanged(&source.files));
+        std::fs::remove_file(folder.path().join("pool.json")).expect("removed");
+        let error = read(&path, text.to_owned(), &outside).expect_err("a file is gone");
+        assert!(
+            error.to_string().contains("pools.A: file:pool.json: cannot read"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,100 @@
+//! A store of this router's own: in memory, and in a file if it is to outlive the router.
+
+mod file;
+pub mod served;
+pub mod table;
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use servers::clock;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
+use file::File;
+use table::Table;
+
+#[derive(Debug)]
+pub struct Own {
+    table: Mutex<Table>,
+    file: Option<File>,
+    revision: watch::Sender<Revision>,
+}
+
+impl Own {
+    /// The store that is kept in `folder`, if there is one.
+    pub fn open(folder: Option<&Path>) -> Self {
+        let file = folder.map(File::in_folder);
+        let table = file.as_ref().and_then(File::read).unwrap_or_else(|| {
+            // Above all that an earlier store may have had: nobody takes its revisions for this one's.
+            let first = u64::try_from(clock::unix().as_micros()).unwrap_or_default();
+            Table::new(first)
+        });
+        Self {
+            revision: watch::Sender::new(table.revision()),
+            table: Mutex::new(table),
+            file,
+        }
+    }
+
+    /// Does `work` with the records as they are now, and keeps what came of it.
+    fn with<T>(&self, work: impl FnOnce(&mut Table) -> Result<T, StoreError>) -> Result<T, StoreError> {
+        let mut table = self.table.lock();
+        let mut changed = table.clone();
+        changed.expire(clock::now());
+        let answer = work(&mut changed)?;
+        if changed.revision() != table.revision()
+            && let Some(file) = &self.file
+        {
+            // What cannot be kept is not done. Others wait meanwhile: there are a few changes an hour.
+            let kept = file.write(&changed);
+            kept.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;
+        }
+        self.revision.send_replace(changed.revision());
+        *table = changed;
+        Ok(answer)
+    }
+}
+
+#[async_trait]
+impl Store for Own {
+    async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
+        self.with(|table| Ok(table.read(prefix)))
+    }
+
+    async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
+        self.with(|table| table.swap(swap))
+    }
+
+    /// Whatever has changed: there is not much else in it.
+    async fn watch(&self, _prefix: &str, since: Revision) -> Result<(), StoreError> {
+        let changed = async {
+            let mut revision = self.revision.subscribe();
+            loop {
+                let next_end = self.with(|table| Ok(table.next_end()))?;
+                let rest = next_end.map_or(WATCH_MAX, |end| end.saturating_duration_since(clock::now()));
+                tokio::select! {
+                    // An error: the sender is ours, and here.
+                    _ = revision.wait_for(|revision| *revision > since) => return Ok(()),
+                    () = sleep(rest) => {}
+                }
+            }
+        };
+        timeout(WATCH_MAX, changed).await.unwrap_or(Ok(()))
+    }
+
+    async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
+        let id = SessionId(rand::random::<u64>() >> 1);
+        self.with(|table| {
+            table.open_session(id, ttl, clock::now());
+            Ok(id)
+        })
+    }
+
+    async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
+        self.with(|table| table.renew(session, clock::now()))
+    }
+}

@@ -1,0 +1,89 @@
+//! This router's store, served to others on the admin port: `http://HOST:PORT` of their `--coordinator`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::{Deserialize, Serialize};
+
+use super::Own;
+use crate::store::{Revision, SessionId, Snapshot, Store as _, StoreError, Swap, Swapped};
+
+#[derive(Debug, Deserialize)]
+struct ReadQuery {
+    prefix: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct WatchQuery {
+    prefix: String,
+    after: Revision,
+}
+
+/// The answer to a change that was made.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Written {
+    pub revision: Revision,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SessionOrder {
+    pub ttl_ms: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OpenSession {
+    pub id: SessionId,
+}
+
+type Answer<T> = Result<Json<T>, StoreError>;
+
+/// The paths, for one admin port: it lets nobody change anything who may not.
+pub fn routes(store: Arc<Own>) -> Router {
+    Router::new()
+        .route("/store", get(read))
+        .route("/store/swap", post(swap))
+        .route("/store/watch", get(watch))
+        .route("/store/session", post(open_session))
+        .route("/store/session/renew", post(renew))
+        .with_state(store)
+}
+
+async fn read(State(store): State<Arc<Own>>, Query(asked): Query<ReadQuery>) -> Answer<Snapshot> {
+    Ok(Json(store.read(&asked.prefix).await?))
+}
+
+async fn swap(State(store): State<Arc<Own>>, Json(swap): Json<Swap>) -> Result<Response, StoreError> {
+    Ok(match store.swap(swap).await? {
+        Swapped::Done(revision) => Json(Written { revision }).into_response(),
+        Swapped::Refused => StatusCode::CONFLICT.into_response(),
+    })
+}
+
+async fn watch(State(store): State<Arc<Own>>, Query(asked): Query<WatchQuery>) -> Answer<()> {
+    store.watch(&asked.prefix, asked.after).await.map(Json)
+}
+
+async fn open_session(State(store): State<Arc<Own>>, Json(order): Json<SessionOrder>) -> Answer<OpenSession> {
+    let id = store.open_session(Duration::from_millis(order.ttl_ms)).await?;
+    Ok(Json(OpenSession { id }))
+}
+
+async fn renew(State(store): State<Arc<Own>>, Json(session): Json<OpenSession>) -> Answer<()> {
+    store.renew(session.id).await.map(Json)
+}
+
+impl IntoResponse for StoreError {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::SessionEnded => StatusCode::GONE,
+            Self::Refused(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Unreachable(_) => StatusCode::BAD_GATEWAY,
+        };
+        (status, format!("{self}\n")).into_response()
+    }
+}

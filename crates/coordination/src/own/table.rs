@@ -1,0 +1,116 @@
+//! The records and sessions of a store, and what may be done with them. It knows no file and no clock.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::{Record, Revision, SessionId, Snapshot, StoreError, Swap, Swapped};
+
+/// A session may last so long.
+const TTL_MAX: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Kept {
+    value: String,
+    revision: Revision,
+    session: Option<SessionId>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Table {
+    revision: Revision,
+    records: BTreeMap<String, Kept>,
+    /// How long each session lasts after it was renewed.
+    sessions: BTreeMap<SessionId, Duration>,
+    /// When each of them ends, if nobody renews it. One that was open when the store ended starts anew with the store.
+    #[serde(skip)]
+    ends: BTreeMap<SessionId, Instant>,
+}
+
+impl Table {
+    /// An empty table whose revisions are above all of an earlier one, provided that `first` is.
+    pub fn new(first: Revision) -> Self {
+        Self {
+            revision: first,
+            ..Self::default()
+        }
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Ends the sessions whose time is over, and their records; whether any record went.
+    pub fn expire(&mut self, now: Instant) -> bool {
+        let before = self.records.len();
+        for (session, ttl) in &self.sessions {
+            self.ends.entry(*session).or_insert(now + *ttl);
+        }
+        for (ended, _) in self.ends.extract_if(.., |_, end| *end <= now) {
+            self.sessions.remove(&ended);
+            self.records.retain(|_, kept| kept.session != Some(ended));
+        }
+        let expired = self.records.len() < before;
+        self.revision += u64::from(expired);
+        expired
+    }
+
+    /// When [`Self::expire`] has something to do next.
+    pub(crate) fn next_end(&self) -> Option<Instant> {
+        self.ends.values().min().copied()
+    }
+
+    pub fn read(&self, prefix: &str) -> Snapshot {
+        let below = self.records.range(prefix.to_owned()..);
+        let records = below.take_while(|(key, _)| key.starts_with(prefix));
+        Snapshot {
+            revision: self.revision,
+            records: records
+                .map(|(key, kept)| Record {
+                    key: key.clone(),
+                    value: kept.value.clone(),
+                    revision: kept.revision,
+                })
+                .collect(),
+        }
+    }
+
+    pub fn swap(&mut self, swap: Swap) -> Result<Swapped, StoreError> {
+        let found = self.records.get(&swap.key).map_or(0, |kept| kept.revision);
+        if found != swap.expected {
+            return Ok(Swapped::Refused);
+        }
+        if swap
+            .session
+            .is_some_and(|session| !self.sessions.contains_key(&session))
+        {
+            return Err(StoreError::SessionEnded);
+        }
+        self.revision += 1;
+        match swap.value {
+            Some(value) => {
+                let kept = Kept {
+                    value,
+                    revision: self.revision,
+                    session: swap.session,
+                };
+                self.records.insert(swap.key, kept);
+            }
+            None => drop(self.records.remove(&swap.key)),
+        }
+        Ok(Swapped::Done(self.revision))
+    }
+
+    pub fn open_session(&mut self, id: SessionId, ttl: Duration, now: Instant) {
+        let ttl = ttl.min(TTL_MAX);
+        self.sessions.insert(id, ttl);
+        self.ends.insert(id, now + ttl);
+    }
+
+    pub fn renew(&mut self, session: SessionId, now: Instant) -> Result<(), StoreError> {
+        let ttl = self.sessions.get(&session).ok_or(StoreError::SessionEnded)?;
+        self.ends.insert(session, now + *ttl);
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! Another router's own store, through its admin port.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hyper::StatusCode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use service::admin::Token;
+
+use super::http::{Answer, Question, REPLY_TIMEOUT, Servers};
+use super::own::served::{OpenSession, SessionOrder, Written};
+use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
+
+#[derive(Debug)]
+pub struct Peer {
+    servers: Servers,
+    token: Option<Token>,
+}
+
+impl Peer {
+    /// The store of the router whose admin port is at `address`, which takes changes with `token`.
+    pub fn new(address: String, token: Option<Token>) -> Self {
+        Self {
+            servers: Servers::new(vec![address], None),
+            token,
+        }
+    }
+
+    async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
+        let secret = self.token.as_ref().map(Token::secret).transpose();
+        let secret = secret.map_err(|error| StoreError::Refused(format!("--admin-token: {error}")))?;
+        let authorization = secret.map(|secret| format!("Bearer {secret}"));
+        let authorization = authorization.as_deref();
+        self.servers
+            .ask(Question {
+                authorization,
+                ..question
+            })
+            .await
+    }
+
+    async fn post(&self, path: &str, body: &impl Serialize) -> Result<Answer, StoreError> {
+        let body = serde_json::to_string(body).map_err(|error| StoreError::Refused(error.to_string()))?;
+        self.ask(Question::new(path, Some(&body))).await
+    }
+}
+
+fn good<T: DeserializeOwned>(answer: &Answer) -> Result<T, StoreError> {
+    match answer.status {
+        StatusCode::OK => {
+            serde_json::from_slice(&answer.body).map_err(|error| StoreError::Refused(error.to_string()))
+        }
+        StatusCode::GONE => Err(StoreError::SessionEnded),
+        StatusCode::NOT_FOUND => Err(StoreError::Refused(
+            "that router keeps nothing for others: it needs `--coordinator own`, and to be of this version or newer".to_owned(),
+        )),
+        _ => Err(StoreError::Refused(answer.text())),
+    }
+}
+
+#[async_trait]
+impl Store for Peer {
+    /// Clusters have names that need no escaping.
+    async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
+        let path = format!("/store?prefix={prefix}");
+        good(&self.ask(Question::new(&path, None)).await?)
+    }
+
+    async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
+        let answer = self.post("/store/swap", &swap).await?;
+        if answer.status == StatusCode::CONFLICT {
+            return Ok(Swapped::Refused);
+        }
+        good::<Written>(&answer).map(|written| Swapped::Done(written.revision))
+    }
+
+    async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError> {
+        let path = format!("/store/watch?prefix={prefix}&after={since}");
+        let question = Question {
+            patience: WATCH_MAX + REPLY_TIMEOUT,
+            ..Question::new(&path, None)
+        };
+        good(&self.ask(question).await?)
+    }
+
+    async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let answer = self.post("/store/session", &SessionOrder { ttl_ms }).await?;
+        good::<OpenSession>(&answer).map(|session| session.id)
+    }
+
+    async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
+        good(
+            &self
+                .post("/store/session/renew", &OpenSession { id: session })
+                .await?,
+        )
+    }
+}

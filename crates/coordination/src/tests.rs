@@ -1,0 +1,291 @@
+//! One suite for all stores: they differ in nothing that routers rely on.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::timeout;
+
+use super::etcd::Etcd;
+use super::own::{Own, served};
+use super::peer::Peer;
+use super::records::View;
+use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
+
+/// Far more than anything here takes.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The shortest that etcd grants.
+const TTL: Duration = Duration::from_secs(2);
+
+fn swap(key: &str, expected: Revision, value: Option<&str>, session: Option<SessionId>) -> Swap {
+    Swap {
+        key: key.to_owned(),
+        expected,
+        value: value.map(str::to_owned),
+        session,
+    }
+}
+
+async fn write(store: &impl Store, key: &str, expected: Revision, value: &str) -> Revision {
+    match store.swap(swap(key, expected, Some(value), None)).await {
+        Ok(Swapped::Done(revision)) => revision,
+        other => panic!("{key}: {other:?}"),
+    }
+}
+
+fn values(found: &Snapshot) -> Vec<(&str, &str)> {
+    let told = found
+        .records
+        .iter()
+        .map(|record| (record.key.as_str(), record.value.as_str()));
+    told.collect()
+}
+
+/// Reads until `is_so`, woken by changes.
+async fn until(store: &impl Store, prefix: &str, is_so: impl Fn(&Snapshot) -> bool) -> Snapshot {
+    let wait = async {
+        loop {
+            let found = store.read(prefix).await.expect("it answers");
+            if is_so(&found) {
+                return found;
+            }
+            store.watch(prefix, found.revision).await.expect("it answers");
+        }
+    };
+    timeout(PATIENCE, wait).await.expect("it comes to be so")
+}
+
+/// What every store does.
+async fn check(store: &impl Store) {
+    // A record is changed by who has seen it as it is.
+    assert_eq!(store.read("/suite/").await.unwrap().records, []);
+    let first = write(store, "/suite/a", 0, r#"{"größe": "\"1\""}"#).await;
+    let refused = [
+        swap("/suite/a", 0, Some("2"), None),
+        swap("/suite/b", first, Some("2"), None),
+    ];
+    for refused in refused {
+        assert_eq!(
+            store.swap(refused.clone()).await.unwrap(),
+            Swapped::Refused,
+            "{refused:?}"
+        );
+    }
+    let second = write(store, "/suite/a", first, "3").await;
+    assert!(second > first);
+    let late = swap("/suite/a", first, None, None);
+    assert_eq!(store.swap(late).await.unwrap(), Swapped::Refused);
+
+    // A prefix is no more than that.
+    write(store, "/suite0", 0, "beside").await;
+    write(store, "/suite/b", 0, "4").await;
+    let found = store.read("/suite/").await.unwrap();
+    assert_eq!(values(&found), [("/suite/a", "3"), ("/suite/b", "4")]);
+    assert_eq!(found.records[0].revision, second);
+    assert!(found.revision >= found.records[1].revision);
+
+    // Who watches hears of changes to come, of deletes among them, and of those that were.
+    let watch = timeout(PATIENCE, store.watch("/suite/", found.revision));
+    let delete = store.swap(swap("/suite/a", second, None, None));
+    let (watched, deleted) = tokio::join!(watch, delete);
+    watched.expect("in time").unwrap();
+    assert!(matches!(deleted, Ok(Swapped::Done(_))));
+    timeout(PATIENCE, store.watch("/suite/", first))
+        .await
+        .expect("at once")
+        .unwrap();
+
+    // What is bound to a session goes with it, and not before.
+    let session = store.open_session(TTL).await.unwrap();
+    let bound = swap("/suite/alive", 0, Some("5"), Some(session));
+    assert!(matches!(store.swap(bound).await, Ok(Swapped::Done(_))));
+    for _ in 0..5 {
+        tokio::time::sleep(TTL / 4).await;
+        store.renew(session).await.unwrap();
+    }
+    assert_eq!(store.read("/suite/alive").await.unwrap().records.len(), 1);
+    until(store, "/suite/alive", |found| found.records.is_empty()).await;
+    assert!(matches!(
+        store.renew(session).await,
+        Err(StoreError::SessionEnded)
+    ));
+    let bound = swap("/suite/alive", 0, Some("6"), Some(session));
+    assert!(matches!(store.swap(bound).await, Err(StoreError::SessionEnded)));
+    assert_eq!(values(&store.read("/suite/").await.unwrap()), [("/suite/b", "4")]);
+}
+
+#[tokio::test]
+async fn a_routers_own_store_passes_and_outlives_it() {
+    check(&Own::open(None)).await;
+    let folder = tempfile::tempdir().unwrap();
+    check(&Own::open(Some(folder.path()))).await;
+    let before = Own::open(Some(folder.path())).read("/suite/").await.unwrap();
+    assert_eq!(values(&before), [("/suite/b", "4")]);
+
+    let file = folder.path().join("coordination.store");
+    let text = std::fs::read_to_string(&file).unwrap().replace("\"4\"", "\"5\"");
+    std::fs::write(&file, text).unwrap();
+    let anew = Own::open(Some(folder.path())).read("/suite/").await.unwrap();
+    assert_eq!(anew.records, [], "what is damaged is nothing");
+    assert!(anew.revision > before.revision);
+}
+
+#[tokio::test]
+async fn another_routers_store_passes() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let routes = served::routes(Arc::new(Own::open(None)));
+    let server = tokio::spawn(service::admin::serve(
+        listener,
+        routes,
+        service::admin::Access::default(),
+    ));
+    let peer = Peer::new(address.to_string(), None);
+    check(&peer).await;
+    server.abort();
+    let _ = server.await;
+    assert!(matches!(peer.read("/").await, Err(StoreError::Unreachable(_))));
+}
+
+/// An etcd on loopback that ends with who holds it.
+struct EtcdProcess {
+    process: Child,
+    client: SocketAddr,
+}
+
+impl EtcdProcess {
+    fn start(folder: &Path, client: SocketAddr, peer: SocketAddr) -> std::io::Result<Self> {
+        let (client_url, peer_url) = (format!("http://{client}"), format!("http://{peer}"));
+        let process = Command::new("etcd")
+            .args(["--data-dir", &folder.display().to_string()])
+            .args([
+                "--listen-client-urls",
+                &client_url,
+                "--advertise-client-urls",
+                &client_url,
+            ])
+            .args([
+                "--listen-peer-urls",
+                &peer_url,
+                "--initial-advertise-peer-urls",
+                &peer_url,
+            ])
+            .args(["--initial-cluster", &format!("default={peer_url}")])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        Ok(Self { process, client })
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).expect("it runs");
+    }
+
+    /// Stops it, and waits until every thread stands still: one may go on for a while after the signal was sent.
+    async fn stop(&self) {
+        self.signal(Signal::STOP);
+        let tasks = format!("/proc/{}/task", self.process.id());
+        let is_stopped = |task: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+            stat.rsplit_once(") ")
+                .is_none_or(|(_, state)| state.starts_with('T'))
+        };
+        let stopped = async {
+            while !std::fs::read_dir(&tasks).unwrap().flatten().all(is_stopped) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(PATIENCE, stopped).await.expect("all threads stand still");
+    }
+
+    async fn is_ready(&self) {
+        let etcd = Etcd::new(vec![self.client.to_string()], None, None);
+        let ready = async {
+            while etcd.read("/").await.is_err() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(PATIENCE, ready).await.expect("etcd answers");
+    }
+}
+
+impl Drop for EtcdProcess {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn free_address() -> SocketAddr {
+    TcpListener::bind("127.0.0.1:0")
+        .and_then(|free| free.local_addr())
+        .unwrap()
+}
+
+#[tokio::test]
+async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
+    let folder = tempfile::tempdir().unwrap();
+    let (client, peer) = (free_address(), free_address());
+    let mut process = match EtcdProcess::start(folder.path(), client, peer) {
+        Ok(process) => process,
+        Err(error) => return println!("skipped: etcd as a coordination store: {error}"),
+    };
+    process.is_ready().await;
+    // The first address is one where nobody is, nor any other test meanwhile.
+    let etcd = Etcd::new(vec!["127.0.0.1:1".to_owned(), client.to_string()], None, None);
+    check(&etcd).await;
+
+    process.stop().await;
+    assert!(matches!(
+        etcd.read("/suite/").await,
+        Err(StoreError::Unreachable(_))
+    ));
+    let unsure = write_unsure(&etcd).await;
+    process.signal(Signal::CONT);
+    // What nobody answered may have been done: once, whatever comes of a second try.
+    process.is_ready().await;
+    let second = etcd.swap(unsure).await.unwrap();
+    let found = etcd.read("/unsure").await.unwrap();
+    assert_eq!(values(&found), [("/unsure", "1")], "{second:?}");
+
+    let session = etcd.open_session(PATIENCE).await.unwrap();
+    process.signal(Signal::KILL);
+    let _ = process.process.wait();
+    assert!(matches!(
+        etcd.read("/suite/").await,
+        Err(StoreError::Unreachable(_))
+    ));
+    process = EtcdProcess::start(folder.path(), client, peer).unwrap();
+    process.is_ready().await;
+    assert_eq!(values(&etcd.read("/suite/").await.unwrap()), [("/suite/b", "4")]);
+    etcd.renew(session).await.expect("sessions outlive it");
+}
+
+/// A change that a store which stands still is asked for.
+async fn write_unsure(store: &impl Store) -> Swap {
+    let unsure = swap("/unsure", 0, Some("1"), None);
+    let answer = store.swap(unsure.clone()).await;
+    assert!(matches!(answer, Err(StoreError::Unreachable(_))), "{answer:?}");
+    unsure
+}
+
+/// See `tests/stored/router/README.md`.
+#[tokio::test]
+async fn the_records_that_an_earlier_release_stored_are_understood() {
+    let folder =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/coordinator-records-1");
+    let (prefix, store) = ("/hearth/default/", Own::open(Some(&folder)));
+    let view = View::read(prefix, &store.read(prefix).await.unwrap()).unwrap();
+    let servers: Vec<&str> = view.rings["shards"]
+        .record
+        .new
+        .iter()
+        .map(|server| server.name.as_str())
+        .collect();
+    assert_eq!(servers, ["c", "d"]);
+    assert!(view.pending.keys().all(|mark| mark.ends_with("/127.0.0.1:26002")));
+    assert_eq!((view.pending.len(), view.routers.len()), (1, 1));
+}

@@ -1,0 +1,36 @@
+//! Follows the log of PostgreSQL, MySQL or MariaDB, and passes each changed row to a [`sink::ChangeSink`].
+//!
+//! A follower reconnects by itself. It confirms a position to the database only when the sink has finished the
+//! deletes of all transactions up to there. A restart therefore repeats changes and never skips one.
+//!
+//! ```no_run
+//! use std::sync::Arc;
+//!
+//! use database_log::{postgres::Follower, sink::ChangeSink, url::DatabaseUrl};
+//! use servers::tls::Tls;
+//!
+//! async fn follow(sink: Arc<dyn ChangeSink>) -> Result<(), String> {
+//!     let url = DatabaseUrl::parse("postgres://cache@db.local/shop", |name| std::env::var(name).ok())?;
+//!     Follower::new(sink, url, Tls::default(), None).run().await;
+//!     Ok(())
+//! }
+//! ```
+
+pub mod log;
+mod lsn;
+pub mod sampler;
+pub mod url;
+
+pub mod batch;
+mod connect;
+pub mod positions;
+
+pub mod sink;
+
+mod retries;
+mod track;
+
+mod saved;
+
+pub mod mysql;
+pub mod postgres;

@@ -1,0 +1,301 @@
+//! A connection to PostgreSQL that sends simple queries and can follow a replication slot.
+//!
+//! Source: "Frontend/Backend Protocol" in PostgreSQL's manual, sections "Message Formats" and "Streaming Replication Protocol".
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::message::frontend;
+use servers::stream::Stream;
+use servers::tls::{ServerTls, Tls, Verification};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+
+use crate::connect::tcp;
+use crate::url::{DatabaseUrl, Encryption};
+
+/// How long the server may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Largest message, in bytes. A row may have a gigabyte, but no key is made of more than a few bytes of it.
+const MESSAGE_MAX_BYTES: usize = 1 << 30;
+/// Buffers above this are given back.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// What a connection is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Queries,
+    Replication,
+}
+
+/// An error of the server.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct ServerError {
+    /// SQLSTATE.
+    pub code: String,
+    pub message: String,
+}
+
+/// A message: its type, and what follows the length.
+#[derive(Debug)]
+pub(super) struct Frame {
+    pub tag: u8,
+    pub body: Bytes,
+}
+
+pub(super) struct Connection {
+    stream: Box<dyn Stream>,
+    input: BytesMut,
+}
+
+fn invalid(what: &str) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("unexpected answer of the server: {what}"),
+    )
+}
+
+/// The text up to the next zero byte.
+fn text(body: &mut Bytes) -> io::Result<String> {
+    let end = body
+        .iter()
+        .position(|byte| *byte == 0)
+        .ok_or_else(|| invalid("text without an end"))?;
+    let text = String::from_utf8_lossy(&body.split_to(end)).into_owned();
+    body.advance(1);
+    Ok(text)
+}
+
+/// The fields of an error: a letter and a text each.
+fn server_error(mut body: Bytes) -> io::Error {
+    let (mut code, mut message, mut hint) = (String::new(), String::new(), String::new());
+    while body.first().is_some_and(|field| *field != 0) {
+        let field = body.get_u8();
+        let Ok(value) = text(&mut body) else { break };
+        match field {
+            b'C' => code = value,
+            b'M' => message = value,
+            b'H' => hint = format!(" ({value})"),
+            _ => {}
+        }
+    }
+    message += &hint;
+    io::Error::other(ServerError { code, message })
+}
+
+/// The code of a server's error, if it is one.
+pub(super) fn code(error: &io::Error) -> Option<&str> {
+    let inner = error.get_ref()?.downcast_ref::<ServerError>()?;
+    Some(&inner.code)
+}
+
+impl Connection {
+    pub(super) async fn open(url: &DatabaseUrl, tls: &Tls, purpose: Purpose) -> io::Result<Self> {
+        let open = async {
+            let stream = stream(url, tls).await?;
+            let input = BytesMut::new();
+            let mut connection = Self { stream, input };
+            connection.log_in(url, purpose).await?;
+            Ok(connection)
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, open).await?
+    }
+
+    async fn log_in(&mut self, url: &DatabaseUrl, purpose: Purpose) -> io::Result<()> {
+        let mut parameters = vec![
+            ("user", url.user.as_str()),
+            ("database", url.database.as_str()),
+            ("application_name", super::APPLICATION),
+            ("client_encoding", "UTF8"),
+            ("options", "-c timezone=UTC -c datestyle=ISO"),
+        ];
+        if purpose == Purpose::Replication {
+            parameters.push(("replication", "database"));
+        }
+        let mut out = BytesMut::new();
+        frontend::startup_message(parameters, &mut out)?;
+        self.send(&out).await?;
+        let password = url.password.as_bytes();
+        let mut scram = None;
+        loop {
+            let Frame { tag, mut body } = self.frame().await?;
+            match tag {
+                b'R' if body.len() >= 4 => {}
+                b'Z' => return Ok(()),
+                // Parameters, the key for cancelling, notices.
+                b'S' | b'K' | b'N' | b'v' => continue,
+                _ => return Err(invalid("while logging in")),
+            }
+            out.clear();
+            match body.get_u32() {
+                0 => continue,
+                3 => frontend::password_message(password, &mut out)?,
+                5 if body.len() == 4 => {
+                    let salt = [body[0], body[1], body[2], body[3]];
+                    let hash = md5_hash(url.user.as_bytes(), password, salt);
+                    frontend::password_message(hash.as_bytes(), &mut out)?;
+                }
+                10 => {
+                    let exchange = ScramSha256::new(password, ChannelBinding::unsupported());
+                    frontend::sasl_initial_response(SCRAM_SHA_256, exchange.message(), &mut out)?;
+                    scram = Some(exchange);
+                }
+                11 => {
+                    let exchange = scram.as_mut().ok_or_else(|| invalid("SASL"))?;
+                    exchange.update(&body)?;
+                    frontend::sasl_response(exchange.message(), &mut out)?;
+                }
+                12 => {
+                    scram.as_mut().ok_or_else(|| invalid("SASL"))?.finish(&body)?;
+                    continue;
+                }
+                _ => {
+                    let why = "the server asks for a login other than password, md5 or scram-sha-256";
+                    return Err(io::Error::other(why));
+                }
+            }
+            self.send(&out).await?;
+        }
+    }
+
+    pub(super) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.write_all(bytes).await?;
+        self.stream.flush().await
+    }
+
+    /// The next message. An error of the server is an error. The call may be cancelled.
+    pub(super) async fn frame(&mut self) -> io::Result<Frame> {
+        loop {
+            if let Some(head) = self.input.get(..5) {
+                let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
+                if !(4..=MESSAGE_MAX_BYTES).contains(&length) {
+                    return Err(invalid("length of a message"));
+                }
+                if self.input.len() > length {
+                    let tag = self.input[0];
+                    let mut body = self.input.split_to(length + 1).freeze();
+                    body.advance(5);
+                    if self.input.is_empty() && length > KEPT_BYTES {
+                        self.input = BytesMut::new();
+                    }
+                    return match tag {
+                        b'E' => Err(server_error(body)),
+                        tag => Ok(Frame { tag, body }),
+                    };
+                }
+            }
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// The rows that a query returns. After an error of the server, the connection can be used again.
+    pub(super) async fn query(&mut self, query: &str) -> io::Result<Vec<Vec<Option<String>>>> {
+        let mut out = BytesMut::new();
+        frontend::query(query, &mut out)?;
+        self.send(&out).await?;
+        let (mut rows, mut failed) = (Vec::new(), None);
+        loop {
+            match self.frame().await {
+                Ok(Frame { tag: b'D', body }) => rows.push(row(body)?),
+                Ok(Frame { tag: b'Z', .. }) => return failed.map_or(Ok(rows), Err),
+                Ok(_) => {}
+                Err(error) if code(&error).is_some() => failed = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Begins to follow a slot. What comes next are messages with the tag `d`.
+    pub(super) async fn start_replication(&mut self, slot: &str) -> io::Result<()> {
+        let command = format!(
+            "START_REPLICATION SLOT \"{slot}\" LOGICAL 0/0 (\"include-xids\" '0', \"include-timestamp\" '1', \"skip-empty-xacts\" '1')"
+        );
+        let mut out = BytesMut::new();
+        frontend::query(&command, &mut out)?;
+        self.send(&out).await?;
+        loop {
+            match self.frame().await {
+                Ok(Frame { tag: b'W', .. }) => return Ok(()),
+                Ok(Frame { tag: b'N' | b'S', .. }) => {}
+                Ok(_) => return Err(invalid("START_REPLICATION")),
+                Err(error) => {
+                    if code(&error).is_some() {
+                        while self.frame().await?.tag != b'Z' {}
+                    }
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Tells the server how far the log has been read, and asks for an answer: see "Standby status update".
+    pub(super) async fn confirm(&mut self, received: u64, finished: u64, applied: u64) -> io::Result<()> {
+        let mut out = BytesMut::with_capacity(64);
+        out.put_u8(b'd');
+        out.put_u32(4 + 34);
+        out.put_u8(b'r');
+        out.put_u64(received);
+        out.put_u64(finished);
+        out.put_u64(applied);
+        // The time of the client, which the server only shows.
+        out.put_u64(0);
+        out.put_u8(1);
+        self.send(&out).await
+    }
+}
+
+async fn stream(url: &DatabaseUrl, tls: &Tls) -> io::Result<Box<dyn Stream>> {
+    if url.host.starts_with('/') {
+        let path = format!("{}/.s.PGSQL.{}", url.host.trim_end_matches('/'), url.port);
+        return Ok(Box::new(UnixStream::connect(path).await?));
+    }
+    let mut stream = tcp(url).await?;
+    let verify = match url.encryption {
+        Encryption::Never => return Ok(Box::new(stream)),
+        Encryption::Preferred => Verification::Nothing,
+        Encryption::Required(verify) => verify,
+    };
+    let mut out = BytesMut::new();
+    frontend::ssl_request(&mut out);
+    stream.write_all(&out).await?;
+    if stream.read_u8().await? != b'S' {
+        if url.encryption == Encryption::Preferred {
+            return Ok(Box::new(stream));
+        }
+        return Err(io::Error::other(
+            "the server does not use TLS, but the URL requires it",
+        ));
+    }
+    let files = url.files.clone();
+    tls.prepare(&files).map_err(io::Error::other)?;
+    let how = ServerTls {
+        name: None,
+        verify,
+        files,
+    };
+    Ok(Box::new(tls.stream(&how, &url.host, stream).await?))
+}
+
+/// The columns of a row, each with its length. -1 is NULL.
+fn row(mut body: Bytes) -> io::Result<Vec<Option<String>>> {
+    let short = || invalid("a short row");
+    let columns = body.try_get_u16().map_err(|_short| short())?;
+    let mut row = Vec::with_capacity(usize::from(columns));
+    for _ in 0..columns {
+        let length = body.try_get_i32().map_err(|_short| short())?;
+        row.push(match usize::try_from(length) {
+            Err(_null) => None,
+            Ok(length) if length <= body.len() => {
+                Some(String::from_utf8_lossy(&body.split_to(length)).into_owned())
+            }
+            Ok(_) => return Err(short()),
+        });
+    }
+    Ok(row)
+}

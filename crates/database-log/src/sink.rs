@@ -1,0 +1,44 @@
+//! What a log reader needs from the program that deletes the keys.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use changes::{Change, ColumnProblem, Rules, Table};
+
+use super::batch::Batch;
+use super::log::LogStatus;
+use super::positions::Positions;
+
+/// Receives the changes that a reader finds in the log of a database.
+#[async_trait]
+pub trait ChangeSink: Send + Sync {
+    /// Starts the deletes for `changes` and counts them in `batch`. Returns the columns that rules need and
+    /// the changes lack.
+    async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>>;
+
+    /// The log lacks changes of `table`, or of all tables if it is `None`.
+    fn missed_changes(&self, table: Option<&Table>, reason: &str);
+
+    /// The reader's next step may reveal missed changes. The sink saves that, in case the process ends first.
+    fn expect_missed_changes(&self);
+
+    /// Cancels [`ChangeSink::expect_missed_changes`].
+    fn withdraw_missed_changes(&self);
+
+    /// Reports columns that a changed row lacked.
+    fn report(&self, problems: &BTreeSet<ColumnProblem>);
+
+    /// Reports all columns that rules need and that the tables or the log lack.
+    fn report_tables(&self, problems: BTreeSet<ColumnProblem>);
+
+    /// The rules in force. The reader skips tables that have none.
+    fn rules(&self) -> Arc<Rules>;
+
+    /// Where the reader publishes its role, delay and errors.
+    fn status(&self) -> &LogStatus;
+
+    /// Where the reader publishes how far the log is applied.
+    fn positions(&self) -> Option<&Arc<Positions>>;
+}

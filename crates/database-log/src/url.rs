@@ -1,0 +1,402 @@
+//! `--database`: where the database is, as the clients of PostgreSQL and MySQL write it.
+
+use std::net::Ipv6Addr;
+use std::path::PathBuf;
+
+use servers::tls::{ServerFiles, Tls, Verification};
+
+/// What a URL begins with, and the port of that database.
+const SCHEMES: [(&str, Kind, u16); 4] = [
+    ("postgres://", Kind::Postgres, 5432),
+    ("postgresql://", Kind::Postgres, 5432),
+    ("mysql://", Kind::MySql, 3306),
+    ("mariadb://", Kind::MySql, 3306),
+];
+
+/// Where systems keep the certificates of public authorities.
+const PUBLIC_AUTHORITIES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Which protocol the database speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Postgres,
+    MySql,
+}
+
+/// How a connection is encrypted: `sslmode`, as in libpq.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encryption {
+    Never,
+    /// If the server can. Somebody in between can prevent it.
+    Preferred,
+    Required(Verification),
+}
+
+/// The parts of the URL.
+#[derive(Clone, PartialEq, Eq)]
+pub struct DatabaseUrl {
+    pub kind: Kind,
+    pub user: String,
+    pub password: String,
+    /// A folder with a Unix socket if it begins with a slash.
+    pub host: String,
+    pub port: u16,
+    pub database: String,
+    pub encryption: Encryption,
+    pub files: ServerFiles,
+    /// Name of the replication slot.
+    pub slot: Option<String>,
+}
+
+impl std::fmt::Debug for DatabaseUrl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.shown())
+    }
+}
+
+fn decoded(text: &str) -> String {
+    percent_encoding::percent_decode_str(text)
+        .decode_utf8_lossy()
+        .into_owned()
+}
+
+/// Advice for a URL whose password may have been taken for another part. Such errors quote nothing of the URL.
+const ENCODE: &str = "Write / @ : and ? in a password as %2F %40 %3A and %3F";
+
+/// Refuses a URL if a piece of its password could become the host, the database or a setting. Messages show those.
+fn check_password_is_apart(authority: &str, database: &str, settings: &str) -> Result<(), String> {
+    const MAY_CONTAIN_AT: [&str; 9] = [
+        "sslrootcert",
+        "sslcert",
+        "sslkey",
+        "ssl-ca",
+        "ssl-cert",
+        "ssl-key",
+        "host",
+        "socket",
+        "application_name",
+    ];
+    let has_stray_at = |setting: &str| {
+        let name = setting.split('=').next().unwrap_or_default();
+        setting.contains('@') && !(authority.contains('@') && MAY_CONTAIN_AT.contains(&name))
+    };
+    let address = authority.rsplit('@').next().unwrap_or_default();
+    if service::logins::password_setting(&decoded(&format!("{address}/{database}?{settings}"))).is_some() {
+        return Err(
+            "the password cannot be a setting of the URL; write USER:PASSWORD@HOST, or set PGPASSWORD or MYSQL_PWD"
+                .to_owned(),
+        );
+    }
+    if authority.contains(':') && database.contains('@') || settings.split('&').any(has_stray_at) {
+        return Err(format!("the URL has an @ after its host. {ENCODE}"));
+    }
+    Ok(())
+}
+
+impl DatabaseUrl {
+    /// The URL without its password.
+    pub fn shown(&self) -> String {
+        let scheme = match self.kind {
+            Kind::Postgres => "postgres",
+            Kind::MySql => "mysql",
+        };
+        format!(
+            "{scheme}://{}@{}:{}/{}",
+            self.user, self.host, self.port, self.database
+        )
+    }
+
+    /// Reads a URL. `variable` asks the environment, which may have the user and the password.
+    pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let text = text.trim();
+        let known = SCHEMES.iter().find(|(scheme, ..)| text.starts_with(scheme));
+        let Some(&(scheme, kind, port)) = known else {
+            return Err(
+                "expected a URL such as postgres://USER:PASSWORD@HOST/DATABASE or mysql://…".to_owned(),
+            );
+        };
+        let rest = &text[scheme.len()..];
+        let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        check_password_is_apart(authority, database, settings)?;
+        // A password may contain an `@` that nobody has encoded.
+        let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let (host, given) = match address.rsplit_once(':') {
+            Some((host, given)) if !given.contains(']') => (host, Some(given)),
+            _ => (address, None),
+        };
+        let given = given.filter(|given| !given.is_empty()).map(|given| {
+            let port = given.parse::<u16>().ok();
+            port.ok_or_else(|| format!("the port is not a number from 0 to 65535. {ENCODE}"))
+        });
+        let (user_variable, password_variable) = match kind {
+            Kind::Postgres => ("PGUSER", "PGPASSWORD"),
+            Kind::MySql => ("MYSQL_USER", "MYSQL_PWD"),
+        };
+        let or = |text: &str, name: &str| match text {
+            "" => variable(name).unwrap_or_default(),
+            text => decoded(text),
+        };
+        let mut url = Self {
+            kind,
+            user: or(user, user_variable),
+            password: or(password, password_variable),
+            host: decoded(host.trim_matches(['[', ']'])),
+            port: given.transpose()?.unwrap_or(port),
+            database: decoded(database.trim_end_matches('/')),
+            encryption: Encryption::Preferred,
+            files: ServerFiles::default(),
+            slot: None,
+        };
+        let address = url.host.split('%').next().unwrap_or_default();
+        let is_host =
+            !address.contains(':') || address.starts_with('/') || address.parse::<Ipv6Addr>().is_ok();
+        if !is_host || url.user.contains(':') {
+            return Err(format!(
+                "expected {scheme}USER:PASSWORD@HOST:PORT/DATABASE. {ENCODE}"
+            ));
+        }
+        for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
+            let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
+            url.set(name, decoded(value))?;
+        }
+        // Who names a CA file wants it to be used. libpq does the same for `require`.
+        if url.files.ca.is_some() {
+            let has_mode = settings.contains("sslmode=") || settings.contains("ssl-mode=");
+            url.encryption = match url.encryption {
+                Encryption::Required(Verification::Nothing) => Encryption::Required(Verification::Signature),
+                _ if !has_mode => Encryption::Required(Verification::Identity),
+                other => other,
+            };
+        }
+        if url.host.is_empty() {
+            "localhost".clone_into(&mut url.host);
+        }
+        if url.user.is_empty() {
+            return Err(format!(
+                "the URL names no user; write {scheme}USER@HOST/DATABASE or set {user_variable}"
+            ));
+        }
+        if url.database.is_empty() && kind == Kind::Postgres {
+            url.database.clone_from(&url.user);
+        }
+        Ok(url)
+    }
+
+    /// Uses the router's own CA file if the URL names none, and checks the files.
+    pub fn with_authorities(mut self, of_servers: Option<&PathBuf>) -> Result<Self, String> {
+        let Encryption::Required(verify) = self.encryption else {
+            return Ok(self);
+        };
+        if verify != Verification::Nothing {
+            self.files.ca = self.files.ca.or_else(|| of_servers.cloned());
+            if self.files.ca.is_none() {
+                return Err(
+                    "sslmode verifies the database, so add &sslrootcert=FILE with its CA certificates, or &sslrootcert=system"
+                        .to_owned(),
+                );
+            }
+        }
+        Tls::check(&self.files).map_err(|error| error.to_string())?;
+        Ok(self)
+    }
+
+    fn set(&mut self, name: &str, value: String) -> Result<(), String> {
+        const NAMES: [&str; 8] = [
+            "sslmode",
+            "sslrootcert",
+            "sslcert",
+            "sslkey",
+            "host",
+            "socket",
+            "slot",
+            "application_name",
+        ];
+        match name {
+            "sslmode" | "ssl-mode" => {
+                let mode = value.to_lowercase().replace('_', "-");
+                self.encryption = match mode.as_str() {
+                    "disable" | "disabled" => Encryption::Never,
+                    "allow" | "prefer" | "preferred" => Encryption::Preferred,
+                    "require" | "required" => Encryption::Required(Verification::Nothing),
+                    "verify-ca" => Encryption::Required(Verification::Signature),
+                    "verify-full" | "verify-identity" => Encryption::Required(Verification::Identity),
+                    _ => {
+                        return Err(format!(
+                            "sslmode {value:?}: expected disable, prefer, require, verify-ca or verify-full"
+                        ));
+                    }
+                };
+            }
+            "sslrootcert" | "ssl-ca" if value == "system" => {
+                let found = PUBLIC_AUTHORITIES
+                    .iter()
+                    .map(PathBuf::from)
+                    .find(|path| path.is_file());
+                self.files.ca = Some(
+                    found
+                        .ok_or("sslrootcert=system: no certificates of public authorities on this machine")?,
+                );
+            }
+            "sslrootcert" | "ssl-ca" => self.files.ca = Some(PathBuf::from(value)),
+            "sslcert" | "ssl-cert" => self.files.cert = Some(PathBuf::from(value)),
+            "sslkey" | "ssl-key" => self.files.key = Some(PathBuf::from(value)),
+            "host" | "socket" => self.host = value,
+            "slot" => {
+                let is_part =
+                    |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_';
+                if value.is_empty() || value.len() > 63 || !value.chars().all(is_part) {
+                    return Err(format!(
+                        "slot {value:?}: expected lower-case letters, digits and _"
+                    ));
+                }
+                self.slot = Some(value);
+            }
+            "application_name" | "connect_timeout" | "target_session_attrs" => {}
+            other => {
+                return Err(format!(
+                    "setting {other:?}: {}",
+                    service::did_you_mean(other, &NAMES)
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use servers::tls::Verification;
+
+    use super::{DatabaseUrl, Encryption, Kind};
+
+    fn parse(text: &str) -> Result<DatabaseUrl, String> {
+        DatabaseUrl::parse(text, |name| (name == "PGPASSWORD").then(|| "secret".to_owned()))
+    }
+
+    #[test]
+    fn urls_are_read_as_other_clients_read_them() {
+        for (text, shown, password) in [
+            (
+                "postgres://cache@db/shop",
+                "postgres://cache@db:5432/shop",
+                "secret",
+            ),
+            (
+                "postgresql://cache:p%40ss@db:6432/shop",
+                "postgres://cache@db:6432/shop",
+                "p@ss",
+            ),
+            (
+                "postgres://cache:p@ss:w@db:6432",
+                "postgres://cache@db:6432/cache",
+                "p@ss:w",
+            ),
+            (
+                "postgres://cache@[::1]:6432/shop",
+                "postgres://cache@::1:6432/shop",
+                "secret",
+            ),
+            (
+                "postgres://cache@[::1]/shop",
+                "postgres://cache@::1:5432/shop",
+                "secret",
+            ),
+            (
+                "postgres://cache@/shop?host=/run/postgresql",
+                "postgres://cache@/run/postgresql:5432/shop",
+                "secret",
+            ),
+            (
+                "postgres://cache@%2Frun%2Fpg/shop",
+                "postgres://cache@/run/pg:5432/shop",
+                "secret",
+            ),
+            ("mysql://cache:hidden@db", "mysql://cache@db:3306/", "hidden"),
+        ] {
+            let url = parse(text).expect(text);
+            assert_eq!(
+                (url.shown().as_str(), url.password.as_str()),
+                (shown, password),
+                "{text}"
+            );
+            assert!(!format!("{url:?}").contains(password), "a log shows no password");
+        }
+        let url =
+            parse("mariadb://a@b/c?sslmode=verify-full&sslrootcert=/ca.pem&slot=shop_1").expect("valid");
+        assert_eq!(url.kind, Kind::MySql);
+        assert_eq!(url.encryption, Encryption::Required(Verification::Identity));
+        assert_eq!(url.slot.as_deref(), Some("shop_1"));
+    }
+
+    #[test]
+    fn a_named_ca_file_is_always_used_and_a_missing_one_is_an_error() {
+        for (settings, expected) in [
+            ("sslmode=require", Verification::Nothing),
+            ("sslmode=require&sslrootcert=/ca.pem", Verification::Signature),
+            ("ssl-ca=/ca.pem&ssl-mode=VERIFY_CA", Verification::Signature),
+            ("sslrootcert=/ca.pem&sslmode=verify-full", Verification::Identity),
+            ("sslrootcert=/ca.pem", Verification::Identity),
+        ] {
+            let url = parse(&format!("postgres://a@b/c?{settings}")).expect(settings);
+            assert_eq!(url.encryption, Encryption::Required(expected), "{settings}");
+        }
+        let checked = |settings: &str| {
+            let url = parse(&format!("postgres://a@b/c?{settings}")).expect(settings);
+            url.with_authorities(None).map(drop)
+        };
+        assert!(checked("sslmode=require").is_ok());
+        for (settings, part) in [
+            ("sslmode=verify-full", "sslrootcert"),
+            ("sslmode=verify-ca&sslrootcert=/missing.pem", "/missing.pem"),
+        ] {
+            let error = checked(settings).expect_err(settings);
+            assert!(error.contains(part), "{error}");
+        }
+    }
+
+    #[test]
+    fn no_error_and_no_shown_url_contains_the_password() {
+        let mut texts = vec![
+            "postgres://u@h/d?password=Xk9".to_owned(),
+            "postgres://u@h/d&Password=Xk9".to_owned(),
+            "postgres://u@h;pwd=Xk9".to_owned(),
+            "postgres://u:Xk9".to_owned(),
+            "postgres://u:Xk9:h:1/d".to_owned(),
+            "postgres://u%3AXk9@h/d".to_owned(),
+            "postgre://u:Xk9@h/d".to_owned(),
+        ];
+        let signs = ["", "/", "@", "#", "?", ":", "&", "=", " "];
+        for (start, first) in ["Xk9", "12", ""]
+            .into_iter()
+            .flat_map(|start| signs.map(|sign| (start, sign)))
+        {
+            texts.extend(signs.map(|second| format!("postgres://u:{start}{first}Xk9{second}Xk9@h/d")));
+        }
+        for text in texts {
+            let shown = format!("{:?}", DatabaseUrl::parse(&text, |_| Some("u".to_owned())));
+            assert!(!shown.contains("Xk9"), "{text}: {shown}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_url_is_refused_with_the_reason() {
+        for (text, why) in [
+            ("db/shop", "postgres://"),
+            ("postgres://db/shop", "names no user"),
+            ("postgres://a@b:x/c", "port"),
+            ("postgres://a@b/c?sslmod=require", "`sslmode`"),
+            ("postgres://a@b/c?sslmode=on", "verify-full"),
+            ("postgres://a@b/c?slot=My-Slot", "lower-case"),
+        ] {
+            let error = parse(text).expect_err(text);
+            assert!(error.contains(why), "{error}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Lists of servers that somebody writes into etcd, where the routers agree on everything else.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordination::etcd::Etcd;
+use coordination::store::Revision;
+use parking_lot::Mutex;
+use servers::server::{Address, NamedAddress};
+
+use super::table::{Answer, DiscoveredServer};
+
+pub(super) struct Keys {
+    etcd: Option<Arc<Etcd>>,
+    /// When each key was read last.
+    seen: Mutex<BTreeMap<String, Revision>>,
+}
+
+impl Keys {
+    pub(super) fn new(etcd: Option<Arc<Etcd>>) -> Self {
+        let seen = Mutex::default();
+        Self { etcd, seen }
+    }
+
+    /// The servers listed under `key`; once they are known, as soon as they change or after a while.
+    pub(super) async fn members(&self, key: &str) -> Result<Answer, String> {
+        let etcd = self.etcd.as_ref();
+        let etcd =
+            etcd.ok_or("etcd+KEY is looked for in the etcd of `--coordinator etcd://…`, and there is none")?;
+        let seen = self.seen.lock().get(key).copied();
+        if let Some(seen) = seen {
+            etcd.watch_key(key, seen)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        let (record, revision) = etcd.read_key(key).await.map_err(|error| error.to_string())?;
+        let record = record.ok_or_else(|| format!("there is no key {key:?}"))?;
+        let members = members(&record.value).map_err(|why| format!("{key}: {why}"))?;
+        self.seen.lock().insert(key.to_owned(), revision);
+        Ok(members)
+    }
+}
+
+/// `["[NAME=]HOST:PORT", …]`
+fn members(list: &str) -> Result<Answer, String> {
+    let list: Vec<String> =
+        serde_json::from_str(list).map_err(|error| format!("no list of servers in JSON: {error}"))?;
+    let member = |written: &String| match NamedAddress::read(written)? {
+        NamedAddress {
+            name,
+            address: Address::Tcp(address),
+            tls: None,
+        } => Ok(DiscoveredServer {
+            name,
+            ..DiscoveredServer::at(address)
+        }),
+        _ => Err(format!("{written:?} is not [NAME=]HOST:PORT")),
+    };
+    let members: Vec<DiscoveredServer> = list.iter().map(member).collect::<Result<_, String>>()?;
+    Ok(Answer::members(members))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::members;
+
+    #[test]
+    fn a_list_is_written_as_in_a_configuration() {
+        let told = |text| members(text).map(|found| found.describe().join(" "));
+        assert_eq!(told(r#"["n1=h1:1", "h2:2"]"#).as_deref(), Ok("h1:1 h2:2"));
+        for (text, complaint) in [
+            ("h1:1", "JSON"),
+            (r#"["h1"]"#, "HOST:PORT"),
+            (r#"["unix:/run/m"]"#, "HOST:PORT"),
+        ] {
+            let why = told(text).unwrap_err();
+            assert!(why.contains(complaint), "{text}: {why}");
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! The endpoints of a Kubernetes service, as its API tells them: `EndpointSlice` objects, watched. A router in a pod asks as
+//! the pod's service account, which has to be allowed to `list` and `watch` them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use coordination::http::{Question, Secured, Servers};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use servers::server::Source;
+use servers::tls::{ServerFiles, Tls};
+
+use super::table::{Answer, DiscoveredServer};
+
+/// Where a pod finds what it needs to ask.
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The API closes a watch after this long.
+const WATCH_MAX: Duration = Duration::from_secs(30);
+/// And an answer to it takes so much longer at most.
+const MARGIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Kubernetes {
+    servers: Result<Servers, String>,
+    /// The version of each service's list that was read last.
+    versions: Mutex<BTreeMap<Source, String>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct List {
+    metadata: ListMetadata,
+    /// `null` if there is none.
+    items: Option<Vec<Slice>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListMetadata {
+    resource_version: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Slice {
+    address_type: String,
+    endpoints: Option<Vec<Endpoint>>,
+    ports: Option<Vec<Port>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Endpoint {
+    addresses: Vec<String>,
+    #[serde(default)]
+    conditions: Conditions,
+    hostname: Option<String>,
+    target_ref: Option<TargetRef>,
+}
+
+/// What is not said of an endpoint is as it usually is.
+#[derive(Debug, Default, Deserialize)]
+struct Conditions {
+    ready: Option<bool>,
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+#[derive(Debug, Deserialize)]
+struct TargetRef {
+    name: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Port {
+    name: Option<String>,
+    port: Option<u16>,
+}
+
+impl Kubernetes {
+    /// The API at `url`; without one that of the cluster whose pod this is.
+    pub(super) fn new(url: Option<&str>, tls: &Tls) -> Self {
+        let in_a_pod = || {
+            let [host, port] =
+                ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")));
+            Some(format!("https://{}:{}", host.ok()?, port.ok()?))
+        };
+        let url = url.map(str::to_owned).or_else(in_a_pod);
+        let servers = url
+            .ok_or_else(|| {
+                "this is no pod of Kubernetes: --kubernetes-api URL says where its API is".to_owned()
+            })
+            .and_then(|url| {
+                let ca = Some(Path::new(ACCOUNT).join("ca.crt"));
+                if url.contains('@') {
+                    return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
+                }
+                match url.trim_end_matches('/').split_once("://") {
+                    Some(("http", address)) => Ok(Servers::new(vec![address.to_owned()], None)),
+                    Some(("https", address)) => {
+                        let files = ServerFiles {
+                            ca,
+                            ..ServerFiles::default()
+                        };
+                        let tls = tls.clone();
+                        Ok(Servers::new(
+                            vec![address.to_owned()],
+                            Some(Secured { tls, files }),
+                        ))
+                    }
+                    _ => Err(format!("{url:?} is not http://HOST:PORT or https://HOST:PORT")),
+                }
+            });
+        Self {
+            servers,
+            versions: Mutex::default(),
+        }
+    }
+
+    /// The endpoints of a service; once they are known, as soon as they change or after a while.
+    pub(super) async fn members(&self, source: &Source) -> Result<Answer, String> {
+        let Source::Endpoints {
+            namespace,
+            service,
+            port,
+        } = source
+        else {
+            return Err("expected k8s+NAMESPACE/SERVICE:PORT".to_owned());
+        };
+        let path = format!(
+            "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3D{service}"
+        );
+        let known = self.versions.lock().get(source).cloned();
+        if let Some(version) = known {
+            let seconds = WATCH_MAX.as_secs();
+            let watch = format!("{path}&watch=true&resourceVersion={version}&timeoutSeconds={seconds}");
+            // Whatever it says, and if it says nothing: it is time to look again.
+            let _ = self
+                .ask(Question {
+                    enough: |answer| answer.contains(&b'\n'),
+                    patience: WATCH_MAX + MARGIN,
+                    ..Question::new(&watch, None)
+                })
+                .await;
+        }
+        let answer = self.ask(Question::new(&path, None)).await?;
+        let list: List = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
+        self.versions
+            .lock()
+            .insert(source.clone(), list.metadata.resource_version.clone());
+        Ok(members(&list, port))
+    }
+
+    async fn ask(&self, question: Question<'_>) -> Result<Vec<u8>, String> {
+        let servers = self.servers.as_ref().map_err(Clone::clone)?;
+        // It is replaced now and then.
+        let token = fs::read_to_string(Path::new(ACCOUNT).join("token")).ok();
+        let authorization = token.map(|token| format!("Bearer {}", token.trim()));
+        let authorization = authorization.as_deref();
+        let answer = servers
+            .ask(Question {
+                authorization,
+                ..question
+            })
+            .await
+            .map_err(|error| error.to_string())?;
+        match answer.status.is_success() {
+            true => Ok(answer.body),
+            false => Err(format!("the Kubernetes API returned an error: {}", answer.text())),
+        }
+    }
+}
+
+/// An endpoint that serves, as one of several addresses of a pod.
+struct Serving<'l> {
+    address: String,
+    address_type: &'l str,
+    hostname: Option<&'l str>,
+    pod: Option<&'l str>,
+    is_leaving: bool,
+}
+
+/// The endpoints of a service that serve, those with IPv4 addresses first: `port` is a number, or one's name.
+fn serving<'l>(list: &'l List, port: &str) -> Vec<Serving<'l>> {
+    let mut slices: Vec<&Slice> = list.items.iter().flatten().collect();
+    // A pod with addresses of both kinds is one server, by the first of them.
+    slices.sort_by_key(|slice| slice.address_type != "IPv4");
+    let mut found = Vec::new();
+    for slice in slices {
+        let mut ports = slice.ports.iter().flatten();
+        let named = || ports.find(|known| known.name.as_deref() == Some(port))?.port;
+        let Some(port) = port.parse().ok().or_else(named) else {
+            continue;
+        };
+        for endpoint in slice.endpoints.iter().flatten() {
+            let Conditions {
+                ready,
+                serving,
+                terminating,
+            } = endpoint.conditions;
+            let (Some(host), true) = (endpoint.addresses.first(), serving.or(ready).unwrap_or(true)) else {
+                continue;
+            };
+            found.push(Serving {
+                address: match host.contains(':') {
+                    true => format!("[{host}]:{port}"),
+                    false => format!("{host}:{port}"),
+                },
+                address_type: &slice.address_type,
+                hostname: endpoint.hostname.as_deref().filter(|name| !name.is_empty()),
+                pod: endpoint
+                    .target_ref
+                    .as_ref()
+                    .and_then(|target| target.name.as_deref()),
+                is_leaving: terminating.unwrap_or(false),
+            });
+        }
+    }
+    found
+}
+
+/// Hostnames that several pods have, as those of a Deployment whose template sets one. A pod that is about to end does not
+/// count: its successor has its name.
+fn shared_hostnames<'l>(endpoints: &[Serving<'l>]) -> BTreeSet<&'l str> {
+    let mut pods: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
+    for endpoint in endpoints.iter().filter(|endpoint| !endpoint.is_leaving) {
+        if let Some(hostname) = endpoint.hostname {
+            let pods = pods.entry((hostname, endpoint.address_type)).or_default();
+            pods.insert(endpoint.pod.unwrap_or(&endpoint.address));
+        }
+    }
+    let shared = pods.into_iter().filter(|(_, pods)| pods.len() > 1);
+    shared.map(|((hostname, _), _)| hostname).collect()
+}
+
+/// The servers among the endpoints. Each is called by its hostname, which stays when a pod is replaced; by its pod's name
+/// if others have the same hostname, or it has none.
+fn members(list: &List, port: &str) -> Answer {
+    let endpoints = serving(list, port);
+    let shared = shared_hostnames(&endpoints);
+    let mut members: BTreeMap<String, DiscoveredServer> = BTreeMap::new();
+    for endpoint in endpoints {
+        let own_hostname = endpoint.hostname.filter(|name| !shared.contains(name));
+        let name = own_hostname
+            .or(endpoint.pod)
+            .unwrap_or(&endpoint.address)
+            .to_owned();
+        let member = DiscoveredServer {
+            name: name.clone(),
+            is_leaving: endpoint.is_leaving,
+            ..DiscoveredServer::at(endpoint.address)
+        };
+        let known = members.entry(name).or_insert_with(|| member.clone());
+        if known.is_leaving && !member.is_leaving {
+            *known = member;
+        }
+    }
+    Answer::members(members.into_values())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::members;
+    use crate::table::Answer;
+
+    #[test]
+    fn endpoints_are_servers_by_their_hosts_names() {
+        let endpoint = |name: &str, address: &str, conditions| {
+            json!({
+                "addresses": [address],
+                "conditions": conditions,
+                "hostname": name,
+                "targetRef": {"kind": "Pod", "name": format!("pod-{name}"), "namespace": "shop"},
+                "zone": "a",
+            })
+        };
+        let ready = json!({"ready": true, "serving": true, "terminating": false});
+        let ending = json!({"ready": false, "serving": true, "terminating": true});
+        let starting = json!({"ready": false, "serving": false, "terminating": false});
+        let port = json!([{"name": "memcached", "protocol": "TCP", "port": 11211}]);
+        let list = json!({
+            "kind": "EndpointSliceList",
+            "apiVersion": "discovery.k8s.io/v1",
+            "metadata": {"resourceVersion": "4711"},
+            "items": [
+                {"addressType": "IPv6", "ports": port, "endpoints": [endpoint("cache-0", "fd00::1", ready.clone())]},
+                {"addressType": "IPv4", "ports": port, "endpoints": [
+                    endpoint("cache-0", "10.0.0.1", ready.clone()),
+                    endpoint("cache-1", "10.0.0.2", ending),
+                    endpoint("cache-2", "10.0.0.3", starting),
+                    {"addresses": ["10.0.0.4"], "conditions": {}, "targetRef": {"name": "other"}},
+                ]},
+                {"addressType": "IPv4", "ports": null, "endpoints": null},
+            ],
+        });
+        let list = serde_json::from_value(list).unwrap();
+        let told = |port| match members(&list, port) {
+            Answer::Members(members) => {
+                let told = members.into_iter().map(|member| {
+                    let leaves = if member.is_leaving { " leaves" } else { "" };
+                    format!("{}={}{leaves}", member.name, member.address)
+                });
+                told.collect::<Vec<_>>()
+            }
+            Answer::Addresses(_) => Vec::new(),
+        };
+        let expected = [
+            "other=10.0.0.4:11211",
+            "cache-0=10.0.0.1:11211",
+            "cache-1=10.0.0.2:11211 leaves",
+        ];
+        assert_eq!(told("memcached"), expected);
+        assert_eq!(told("7")[0], "other=10.0.0.4:7");
+        assert_eq!(told("nobody"), [""; 0]);
+    }
+
+    #[test]
+    fn pods_that_share_a_hostname_are_servers_by_their_own_names() {
+        let slice = |kind: &str, endpoints: &[(&str, &str)]| {
+            let endpoint = |(pod, address): &(&str, &str)| {
+                let target = (!pod.is_empty()).then(|| json!({"kind": "Pod", "name": pod}));
+                json!({"addresses": [address], "hostname": "cache", "targetRef": target})
+            };
+            let endpoints: Vec<_> = endpoints.iter().map(endpoint).collect();
+            json!({"addressType": kind, "ports": [{"name": "memcached", "port": 1}], "endpoints": endpoints})
+        };
+        let told = |slices: &[serde_json::Value]| {
+            let list = json!({"metadata": {"resourceVersion": "1"}, "items": slices});
+            let Answer::Members(members) = members(&serde_json::from_value(list).unwrap(), "memcached")
+            else {
+                return String::new();
+            };
+            let told = members
+                .iter()
+                .map(|member| format!("{}={}", member.name, member.address));
+            told.collect::<Vec<_>>().join(" ")
+        };
+        let (four, six) = (
+            slice("IPv4", &[("pod-a", "10.0.0.1"), ("pod-b", "10.0.0.2")]),
+            slice("IPv6", &[("pod-a", "fd00::1"), ("pod-b", "fd00::2")]),
+        );
+        assert_eq!(told(&[six, four]), "pod-a=10.0.0.1:1 pod-b=10.0.0.2:1");
+        let (four, six) = (
+            slice("IPv4", &[("pod-a", "10.0.0.1")]),
+            slice("IPv6", &[("pod-a", "fd00::1")]),
+        );
+        assert_eq!(
+            told(&[six, four]),
+            "cache=10.0.0.1:1",
+            "one pod of two address families"
+        );
+        let nameless = slice("IPv4", &[("", "10.0.0.1"), ("", "10.0.0.2")]);
+        assert_eq!(told(&[nameless]), "10.0.0.1:1=10.0.0.1:1 10.0.0.2:1=10.0.0.2:1");
+    }
+}

@@ -1,0 +1,566 @@
+//! Names that stand for servers: asked of DNS, Kubernetes, etcd and by gossip on a thread of its own, never on a worker's; asked again when
+//! their time is up. What they stand for is a [`Table`], and a table that has changed is taken into use as a changed
+//! configuration is. Where a host is counts at once, which servers there are when it has [`membership_damping`]d.
+
+mod dns;
+mod key;
+mod kubernetes;
+pub mod members;
+pub mod membership_damping;
+pub mod round_trips;
+pub mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc as channel};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use coordination::etcd::Etcd;
+use parking_lot::{Mutex, MutexGuard};
+use servers::clock;
+use servers::server::Source;
+use servers::tls::Tls;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+use tracing::{info, warn};
+
+use dns::{StubResolver, SystemFiles};
+use key::Keys;
+use kubernetes::Kubernetes;
+use members::{Clusters, Gossip};
+use membership_damping::{MembershipDamping, Standing};
+use table::{Answer, DiscoveredServer, Query, Table};
+
+/// The bounds of a record's time: not to be asked for all the time, and not to be missed for ever.
+const TTL_MIN: Duration = Duration::from_secs(1);
+const TTL_MAX: Duration = Duration::from_secs(300);
+/// Pauses after answers that did not come.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// How often the system's own files about names are checked for changes.
+const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
+
+/// How a question stands.
+#[derive(Debug, Clone, Default)]
+pub struct LookupState {
+    pub last_error: Option<String>,
+    /// When it is asked again; none while it is being asked.
+    due: Option<Instant>,
+    /// The answer under way may already be outdated: the question is asked again as soon as it has come.
+    ask_again: bool,
+    failures: u32,
+    /// The last answer that names servers, and since when it has been that one.
+    heard: Option<(Vec<DiscoveredServer>, Instant)>,
+    settling: MembershipDamping,
+}
+
+impl LookupState {
+    /// The servers that were named last, used or not; nothing for a host.
+    pub fn heard(&self) -> Option<Vec<String>> {
+        let (members, _) = self.heard.as_ref()?;
+        Some(members.iter().map(|member| member.address.clone()).collect())
+    }
+}
+
+/// Who is asked.
+#[derive(Default)]
+pub struct Sources {
+    /// A name server, instead of those of `/etc/resolv.conf`.
+    pub dns: Option<SocketAddr>,
+    /// The API of Kubernetes, instead of that of the cluster whose pod this is.
+    pub kubernetes: Option<String>,
+    pub etcd: Option<Arc<Etcd>>,
+    pub gossip: Gossip,
+    pub tls: Tls,
+}
+
+/// What names stand for in DNS and the other sources, by question.
+type LookupStates = BTreeMap<Query, LookupState>;
+
+struct Querier {
+    dns: Mutex<Result<StubResolver, String>>,
+    kubernetes: Kubernetes,
+    keys: Keys,
+    clusters: Arc<Clusters>,
+}
+
+impl Querier {
+    /// Must be made inside a runtime.
+    fn new(sources: &Sources, clusters: Arc<Clusters>) -> Self {
+        Self {
+            dns: Mutex::new(StubResolver::new(sources.dns)),
+            kubernetes: Kubernetes::new(sources.kubernetes.as_deref(), &sources.tls),
+            keys: Keys::new(sources.etcd.clone()),
+            clusters,
+        }
+    }
+
+    /// Reads `/etc/hosts` and `/etc/resolv.conf` again. If they cannot be read, the resolver stays as it was.
+    fn reread_system_files(&self, sources: &Sources) {
+        match StubResolver::new(sources.dns) {
+            Ok(resolver) => {
+                info!("/etc/hosts or /etc/resolv.conf has changed: resolving all names again");
+                *self.dns.lock() = Ok(resolver);
+            }
+            Err(why) => warn!(
+                why,
+                "cannot use /etc/resolv.conf: keeping the previous DNS settings"
+            ),
+        }
+    }
+
+    /// The answer, and until when it is good. An empty one is an error: nothing is made of it.
+    async fn ask(&self, query: &Query) -> Result<(Answer, Instant), String> {
+        let dns = || self.dns.lock().clone();
+        let (found, until) = match query {
+            Query::Host(host) => {
+                let (found, until) = dns()?.addresses(host).await?;
+                (Answer::addresses(found), until)
+            }
+            Query::Members(Source::Addresses { host, port }) => {
+                let (found, until) = dns()?.addresses(host).await?;
+                let at = |address| DiscoveredServer::at(SocketAddr::new(address, *port).to_string());
+                (Answer::members(found.into_iter().map(at)), until)
+            }
+            Query::Members(Source::Service(name)) => dns()?.members(name).await?,
+            // These answer when there is something new.
+            Query::Members(source @ Source::Endpoints { .. }) => {
+                (self.kubernetes.members(source).await?, clock::now())
+            }
+            Query::Members(Source::Key(key)) => (self.keys.members(key).await?, clock::now()),
+            Query::Members(Source::Cluster(name)) => (self.clusters.members(name).await?, clock::now()),
+        };
+        match found.is_empty() {
+            true => Err("an empty answer".to_owned()),
+            false => Ok((found, until)),
+        }
+    }
+}
+
+/// Word to the thread that asks.
+enum Command {
+    /// These are wanted from now on.
+    Want(BTreeSet<Query>),
+    /// Let go of the channel once these have been asked.
+    Ask(Vec<Query>, channel::Sender<()>),
+}
+
+/// What names stand for, kept up to date.
+#[derive(Clone)]
+pub struct Resolver(Arc<Inner>);
+
+struct Inner {
+    sources: Sources,
+    clusters: Arc<Clusters>,
+    /// Changed only by [`Inner::edit_table`].
+    table: ArcSwap<Table>,
+    standings: Mutex<LookupStates>,
+    /// Raised when the table has changed.
+    changed: watch::Sender<u64>,
+    words: Mutex<Option<mpsc::UnboundedSender<Command>>>,
+    lookups: AtomicU64,
+    failures: AtomicU64,
+}
+
+impl Resolver {
+    /// Knows nothing, and asks `sources` when there is something to ask.
+    pub fn new(sources: Sources) -> Self {
+        Self(Arc::new(Inner {
+            clusters: Arc::new(Clusters::new(sources.gossip.clone())),
+            sources,
+            table: ArcSwap::default(),
+            standings: Mutex::default(),
+            changed: watch::Sender::new(0),
+            words: Mutex::default(),
+            lookups: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
+        }))
+    }
+
+    pub fn table(&self) -> Arc<Table> {
+        self.0.table.load_full()
+    }
+
+    /// Wakes when the table has changed.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changed.subscribe()
+    }
+
+    /// Every question, how it stands and what is known.
+    pub fn standings(&self) -> Vec<(Query, LookupState, Option<Answer>)> {
+        let table = self.table();
+        let standings = self.0.standings.lock();
+        standings
+            .iter()
+            .map(|(query, standing)| (query.clone(), standing.clone(), table.get(query).cloned()))
+            .collect()
+    }
+
+    /// The clusters that this router is a member of.
+    pub fn clusters(&self) -> &Clusters {
+        &self.0.clusters
+    }
+
+    /// Questions asked so far, and those without an answer.
+    pub fn counts(&self) -> (u64, u64) {
+        let counts = [&self.0.lookups, &self.0.failures].map(|count| count.load(Ordering::Relaxed));
+        (counts[0], counts[1])
+    }
+
+    /// Goes on from these servers where `config_file` names them: they are in use.
+    pub fn hold(&self, source: Source, servers: impl Iterator<Item = DiscoveredServer>) {
+        let standings = self.0.standings.lock();
+        self.0.edit_table(&standings, |table| {
+            table.learn(Query::Members(source), Answer::members(servers));
+        });
+    }
+
+    /// Takes the lists of servers into use that have settled. `standing` says how a server does that is in use.
+    pub fn adopt_stable_lists(
+        &self,
+        standing: impl Fn(&DiscoveredServer) -> Standing,
+        replace_after: Duration,
+    ) {
+        let now = clock::now();
+        let mut standings = self.0.standings.lock();
+        let before = self.table();
+        let mut next_lists = Vec::new();
+        for (query, state) in standings.iter_mut() {
+            if let (Some(Answer::Members(used)), Some((found, since))) = (before.get(query), &state.heard) {
+                let next = state
+                    .settling
+                    .next(used, (found, *since), &standing, replace_after, now);
+                next_lists.push((query.clone(), next));
+            }
+        }
+        self.0.edit_table(&standings, |table| {
+            for (query, next) in next_lists {
+                table.learn(query, next);
+            }
+        });
+    }
+
+    /// Keeps these up to date from now on, and no others.
+    pub fn want(&self, queries: &BTreeSet<Query>) {
+        if self.0.words.lock().is_some() || !queries.is_empty() {
+            self.say(Command::Want(queries.clone()));
+        }
+    }
+
+    /// Waits until those of `queries` that are not known have been asked, but no longer than `patience`.
+    pub fn ask(&self, queries: &BTreeSet<Query>, patience: Duration) {
+        let table = self.table();
+        let unknown: Vec<_> = queries
+            .iter()
+            .filter(|query| !table.knows(query))
+            .cloned()
+            .collect();
+        if unknown.is_empty() {
+            return;
+        }
+        let (asking, asked) = channel::channel();
+        self.say(Command::Ask(unknown, asking));
+        // Nobody ever sends: the end of the channel is the word.
+        let _ = asked.recv_timeout(patience);
+    }
+
+    fn say(&self, word: Command) {
+        let mut words = self.0.words.lock();
+        if words.is_none() {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            let inner = Arc::downgrade(&self.0);
+            let spawned = std::thread::Builder::new()
+                .name("router-names".to_owned())
+                .spawn(move || run(&inner, receiver));
+            match spawned {
+                // It ends when nobody can send any more.
+                Ok(_detached) => *words = Some(sender),
+                Err(error) => warn!(%error, "cannot resolve names"),
+            }
+        }
+        if let Some(words) = words.as_ref() {
+            // A thread that has ended said why.
+            let _ = words.send(word);
+        }
+    }
+}
+
+fn run(inner: &std::sync::Weak<Inner>, words: mpsc::UnboundedReceiver<Command>) {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            warn!(%error, "cannot resolve names");
+            return;
+        }
+    };
+    runtime.block_on(keep(inner, words));
+}
+
+/// A question that has been asked.
+type PendingQuery = (Query, Result<(Answer, Instant), String>);
+
+/// Asks what is due until nobody is left to tell.
+async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver<Command>) {
+    let Some(target) = inner
+        .upgrade()
+        .map(|inner| Arc::new(Querier::new(&inner.sources, Arc::clone(&inner.clusters))))
+    else {
+        return;
+    };
+    let mut asking: JoinSet<PendingQuery> = JoinSet::new();
+    // Who waits, and for what.
+    let mut waiting: Vec<(BTreeSet<Query>, channel::Sender<()>)> = Vec::new();
+    let mut system_files = SystemFiles::now();
+    let mut files_check = tokio::time::interval(SYSTEM_FILES_CHECK);
+    files_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let due = match inner.upgrade() {
+            Some(inner) => inner.due(),
+            None => return,
+        };
+        tokio::select! {
+            word = words.recv() => {
+                let (Some(word), Some(inner)) = (word, inner.upgrade()) else { return };
+                match word {
+                    Command::Want(queries) => inner.want(&queries),
+                    Command::Ask(queries, target) => {
+                        waiting.push((inner.add(queries), target));
+                        waiting.retain(|(queries, _)| !queries.is_empty());
+                    }
+                }
+            }
+            Some(Ok((query, answer))) = asking.join_next(), if !asking.is_empty() => {
+                let Some(inner) = inner.upgrade() else { return };
+                inner.record_answer(&query, answer);
+                for (queries, _) in &mut waiting {
+                    queries.remove(&query);
+                }
+                waiting.retain(|(queries, _)| !queries.is_empty());
+            }
+            () = sleep_until(due) => {}
+            _ = files_check.tick() => {
+                let Some(inner) = inner.upgrade() else { return };
+                let found = SystemFiles::now();
+                if found != system_files {
+                    system_files = found;
+                    target.reread_system_files(&inner.sources);
+                    inner.ask_dns_again();
+                }
+            }
+        }
+        let Some(inner) = inner.upgrade() else { return };
+        for query in inner.take_due() {
+            let target = Arc::clone(&target);
+            inner.lookups.fetch_add(1, Ordering::Relaxed);
+            asking.spawn(async move {
+                let answer = target.ask(&query).await;
+                (query, answer)
+            });
+        }
+    }
+}
+
+async fn sleep_until(due: Option<Instant>) {
+    match due {
+        Some(due) => tokio::time::sleep_until(due.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+impl Inner {
+    /// Changes what is known, and wakes whoever waits for that. `_standings` proves that one thread does so at a time:
+    /// otherwise one of two answers that come together would be lost.
+    fn edit_table(&self, _standings: &MutexGuard<'_, LookupStates>, edit: impl FnOnce(&mut Table)) {
+        let before = self.table.load_full();
+        let mut table = Table::clone(&before);
+        edit(&mut table);
+        if table != *before {
+            self.table.store(Arc::new(table));
+            self.changed.send_modify(|changes| *changes += 1);
+        }
+    }
+
+    /// Has everything asked of DNS again that was asked before.
+    fn ask_dns_again(&self) {
+        let now = clock::now();
+        let mut standings = self.standings.lock();
+        for (_, state) in standings.iter_mut().filter(|(query, _)| query.is_for_dns()) {
+            match &mut state.due {
+                Some(due) => *due = now,
+                None => state.ask_again = true,
+            }
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        let standings = self.standings.lock();
+        standings.values().filter_map(|standing| standing.due).min()
+    }
+
+    fn want(&self, queries: &BTreeSet<Query>) {
+        {
+            let mut standings = self.standings.lock();
+            standings.retain(|query, _| queries.contains(query));
+            self.edit_table(&standings, |table| table.keep(queries));
+        }
+        let is_wanted = |name: &str| queries.contains(&Query::Members(Source::Cluster(name.to_owned())));
+        self.clusters.keep(is_wanted);
+        let _all = self.add(queries.iter().cloned().collect());
+    }
+
+    /// Those that are new are asked at once; which of them have yet to be heard of.
+    fn add(&self, queries: Vec<Query>) -> BTreeSet<Query> {
+        let mut standings = self.standings.lock();
+        let table = self.table.load();
+        queries
+            .into_iter()
+            .filter(|query| {
+                let standing = standings.entry(query.clone()).or_insert_with(|| LookupState {
+                    due: Some(clock::now()),
+                    ..LookupState::default()
+                });
+                standing.failures == 0 && !table.knows(query)
+            })
+            .collect()
+    }
+
+    fn take_due(&self) -> Vec<Query> {
+        let now = clock::now();
+        let mut standings = self.standings.lock();
+        let due = standings
+            .iter_mut()
+            .filter(|(_, standing)| standing.due.is_some_and(|due| due <= now));
+        due.map(|(query, standing)| {
+            standing.due = None;
+            query.clone()
+        })
+        .collect()
+    }
+
+    /// Takes note of an answer. What is known stays known when none comes.
+    fn record_answer(&self, query: &Query, answer: Result<(Answer, Instant), String>) {
+        let mut standings = self.standings.lock();
+        let Some(standing) = standings.get_mut(query) else {
+            return;
+        };
+        let now = clock::now();
+        let ask_again = std::mem::take(&mut standing.ask_again);
+        match answer {
+            Ok((found, until)) => {
+                let ttl = until.saturating_duration_since(now).clamp(TTL_MIN, TTL_MAX);
+                standing.due = Some(if ask_again { now } else { now + ttl });
+                standing.failures = 0;
+                standing.last_error = None;
+                let known = self.table.load_full();
+                let is_known = known.knows(query);
+                let is_news = match &found {
+                    Answer::Addresses(_) => known.get(query) != Some(&found),
+                    Answer::Members(members) => {
+                        let heard = standing.heard.as_ref();
+                        heard.is_none_or(|(heard, _)| heard != members)
+                    }
+                };
+                if is_known && !is_news {
+                    return;
+                }
+                if let Answer::Members(members) = &found {
+                    standing.heard = Some((members.clone(), now));
+                }
+                let told = found.describe().join(" ");
+                info!(name = query.name(), kind = query.kind(), told, "name resolved");
+                // Which servers there are has to settle, once some are known.
+                if !is_known || matches!(found, Answer::Addresses(_)) {
+                    self.edit_table(&standings, |table| {
+                        table.learn(query.clone(), found);
+                    });
+                }
+            }
+            Err(why) => {
+                self.failures.fetch_add(1, Ordering::Relaxed);
+                let pause = RETRY_MIN * 2u32.saturating_pow(standing.failures.min(8));
+                standing.due = Some(if ask_again {
+                    now
+                } else {
+                    now + pause.min(RETRY_MAX)
+                });
+                standing.failures = standing.failures.saturating_add(1);
+                if standing.last_error.is_none() {
+                    warn!(
+                        name = query.name(),
+                        kind = query.kind(),
+                        why,
+                        "cannot resolve a name: keeping its last known addresses"
+                    );
+                }
+                standing.last_error = Some(why);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use servers::clock;
+    use servers::server::Source;
+
+    use super::{Answer, DiscoveredServer, Query, Resolver, Sources};
+
+    #[test]
+    fn answers_that_come_together_are_all_kept() {
+        const SOURCES: usize = 4;
+        for round in 0..300 {
+            let resolver = Resolver::new(Sources::default());
+            let query = |number: usize| Query::Members(Source::Service(format!("_mc._tcp.{number}")));
+            resolver.0.add((0..SOURCES).map(query).collect());
+            let together = Barrier::new(SOURCES);
+            std::thread::scope(|threads| {
+                for number in 0..SOURCES {
+                    let (resolver, together) = (&resolver, &together);
+                    threads.spawn(move || {
+                        let members =
+                            Answer::members([DiscoveredServer::at(format!("cache-{number}:11211"))]);
+                        together.wait();
+                        // One comes from the cluster, the others from DNS.
+                        match query(number) {
+                            Query::Members(source) if number == 0 => {
+                                let held = DiscoveredServer::at("cache-0:11211".to_owned());
+                                resolver.hold(source, std::iter::once(held));
+                            }
+                            query => resolver.0.record_answer(&query, Ok((members, clock::now()))),
+                        }
+                    });
+                }
+            });
+            let table = resolver.table();
+            let known = (0..SOURCES).filter(|number| table.knows(&query(*number))).count();
+            assert_eq!(known, SOURCES, "round {round}");
+        }
+    }
+
+    #[test]
+    fn names_are_asked_for_again_when_the_systems_files_change() {
+        let resolver = Resolver::new(Sources::default());
+        let host = Query::Host("cache-1".to_owned());
+        let asked_now = || resolver.0.take_due().len();
+        resolver.0.add(vec![host.clone()]);
+        assert_eq!(asked_now(), 1, "it is new");
+        let found = || {
+            Ok((
+                Answer::addresses([[127, 0, 0, 1].into()]),
+                clock::now() + super::TTL_MAX,
+            ))
+        };
+        resolver.0.record_answer(&host, found());
+        assert_eq!(asked_now(), 0, "the answer is still good");
+        resolver.0.ask_dns_again();
+        assert_eq!(asked_now(), 1, "the files have changed");
+        resolver.0.ask_dns_again();
+        resolver.0.record_answer(&host, found());
+        assert_eq!(asked_now(), 1, "they have changed while it was asked");
+    }
+}

@@ -1,0 +1,167 @@
+//! Servers that announce themselves by gossip: the router is a member of each cluster that it takes servers from.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossip::{GossipConfig, GossipPeer, Membership, Role, Standing, join};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::round_trips::RoundTrips;
+use super::table::{Answer, DiscoveredServer};
+
+/// How long a list has to be the same before it is the first one: members are heard of one after the other.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// How this router takes part in gossip.
+#[derive(Debug, Clone, Default)]
+pub struct Gossip {
+    /// Members to ask first: `--gossip-seed`.
+    pub seeds: Vec<String>,
+    /// The secret of `--cluster-key`; empty without.
+    pub key: Vec<u8>,
+    /// The port that the router's clients use.
+    pub port: u16,
+    /// Where the estimates go.
+    pub round_trips: RoundTrips,
+}
+
+struct Joined {
+    membership: Membership,
+    /// What was answered last.
+    told: Option<Answer>,
+}
+
+/// The clusters that this router is a member of, by name.
+pub struct Clusters {
+    gossip: Gossip,
+    joined: Mutex<BTreeMap<String, Joined>>,
+}
+
+impl Clusters {
+    pub(super) fn new(gossip: Gossip) -> Self {
+        let joined = Mutex::default();
+        Self { gossip, joined }
+    }
+
+    /// The servers of a cluster, which is joined for it; once they are known, as soon as they change.
+    pub(super) async fn members(&self, cluster: &str) -> Result<Answer, String> {
+        if self.gossip.seeds.is_empty() {
+            return Err("gossip+NAME needs --gossip-seed HOST:PORT, with the address of a member".to_owned());
+        }
+        let (mut changes, told) = {
+            let mut joined = self.joined.lock();
+            let joined = joined
+                .entry(cluster.to_owned())
+                .or_insert_with(|| self.join(cluster));
+            (joined.membership.changes(), joined.told.clone())
+        };
+        let ended = |_| format!("the cluster {cluster:?} is no longer asked for");
+        let found = loop {
+            let is_news = |members: &Arc<Vec<GossipPeer>>| {
+                let found = servers(members);
+                !found.is_empty() && told.as_ref() != Some(&found)
+            };
+            let found = servers(&changes.wait_for(is_news).await.map_err(ended)?);
+            if told.is_some() {
+                break found;
+            }
+            tokio::time::sleep(QUIET).await;
+            if servers(&changes.borrow()) == found {
+                break found;
+            }
+        };
+        if let Some(joined) = self.joined.lock().get_mut(cluster) {
+            joined.told = Some(found.clone());
+        }
+        Ok(found)
+    }
+
+    fn join(&self, cluster: &str) -> Joined {
+        let Gossip {
+            seeds,
+            key,
+            port,
+            round_trips,
+        } = self.gossip.clone();
+        let cluster = cluster.to_owned();
+        let (membership, part) = join(GossipConfig {
+            cluster,
+            key,
+            seeds,
+            role: Role::Router(port),
+        });
+        // It ends when nobody holds the membership.
+        tokio::spawn(part);
+        tokio::spawn(estimate(membership.changes(), round_trips));
+        Joined {
+            membership,
+            told: None,
+        }
+    }
+
+    /// Leaves all but these.
+    pub(super) fn keep(&self, wanted: impl Fn(&str) -> bool) {
+        self.joined.lock().retain(|cluster, _| wanted(cluster));
+    }
+
+    /// Every cluster as this router sees it.
+    pub fn seen(&self) -> Vec<(String, Membership)> {
+        let joined = self.joined.lock();
+        joined
+            .iter()
+            .map(|(cluster, joined)| (cluster.clone(), joined.membership.clone()))
+            .collect()
+    }
+}
+
+/// Takes note of how far away members are, as long as there are any.
+async fn estimate(mut changes: watch::Receiver<Arc<Vec<GossipPeer>>>, round_trips: RoundTrips) {
+    while changes.changed().await.is_ok() {
+        let members = changes.borrow_and_update().clone();
+        let told = members.iter();
+        let told = told.filter_map(|member| Some((member.server?.to_string(), member.round_trip)));
+        round_trips.learn(told);
+    }
+}
+
+/// The servers among the members. One that is suspected is there until it is gone.
+fn servers(members: &[GossipPeer]) -> Answer {
+    let there = members.iter().filter(|member| member.standing != Standing::Gone);
+    Answer::members(there.filter_map(|member| {
+        Some(DiscoveredServer {
+            is_leaving: member.standing == Standing::Leaving,
+            ..DiscoveredServer::at(member.server?.to_string())
+        })
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use gossip::{GossipPeer, Standing};
+
+    use super::servers;
+
+    #[test]
+    fn a_suspicion_takes_no_server_away() {
+        let member = |port: u16, standing| GossipPeer {
+            address: ([10, 0, 0, 1], port + 10_000).into(),
+            server: (port != 0).then(|| ([10, 0, 0, 1], port).into()),
+            standing,
+            since: Duration::ZERO,
+            told_by: None,
+            round_trip: None,
+        };
+        let members = [
+            (1, Standing::Alive),
+            (2, Standing::Suspected),
+            (3, Standing::Gone),
+            (0, Standing::Alive),
+        ];
+        let found = servers(&members.map(|(port, standing)| member(port, standing)));
+        assert_eq!(found.describe(), ["10.0.0.1:1", "10.0.0.1:2"]);
+    }
+}

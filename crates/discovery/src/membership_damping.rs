@@ -1,0 +1,153 @@
+//! Which of the servers that a source names are used. Lists that are discovered are wrong now and then: half a rollout, one odd
+//! answer, an agent that lost its neighbours. A warm server that is taken for gone costs all that it has. So:
+//!
+//! - a list counts when it has been the same for a while;
+//! - a server that it lacks stays as long as it answers, unless it is about to end;
+//! - one that does not answer keeps its place for some time, and whoever comes under its name has it at once.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::table::{Answer, DiscoveredServer};
+
+/// How long a list has to be the same before it counts.
+pub(crate) const SETTLE: Duration = Duration::from_secs(10);
+
+/// How a server that is in use does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    Answers,
+    Silent,
+    /// Somebody has it leave.
+    Leaves,
+}
+
+/// What is known of the members of one source beside their list.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MembershipDamping {
+    /// Since when those do not answer that do not.
+    silent: BTreeMap<String, Instant>,
+}
+
+impl MembershipDamping {
+    /// The members to be used, now that `used` are and `found` has been the list since `since`.
+    pub(crate) fn next(
+        &mut self,
+        used: &[DiscoveredServer],
+        (found, since): (&[DiscoveredServer], Instant),
+        standing: impl Fn(&DiscoveredServer) -> Standing,
+        replace_after: Duration,
+        now: Instant,
+    ) -> Answer {
+        let standings: BTreeMap<&str, Standing> = used
+            .iter()
+            .map(|member| (member.name.as_str(), standing(member)))
+            .collect();
+        let is_silent = |name: &str| standings.get(name) == Some(&Standing::Silent);
+        self.silent.retain(|name, _| is_silent(name));
+        for name in standings.keys().filter(|name| is_silent(name)) {
+            self.silent.entry((*name).to_owned()).or_insert(now);
+        }
+        let leaves = |member: &DiscoveredServer| member.is_leaving || standing(member) == Standing::Leaves;
+        if now < since + SETTLE {
+            return Answer::members(used.iter().filter(|member| !leaves(member)).cloned());
+        }
+        let is_named = |member: &DiscoveredServer| found.iter().any(|other| other.name == member.name);
+        let stays = |member: &&DiscoveredServer| match standings[member.name.as_str()] {
+            Standing::Answers => true,
+            Standing::Silent => now < self.silent[&member.name] + replace_after,
+            Standing::Leaves => false,
+        };
+        let kept = used.iter().filter(|member| !is_named(member)).filter(stays);
+        let joined = found.iter().filter(|member| !leaves(member));
+        Answer::members(joined.chain(kept).cloned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use servers::clock;
+
+    use super::{MembershipDamping, SETTLE, Standing};
+    use crate::table::DiscoveredServer;
+
+    const REPLACE_AFTER: Duration = Duration::from_secs(600);
+
+    /// `name` or `name@address`; `-` behind it: it is about to end.
+    fn members(list: &str) -> Vec<DiscoveredServer> {
+        let member = |text: &str| {
+            let (text, is_leaving) = match text.strip_suffix('-') {
+                Some(text) => (text, true),
+                None => (text, false),
+            };
+            let (name, address) = text.split_once('@').unwrap_or((text, text));
+            DiscoveredServer {
+                name: name.to_owned(),
+                address: address.to_owned(),
+                weight: None,
+                is_leaving,
+            }
+        };
+        list.split_whitespace().map(member).collect()
+    }
+
+    /// What becomes of `used` when `found` has been the list for `age`; those in `silent` do not answer, and have not done
+    /// so for `quiet`; those in `leaving` were told to go.
+    fn check(
+        used: &str,
+        found: &str,
+        age: Duration,
+        (silent, quiet): (&str, Duration),
+        leaving: &str,
+    ) -> String {
+        let standing = |member: &DiscoveredServer| match member.name.as_str() {
+            name if silent.contains(name) => Standing::Silent,
+            name if leaving.contains(name) => Standing::Leaves,
+            _ => Standing::Answers,
+        };
+        let mut settling = MembershipDamping::default();
+        let (used, found) = (members(used), members(found));
+        let began = clock::now();
+        let mut at = |now| settling.next(&used, (&found, now - age), standing, REPLACE_AFTER, now);
+        at(began);
+        at(began + quiet).describe().join(" ")
+    }
+
+    #[test]
+    fn a_list_changes_little_by_itself() {
+        let (young, old) = (SETTLE / 2, SETTLE);
+        let all_answer = ("", Duration::ZERO);
+        assert_eq!(
+            check("a b", "a b c", young, all_answer, ""),
+            "a b",
+            "it may be odd"
+        );
+        assert_eq!(check("a b", "a b c", old, all_answer, ""), "a b c");
+        assert_eq!(check("a b c", "a", old, all_answer, ""), "a b c", "they answer");
+        assert_eq!(
+            check("a b c", "a b c-", old, all_answer, ""),
+            "a b",
+            "it says so itself"
+        );
+        assert_eq!(
+            check("a b c", "a b c", old, all_answer, "c"),
+            "a b",
+            "somebody says so"
+        );
+        assert_eq!(
+            check("a b c", "a b c", old, ("c", REPLACE_AFTER), ""),
+            "a b c",
+            "it is named"
+        );
+    }
+
+    #[test]
+    fn a_silent_server_keeps_its_place_for_a_while_and_its_successor_has_it_at_once() {
+        let silent = ("b", REPLACE_AFTER / 2);
+        assert_eq!(check("a b", "a", SETTLE, silent, ""), "a b");
+        assert_eq!(check("a b", "a b@new", SETTLE, silent, ""), "a new");
+        assert_eq!(check("a b", "a", SETTLE, ("b", REPLACE_AFTER), ""), "a");
+    }
+}

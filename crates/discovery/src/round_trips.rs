@@ -1,0 +1,67 @@
+//! How far away servers are, as gossip estimates it: told beside the workers, looked at by them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// The time that a packet takes to one server and back.
+#[derive(Debug, Clone, Default)]
+pub struct RoundTrip(Arc<AtomicU32>);
+
+impl RoundTrip {
+    /// In microseconds; none while nobody knows.
+    pub fn micros(&self) -> Option<u32> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|micros| *micros != 0)
+    }
+
+    fn set(&self, time: Option<Duration>) {
+        let micros = time.map_or(0, |time| {
+            u32::try_from(time.as_micros()).unwrap_or(u32::MAX).max(1)
+        });
+        self.0.store(micros, Ordering::Relaxed);
+    }
+}
+
+/// Those of the servers that somebody asks for, by address.
+#[derive(Debug, Clone, Default)]
+pub struct RoundTrips(Arc<Mutex<BTreeMap<String, RoundTrip>>>);
+
+impl RoundTrips {
+    /// That of the server at `address`, kept up to date.
+    pub fn to(&self, address: &str) -> RoundTrip {
+        self.0.lock().entry(address.to_owned()).or_default().clone()
+    }
+
+    /// Takes note of estimates, and forgets what nobody looks at.
+    pub fn learn(&self, told: impl Iterator<Item = (String, Option<Duration>)>) {
+        let mut known = self.0.lock();
+        known.retain(|_, round_trip| Arc::strong_count(&round_trip.0) > 1);
+        for (address, time) in told {
+            if let Some(round_trip) = known.get(&address) {
+                round_trip.set(time);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::RoundTrips;
+
+    #[test]
+    fn whoever_asked_hears_of_it_and_others_are_forgotten() {
+        let known = RoundTrips::default();
+        let near = known.to("a:1");
+        drop(known.to("b:1"));
+        assert_eq!(near.micros(), None);
+        let told = |address: &str, micros| (address.to_owned(), Some(Duration::from_micros(micros)));
+        known.learn([told("a:1", 300), told("b:1", 500), told("c:1", 700)].into_iter());
+        assert_eq!(near.micros(), Some(300));
+        assert_eq!(known.0.lock().len(), 1);
+    }
+}

@@ -1,0 +1,27 @@
+//! Cache servers as a proxy sees them: addresses, TLS, health, plain connections and key lists.
+//!
+//! The router's workers keep their own connections for clients' requests. This crate has what the rest of the
+//! router needs to name a server, to decide whether it is up, and to talk to it beside that traffic.
+//!
+//! ```
+//! use servers::server::NamedAddress;
+//!
+//! let server = NamedAddress::read("n1=cache.local:11211")?;
+//! assert_eq!(server.name, "n1");
+//! assert_eq!(server.address.host(), "cache.local");
+//! # Ok::<(), String>(())
+//! ```
+
+pub mod clock;
+pub mod run_all;
+pub mod stream;
+pub mod tls;
+
+pub mod health;
+pub mod server;
+
+pub mod limited;
+pub mod plain;
+
+pub mod key_list;
+pub mod proxy;

@@ -1,0 +1,26 @@
+//! Waits for several things at the same time, on a thread without a runtime.
+
+use std::io;
+
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::task::JoinSet;
+
+/// What all of `work` comes to, done at the same time while this thread waits.
+pub fn run_all<T: 'static>(
+    work: impl Iterator<Item = impl Future<Output = T> + 'static>,
+) -> io::Result<Vec<T>> {
+    let mut work = work.peekable();
+    if work.peek().is_none() {
+        return Ok(Vec::new());
+    }
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default())?;
+    Ok(runtime.block_on(async {
+        let mut tasks = JoinSet::new();
+        for task in work {
+            tasks.spawn_local(task);
+        }
+        tasks.join_all().await
+    }))
+}

@@ -1,0 +1,165 @@
+//! Certificates and keys from their files, and what sessions are made with from these.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use certificates::{Authorities, Identity, KeyFormat, Presence, anybody, provider};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::{ClientConfig, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::TlsError;
+
+/// The files by which servers are known and we to them; each is the command line's, or a pool's own.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct ServerFiles {
+    /// Who vouches for them.
+    pub ca: Option<PathBuf>,
+    /// Our certificate chain, shown to those that ask for one.
+    pub cert: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+}
+
+impl ServerFiles {
+    fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.ca, &self.cert, &self.key].into_iter().flatten()
+    }
+}
+
+/// What the command line says of TLS with clients.
+#[derive(Debug, Clone, Default)]
+pub struct ClientFiles {
+    /// Whether the router accepts TLS from clients.
+    pub is_enabled: bool,
+    /// The certificate chain that clients see.
+    pub cert: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    /// CA certificates used to verify clients. Without them, clients need no certificate.
+    pub ca: Option<PathBuf>,
+}
+
+/// Towards servers.
+#[derive(Clone)]
+pub(super) struct UpstreamTls {
+    /// That have to prove who they are; none if nobody is named who could vouch for them.
+    pub(super) verified: Option<TlsConnector>,
+    /// The same, but their certificates may contain any name.
+    pub(super) signed: Option<TlsConnector>,
+    /// That do not have to.
+    pub(super) unverified: TlsConnector,
+    /// When the certificate that we show them ends.
+    own_ends: Option<u64>,
+}
+
+impl UpstreamTls {
+    pub(super) fn of(files: &ServerFiles) -> Result<Self, TlsError> {
+        let own = identity(files.cert.as_deref(), files.key.as_deref())?;
+        let authorities = files.ca.as_deref().map(Authorities::load).transpose()?;
+        let by = |judge: Option<Arc<dyn ServerCertVerifier>>| {
+            judge.map(|judge| connector(judge, own.as_ref())).transpose()
+        };
+        Ok(Self {
+            verified: by(authorities.as_ref().map(Authorities::of_servers))?,
+            signed: by(authorities.as_ref().map(Authorities::of_servers_with_any_name))?,
+            unverified: connector(anybody(), own.as_ref())?,
+            own_ends: own.and_then(|own| own.ends),
+        })
+    }
+}
+
+/// What sessions are made with.
+#[derive(Clone, Default)]
+pub(super) struct SessionConfigs {
+    pub(super) towards: HashMap<ServerFiles, UpstreamTls>,
+    pub(super) acceptor: Option<TlsAcceptor>,
+    /// The certificate that clients are shown, and when it ends.
+    shown: Option<(PathBuf, u64)>,
+}
+
+impl SessionConfigs {
+    /// For these clients and all these ways to servers.
+    pub(super) fn of<'f>(
+        clients: &ClientFiles,
+        servers: impl IntoIterator<Item = &'f ServerFiles>,
+    ) -> Result<Self, TlsError> {
+        let towards = servers
+            .into_iter()
+            .map(|files| Ok((files.clone(), UpstreamTls::of(files)?)));
+        let mut made = Self {
+            towards: towards.collect::<Result<_, TlsError>>()?,
+            acceptor: None,
+            shown: None,
+        };
+        if clients.is_enabled {
+            let own = identity(clients.cert.as_deref(), clients.key.as_deref())?;
+            let own = own.ok_or(TlsError::NoIdentity)?;
+            made.shown = clients.cert.clone().zip(own.ends);
+            let builder = ServerConfig::builder_with_provider(Arc::new(provider()))
+                .with_safe_default_protocol_versions()?;
+            let builder = match &clients.ca {
+                None => builder.with_no_client_auth(),
+                Some(ca) => {
+                    builder.with_client_cert_verifier(Authorities::load(ca)?.of_clients(Presence::Required)?)
+                }
+            };
+            let config = builder.with_cert_resolver(own.shown);
+            made.acceptor = Some(TlsAcceptor::from(Arc::new(config)));
+        }
+        Ok(made)
+    }
+}
+
+impl SessionConfigs {
+    /// The certificates in use: to whom they are shown, their files, and when they end in seconds of Unix time.
+    pub(super) fn ends(&self) -> BTreeSet<(&'static str, PathBuf, u64)> {
+        let shown = self
+            .shown
+            .iter()
+            .map(|(file, end)| ("clients", file.clone(), *end));
+        let towards = self.towards.iter().filter_map(|(files, towards)| {
+            let (file, end) = files.cert.as_ref().zip(towards.own_ends)?;
+            Some(("servers", file.clone(), end))
+        });
+        shown.chain(towards).collect()
+    }
+}
+
+/// What the files hold now, to tell whether they have changed; `None` for one that cannot be read.
+pub(super) fn texts<'f>(
+    clients: &'f ClientFiles,
+    servers: impl IntoIterator<Item = &'f ServerFiles>,
+) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let of_clients = [&clients.cert, &clients.key, &clients.ca].into_iter().flatten();
+    let of_servers = servers.into_iter().flat_map(ServerFiles::paths);
+    let all = of_clients.chain(of_servers).cloned();
+    all.map(|path| {
+        let text = std::fs::read(&path).ok();
+        (path, text)
+    })
+    .collect()
+}
+
+/// Judges servers, and shows our certificate to those that ask for one.
+fn connector(
+    judge: Arc<dyn ServerCertVerifier>,
+    own: Option<&Identity>,
+) -> Result<TlsConnector, rustls::Error> {
+    let config = ClientConfig::builder_with_provider(Arc::new(provider()))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(judge);
+    let config = match own {
+        Some(own) => config.with_client_cert_resolver(Arc::clone(&own.shown) as _),
+        None => config.with_no_client_auth(),
+    };
+    Ok(TlsConnector::from(Arc::new(config)))
+}
+
+fn identity(chain: Option<&Path>, key: Option<&Path>) -> Result<Option<Identity>, TlsError> {
+    match (chain, key) {
+        (None, None) => Ok(None),
+        (Some(chain), Some(key)) => Ok(Some(Identity::load(chain, key, KeyFormat::Pem)?)),
+        _ => Err(TlsError::HalfAnIdentity),
+    }
+}

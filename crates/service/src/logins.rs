@@ -1,0 +1,30 @@
+//! Keeps the logins of URLs out of messages.
+
+/// Where the value of a setting such as `password=` begins.
+pub fn password_setting(text: &str) -> Option<usize> {
+    let text = text.to_ascii_lowercase();
+    let names = ["password=", "password:", "passwd=", "pass=", "pwd="];
+    names
+        .iter()
+        .filter_map(|name| Some(text.find(name)? + name.len()))
+        .min()
+}
+
+/// Replaces all that may be a login with `***`. The text need not be a valid URL.
+pub fn without_login(text: &str) -> String {
+    let setting = password_setting(text);
+    let Some(at) = text.rfind('@') else {
+        return setting.map_or_else(|| text.to_owned(), |value| format!("{}***", &text[..value]));
+    };
+    let after_scheme = text.find(':').filter(|colon| text[*colon..].starts_with("://"));
+    let after_flag = text.find(['=', ' ']).filter(|_| text.starts_with("--"));
+    let start = after_scheme
+        .map(|colon| colon + 3)
+        .or(after_flag.map(|sign| sign + 1));
+    let start = start.filter(|start| *start <= at).unwrap_or(0);
+    match setting {
+        Some(value) if value <= at => format!("{}***@", &text[..start.min(value)]),
+        Some(value) => format!("{}***{}***", &text[..start], &text[at..value]),
+        None => format!("{}***{}", &text[..start], &text[at..]),
+    }
+}
