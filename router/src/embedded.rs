@@ -16,9 +16,10 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::args::{Options, log};
 use crate::database::{Database, sample};
 use crate::net::inherited;
-use crate::route::config::{Config, PoolView};
-use crate::running::{Running, Signals};
+use crate::route::pool::checked::PoolView;
+use crate::route::tree::Config;
 use crate::startup;
+use crate::startup::running::{Running, Signals};
 
 /// A running router. Dropping it stops it; [`Handle::shutdown`] lets it answer what it was asked first.
 pub struct Handle {
@@ -135,7 +136,7 @@ fn tell(options: &Options) -> Option<Result<String, String>> {
     let configuration =
         |options: &Options| startup::configuration(options).map_err(|error| error.to_string());
     if options.schema {
-        return Some(Ok(crate::schema::schema()));
+        return Some(Ok(crate::tools::schema::schema()));
     }
     if let Some([old, new]) = options.diff.as_deref() {
         let read = |path: &std::path::PathBuf| {
@@ -147,15 +148,15 @@ fn tell(options: &Options) -> Option<Result<String, String>> {
                 ..options.clone()
             })
         };
-        return Some(read(old).and_then(|old| Ok(crate::config_diff::compare(&old, &read(new)?))));
+        return Some(read(old).and_then(|old| Ok(crate::tools::config_diff::compare(&old, &read(new)?))));
     }
     if let Some([op, key]) = options.explain.as_deref() {
         return Some(
-            configuration(options).and_then(|config| crate::route::explain::explain(&config, op, key)),
+            configuration(options).and_then(|config| crate::route::tree::explain::explain(&config, op, key)),
         );
     }
     if let Some([client, key]) = options.like.as_deref() {
-        return Some(crate::verify_placement::like(options, client, key));
+        return Some(crate::tools::verify_placement::like(options, client, key));
     }
     if let Some([file, pool @ ..]) = options.convert.as_deref() {
         let converted = twemproxy::convert_file(file, pool.first().map(String::as_str));

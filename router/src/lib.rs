@@ -1,35 +1,23 @@
-//! A memcached proxy: what mcrouter does, faster, and with errors one can read.
+//! A memcached proxy that does mcrouter's job. Other programs start it through [`embedded`].
 //!
-//! One door for others: [`embedded`]. Inside, a request's way is `worker::sessions` (decode, in place) → `route` (where to) →
-//! `upstream` (into the server's buffer), and its reply's way is back; `worker` is the loop that carries both. All of
-//! them speak of requests and replies in the words of `wire`. A paragraph of modules names only those of earlier ones.
+//! `worker::sessions` parses a request in place, `route` chooses its server, and `upstream` appends it to that
+//! server's buffer. The reply takes the same way back. `wire` has the types of requests and replies.
+//!
+//! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.
 
-mod arena;
-mod hot_keys;
-
+mod args;
 mod net;
-
-mod takeover;
-
 mod wire;
 
 mod counters;
 
-mod upstream;
-
-mod args;
-
 mod database;
+mod upstream;
 
 mod route;
 
-mod config_diff;
-mod config_history;
-mod schema;
-
 mod server_lists;
 
-mod copy_keys;
 mod old_values;
 
 mod settings;
@@ -42,13 +30,10 @@ mod worker;
 mod control;
 
 mod admin;
-mod running;
-
-mod background;
 
 mod startup;
 
-mod verify_placement;
+mod tools;
 
 pub mod embedded;
 

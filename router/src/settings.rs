@@ -27,13 +27,13 @@ use crate::counters::Registry;
 use crate::database::Database;
 use crate::net::timer::TimerThread;
 use crate::old_values::OldValues;
-use crate::route::big_value::sizes::{BigValues, THRESHOLD_MIN};
-use crate::route::config::Config;
+use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
-use crate::route::failover::gutter_writes::GutterWrites;
-use crate::route::lease::guard::Guards;
-use crate::route::transition::MovingCounters;
+use crate::route::engine::gutter_writes::GutterWrites;
+use crate::route::pool::transition::MovingCounters;
+use crate::route::state::miss_guard::Guards;
+use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::upstream::connection;
 

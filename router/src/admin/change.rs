@@ -16,7 +16,7 @@ use super::body::Posted;
 use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, blocking, describe};
 use crate::control::{ChangeError, KeyMigration, Order};
 use crate::old_values::Safety;
-use crate::route::config::ServerList;
+use crate::route::config::definition::ServerList;
 
 /// How long whoever changes servers waits for an answer; one that has to wait for another change comes into force later.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(8);

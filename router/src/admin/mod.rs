@@ -26,7 +26,7 @@ use service::exposition::Exposition;
 use crate::control::ControlPlane;
 use crate::counters::ServerCounters;
 use crate::metrics;
-use crate::route::config::PoolView;
+use crate::route::pool::checked::PoolView;
 use crate::settings::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;

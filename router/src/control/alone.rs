@@ -16,7 +16,7 @@ use tracing::warn;
 use super::change::Change;
 use super::plan::{Plan, Situation, Step};
 use super::{ApplyError, ControlPlane, END_LOOK, Order, SwitchMode};
-use crate::route::config::Config;
+use crate::route::tree::Config;
 
 /// When a change of servers is tried again that was withdrawn because requests under way do not end.
 const FENCE_REST: Duration = Duration::from_secs(1);

@@ -10,10 +10,12 @@ use coordination::records::Want;
 use servers::clock;
 use tracing::info;
 
-use super::{ChangeError, ControlPlane, SwitchMode};
-use crate::copy_keys::{self, Copied, Copying};
-use crate::route::config::{Config, Definition, PoolView};
-use crate::route::transition::{Moving, MovingCounters, Transitions};
+use super::copy_keys::{Copied, Copying};
+use super::{ChangeError, ControlPlane, SwitchMode, copy_keys};
+use crate::route::config::definition::Definition;
+use crate::route::pool::checked::PoolView;
+use crate::route::pool::transition::{Moving, MovingCounters, Transitions};
+use crate::route::tree::Config;
 
 /// A pool whose servers change.
 pub(crate) struct PoolChange {

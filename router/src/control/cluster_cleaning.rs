@@ -11,8 +11,8 @@ use super::ControlPlane;
 use super::participant::is_everything_old;
 use super::plan::{Cleaning, Items};
 use crate::old_values::{Belongings, Deletion, Pace};
-use crate::route::config::Config;
-use crate::route::hash::ring::KeyRing;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::tree::Config;
 
 impl ControlPlane {
     /// Has the servers of a pool forget what may have become old while this router went by the ring `was`, and the others by

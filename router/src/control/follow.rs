@@ -18,8 +18,10 @@ use tracing::warn;
 use super::change::{Change, PoolChange, hash, servers};
 use super::{ChangeError, ControlPlane, Order, SwitchMode};
 use crate::old_values::Safety;
-use crate::route::config::{Config, Definition, PoolView, ServerList};
-use crate::route::transition::Moving;
+use crate::route::config::definition::{Definition, ServerList};
+use crate::route::pool::checked::PoolView;
+use crate::route::pool::transition::Moving;
+use crate::route::tree::Config;
 
 /// How often it is looked whether something is over.
 const LOOK: Duration = Duration::from_millis(2);

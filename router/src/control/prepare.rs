@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::{ApplyError, ChangeError, ControlPlane};
 use crate::old_values::{Renames, Safety};
-use crate::route::config::Config;
+use crate::route::tree::Config;
 use crate::upstream::connection::AdminState;
 
 impl ControlPlane {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use crate::route::config::Config;
+use crate::route::tree::Config;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use crate::worker::{Control, WorkerHandle, config_barrier};

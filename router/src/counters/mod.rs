@@ -1,10 +1,13 @@
 //! What is counted. Each worker counts in its own [`WorkerCounters`] and, per server, [`ServerCounters`]; they
 //! are summed when somebody asks (`stats`, /metrics). A worker's numbers are declared with the names by which they are told.
 
+pub(crate) mod hot_keys;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hot_keys::{HotKey, HotKeys, TopKeys};
 use invalidation::pending_deletes::replayer::WriteTroubles;
 use parking_lot::Mutex;
 use servers::health::ServerState;
@@ -13,7 +16,6 @@ use servers::server::Server;
 use service::counter::Counter;
 use service::histogram::Histogram;
 
-use crate::hot_keys::{self, HotKey, HotKeys, TopKeys};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
@@ -405,7 +407,7 @@ impl WriteTroubles for Registry {
 #[cfg(test)]
 mod tests {
     use super::Registry;
-    use crate::hot_keys::HotKeys;
+    use super::hot_keys::HotKeys;
 
     #[test]
     fn a_reset_counts_from_zero_and_leaves_the_sums() {

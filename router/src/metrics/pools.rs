@@ -8,7 +8,7 @@ use super::Destinations;
 use super::by::By;
 use super::latency::histogram;
 use crate::counters::ConnectionCounters;
-use crate::route::config::PoolView;
+use crate::route::pool::checked::PoolView;
 use crate::settings::Shared;
 use crate::stats;
 use crate::wire::reply::Kind;

@@ -23,9 +23,9 @@ use servers::server::Server;
 use servers::tls::Tls;
 use tracing::{info, warn};
 
-use crate::config_history::ConfigHistory;
-use crate::route::config::Config;
-use crate::route::hash::ring::KeyRing;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::tree::Config;
+use crate::server_lists::config_history::ConfigHistory;
 use crate::server_lists::other_routers;
 pub(crate) use delete::Pace;
 pub(crate) use own_keys::OwnKeys;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use servers::server::Address;
 
-use crate::route::config::Config;
+use crate::route::tree::Config;
 
 /// How the newer of two configurations writes the addresses that only the older one has.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -79,8 +79,8 @@ mod tests {
     use discovery::table::{Answer, Query, Table};
 
     use super::Renames;
-    use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
+    use crate::route::tree::Config;
 
     /// One pool of `servers`; the names in it stand for these addresses.
     fn config(servers: &str, names: &[(&str, [u8; 4])]) -> Config {

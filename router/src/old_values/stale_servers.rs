@@ -19,8 +19,8 @@ use servers::server::{Address, Server};
 
 use super::own_keys::OwnKeys;
 use super::renamed_servers::Renames;
-use crate::route::config::Config;
-use crate::route::hash::ring::KeyRing;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::tree::Config;
 use crate::server_lists::other_routers::is_record;
 
 /// So many rings are remembered of a server, until it is taken to have owned any key.
@@ -412,8 +412,8 @@ mod tests {
     use servers::server::Server;
 
     use super::{Ended, LEFT_MAX, Needs, StaleServers};
-    use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
+    use crate::route::tree::Config;
 
     /// `pool: servers` of each pool, hashed by rendezvous.
     fn config(pools: &str) -> Config {

@@ -1,6 +1,7 @@
 //! The servers that clients and other routers are told of: `config get cluster`, and whether the routers that share servers have
 //! the same list.
 
+pub(crate) mod config_history;
 pub(crate) mod other_routers;
 mod version;
 
@@ -9,14 +10,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config_history::{ConfigHistory, PublishedList};
 use parking_lot::Mutex;
 use servers::clock;
 use servers::run_all::run_all;
 use servers::tls::Tls;
 use tracing::warn;
 
-use crate::config_history::{ConfigHistory, PublishedList};
-use crate::route::config::Config;
+use crate::route::tree::Config;
 use other_routers::{Differences, Line};
 pub(crate) use version::VersionBy;
 

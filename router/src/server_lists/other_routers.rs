@@ -18,7 +18,8 @@ use servers::server::Server;
 use servers::tls::Tls;
 
 use super::version;
-use crate::route::config::{Config, PoolView};
+use crate::route::pool::checked::PoolView;
+use crate::route::tree::Config;
 
 /// The item's key. Nobody copies or cleans it.
 const KEY: &str = "hearth.routers";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cluster::transition::ResizeRecord;
 
-use crate::route::config::Config;
+use crate::route::tree::Config;
 
 /// Versions are seconds since the beginning of 2025, so that a router which remembers nothing begins above what it said
 /// before. They fit into 31 bits until 2093, which some clients need.

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use servers::clock;
 
+use super::running::{Running, Signals};
 use crate::args::Options;
-use crate::route::config::Config;
-use crate::route::step::{Route, RouteContext, Step, Tried};
-use crate::route::task::TaskContext;
-use crate::route::{Answer, Blueprint, Explanation, Handle};
-use crate::running::{Running, Signals};
+use crate::route::engine::step::{Route, RouteContext, Step, Tried};
+use crate::route::engine::task::TaskContext;
+use crate::route::engine::{Answer, Blueprint, Explanation, Handle};
+use crate::route::tree::Config;
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::{Control, config_barrier};
 

@@ -10,9 +10,10 @@ use tracing::error;
 
 use super::error::StartError;
 use crate::args::Options;
-use crate::config_history::ConfigHistory;
 use crate::route::config::check::ConfigError;
-use crate::route::config::{self, Config};
+use crate::route::tree as config;
+use crate::route::tree::Config;
+use crate::server_lists::config_history::ConfigHistory;
 use crate::settings::{ConfigStatus, Settings};
 
 /// What the configuration is read from, and what there is to watch.

@@ -1,9 +1,12 @@
 //! Putting a router together: sockets, workers, embedded nodes, the admin side.
 
+pub(crate) mod background;
 mod cluster;
 mod configuration;
 mod error;
+pub(crate) mod running;
 mod sockets;
+pub(crate) mod takeover;
 mod workers;
 
 use std::io;
@@ -13,6 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use background::Background;
 use invalidation::pending_deletes::replayer::ReplayContext;
 use invalidation::pending_deletes::replayers::{self, Replayers};
 use invalidation::pending_deletes::spool::SyncPolicy;
@@ -20,23 +24,21 @@ use invalidation::pending_deletes::spool::key_set::KeySet;
 use invalidation::pending_deletes::{BacklogConfig, Invalidations, Marks, writer};
 use login::Users;
 use parking_lot::Mutex;
+use running::{Running, Signals, Stop, Vital};
 use service::admin::{Access, Token};
 use tracing::info;
 
 use crate::args::{Coordinator, Options};
-use crate::background::Background;
-use crate::config_history::ConfigHistory;
 use crate::control::{Change, ConfigFile, ControlPlane};
 use crate::database::Database;
 use crate::net::timer::TimerThread;
 use crate::old_values::{OldValues, OwnKeys};
-use crate::route::config::Config;
 use crate::route::config::defaults::Defaults;
-use crate::route::failover::gutter_writes::GutterWrites;
-use crate::running::{Running, Signals, Stop, Vital};
+use crate::route::engine::gutter_writes::GutterWrites;
+use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
+use crate::server_lists::config_history::ConfigHistory;
 use crate::settings::{ChangeStatus, Settings, Shared};
-use crate::takeover;
 pub(crate) use error::StartError;
 
 /// Has servers forget what they should not have, by what this router used before. Gives back the change of servers in the middle

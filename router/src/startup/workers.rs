@@ -7,9 +7,9 @@ use std::thread::JoinHandle;
 use tokio::runtime::Builder;
 
 use super::error::StartError;
+use super::running::Vital;
 use crate::args::Options;
-use crate::route::config::Config;
-use crate::running::Vital;
+use crate::route::tree::Config;
 use crate::settings::Shared;
 use crate::worker::listener::Listeners;
 use crate::worker::{Worker, WorkerHandle};

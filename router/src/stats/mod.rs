@@ -11,7 +11,7 @@ use service::histogram::Totals;
 
 use crate::args::FlushPolicy;
 use crate::counters::{ConnectionCounters, ServerCounters, WORKER_COUNTERS, WorkerCounters};
-use crate::route::config::Config;
+use crate::route::tree::Config;
 use crate::settings::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;

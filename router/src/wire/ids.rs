@@ -1,6 +1,6 @@
 //! The names of what a worker has. Who holds a name can give it back to the worker, and needs to know nothing of the thing.
 
-use crate::arena::Id;
+use super::arena::Id;
 
 pub(crate) enum ClientTag {}
 pub(crate) enum MultigetTag {}

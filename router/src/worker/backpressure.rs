@@ -2,7 +2,7 @@
 
 use super::core::Core;
 use super::crowding::{SILENT_PART, UNSENT_MAX_BYTES};
-use crate::route::walk::TASKS_MAX;
+use crate::route::engine::walk::TASKS_MAX;
 use crate::wire::ids::ClientId;
 
 impl Core {

@@ -13,15 +13,15 @@ use super::acks::AckQueue;
 use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
-use crate::arena::Arena;
 use crate::net::ready::{Readiness, SocketWaker, Token};
-use crate::route::config::Config;
-use crate::route::task::{Mailbox, WorkerContext};
-use crate::route::walk::{self, RequestTable};
-use crate::route::{Builder, Handle};
+use crate::route::engine::task::{Mailbox, WorkerContext};
+use crate::route::engine::walk::{self, RequestTable};
+use crate::route::engine::{Builder, Handle};
+use crate::route::tree::Config;
 use crate::settings::{Settings, Shared};
 use crate::upstream::ServerConnection;
 use crate::upstream::connection::AdminState;
+use crate::wire::arena::Arena;
 use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::multiget_keys::Batch;
@@ -83,7 +83,7 @@ impl Core {
             sessions: Sessions::new(counters, &shared.invalidations, &ack_queue),
             calls: RequestTable::new(worker),
             servers: Arena::new(),
-            root: crate::route::null::handle(),
+            root: crate::route::pool::null::handle(),
             trees: RetiredRoutes::default(),
             config: Arc::clone(&config),
             settings: Arc::clone(&shared.settings),

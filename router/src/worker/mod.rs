@@ -34,7 +34,7 @@ use tracing::{error, info, warn};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::net::socket::Socket;
 use crate::net::timer::Timer;
-use crate::route::config::Config;
+use crate::route::tree::Config;
 use crate::settings::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;

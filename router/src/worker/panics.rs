@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use tracing::error;
 
 use super::core::Core;
-use crate::route::walk::RequestSink as _;
+use crate::route::engine::walk::RequestSink as _;
 use crate::wire::ids::{ClientId, MultigetId, ServerId};
 use crate::worker::sessions::multiget_send;
 

@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 
 use servers::clock::Micros;
 
-use crate::route::{Handle, Route};
+use crate::route::engine::{Handle, Route};
 
 #[derive(Default)]
 pub(super) struct RetiredRoutes {
@@ -42,7 +42,7 @@ mod tests {
     use std::rc::Rc;
 
     use super::{Micros, RetiredRoutes};
-    use crate::route::null;
+    use crate::route::pool::null;
 
     #[test]
     fn a_tree_is_left_when_nobody_waits_in_it_or_for_what_it_sent() {

@@ -21,7 +21,7 @@ use service::charts::{Page, dashboard};
 
 use super::Admin;
 use crate::counters::ConnectionCounters;
-use crate::route::config::PoolView;
+use crate::route::pool::checked::PoolView;
 use crate::settings::Shared;
 use crate::stats;
 use crate::wire::request::Op;

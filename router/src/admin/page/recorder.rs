@@ -22,7 +22,7 @@ use tracing::warn;
 use super::events::{Look, ServerLook, between};
 use super::forecast;
 use crate::counters::ConnectionCounters;
-use crate::route::config::Config;
+use crate::route::tree::Config;
 use crate::settings::Shared;
 use crate::stats;
 use crate::wire::request::Op;

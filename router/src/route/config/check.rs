@@ -10,30 +10,32 @@ use serde_json::{Map, Value};
 
 use super::defaults::Defaults;
 use super::definition::Definition;
-pub(crate) use super::pool::Pool;
 use super::read;
 pub(crate) use super::read::Children;
 use super::read::{Context, Part, Reader};
+pub(crate) use crate::route::pool::checked::Pool;
 pub(crate) use config_file::error::{ConfigError, REMARKS, unknown};
 use config_file::runtime_vars;
 use discovery::table::Query;
 use invalidation::pending_deletes::replayers::ReplicatedPool;
 
-use crate::route::hash::ring::KeyRing;
-use crate::route::hash::settings::HashSettings;
-use crate::route::{Blueprint, FOREIGN, HANDLES, children_of};
+use super::handle_table::HandleTable;
+use crate::route::engine::Blueprint;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::pool::hash::settings::HashSettings;
 
 /// Checks a configuration from the top: pools first, then the route, handle by handle.
 pub(crate) struct Checker<'v> {
-    pub(super) definition: &'v Definition,
+    pub(crate) definition: &'v Definition,
     /// That of the configuration.
     pub epoch: u64,
     /// Pools as they are written, for those that inherit from them.
-    pub(super) written_pools: Option<&'v Map<String, Value>>,
-    pub(super) defaults: &'v Defaults,
+    pub(crate) written_pools: Option<&'v Map<String, Value>>,
+    pub(crate) defaults: &'v Defaults,
+    handles: &'static HandleTable,
     /// Where it is: `.route.children[1]`.
-    pub(super) path: String,
-    pub(super) pools: BTreeMap<String, Pool>,
+    pub(crate) path: String,
+    pub(crate) pools: BTreeMap<String, Pool>,
     /// Handles with a name: checked once, when first referred to.
     named: BTreeMap<String, Blueprint>,
     /// Those that are defined, and where.
@@ -101,6 +103,7 @@ impl<'v> Checker<'v> {
     pub(crate) fn new(
         definition: &'v Definition,
         defaults: &'v Defaults,
+        handles: &'static HandleTable,
         epoch: u64,
     ) -> Result<Self, ConfigError> {
         let source = definition.written();
@@ -109,6 +112,7 @@ impl<'v> Checker<'v> {
             epoch,
             written_pools: source.get("pools").and_then(Value::as_object),
             defaults,
+            handles,
             path: String::new(),
             pools: BTreeMap::new(),
             named: BTreeMap::new(),
@@ -305,7 +309,7 @@ impl<'v> Checker<'v> {
     }
 
     /// Reads what is defined elsewhere.
-    pub(super) fn defined<T>(
+    pub(crate) fn defined<T>(
         &mut self,
         place: &str,
         read: impl FnOnce(&mut Self) -> Result<T, ConfigError>,
@@ -323,13 +327,13 @@ impl<'v> Checker<'v> {
     }
 
     fn handle(&mut self, kind: &str, settings: &Value) -> Result<Blueprint, ConfigError> {
-        if let Some(handle) = HANDLES.iter().find(|handle| handle.name == kind) {
+        if let Some(handle) = self.handles.kinds.iter().find(|handle| handle.name == kind) {
             return (handle.build)(settings, self);
         }
-        let why = match FOREIGN.iter().find(|(name, _)| *name == kind) {
+        let why = match self.handles.unsupported.iter().find(|(name, _)| *name == kind) {
             Some((_, why)) => format!("{kind} is not supported: {why}"),
             None => {
-                let names = HANDLES.iter().map(|handle| handle.name);
+                let names = self.handles.kinds.iter().map(|handle| handle.name);
                 let names: Vec<&str> = names.chain(self.definitions.keys().copied()).collect();
                 unknown("route handle", kind, &names)
             }
@@ -341,7 +345,7 @@ impl<'v> Checker<'v> {
     }
 
     /// The children of a handle: lists in lists are one list, a `Pool` is its servers, an empty string is nobody.
-    pub(super) fn children(&mut self, value: &Value) -> Result<Vec<Blueprint>, ConfigError> {
+    pub(crate) fn children(&mut self, value: &Value) -> Result<Vec<Blueprint>, ConfigError> {
         if let Some(pool) = self.listed_pool(value)? {
             return Ok(pool.blueprints());
         }
@@ -351,7 +355,7 @@ impl<'v> Checker<'v> {
                 Ok(lists.into_iter().flat_map(|children| children.0).collect())
             }
             Value::String(text) if text.is_empty() => Ok(Vec::new()),
-            _ => children_of(value, self),
+            _ => (self.handles.children_of)(value, self),
         }
     }
 

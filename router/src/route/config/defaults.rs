@@ -10,12 +10,12 @@ use servers::health::eject::Ejected;
 use servers::server::{FailureReply, SetErrors};
 use servers::tls::{ServerTls, Tls};
 
+use super::big_values::BigValues;
 use super::timeouts::LocalityTimeouts;
-use crate::route::big_value::sizes::BigValues;
-use crate::route::failover::lease::Leases;
-use crate::route::lease::guard::Guards;
-use crate::route::near_cache::store::NearCaches;
-use crate::route::transition::moving::Transitions;
+use crate::route::pool::transition::moving::Transitions;
+use crate::route::state::lease_pairing::Leases;
+use crate::route::state::miss_guard::Guards;
+use crate::route::state::near_caches::NearCaches;
 
 /// What settings fall back to.
 #[derive(Debug, Clone)]

@@ -55,12 +55,12 @@ impl From<Value> for Definition {
 
 impl Definition {
     /// The document, with the servers that it was written with.
-    pub(super) fn written(&self) -> &Value {
+    pub(crate) fn written(&self) -> &Value {
         &self.written
     }
 
     /// The settings that a pool has now, without those that it inherits.
-    pub(super) fn pool(&self, name: &str) -> Option<Map<String, Value>> {
+    pub(crate) fn pool(&self, name: &str) -> Option<Map<String, Value>> {
         let mut fields = self.written.get("pools")?.get(name)?.as_object()?.clone();
         if let Some(state) = self.pools.get(name) {
             state.put_into(&mut fields);
@@ -187,8 +187,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::{Definition, ServerList};
-    use crate::route::config::Config;
     use crate::route::config::defaults::Defaults;
+    use crate::route::tree::Config;
 
     fn definition(pool: &Value) -> Definition {
         let pools = json!({"A": pool, "heir": {"inherit": "A"}});

@@ -6,12 +6,13 @@ use cluster::HashKind;
 use config_file::error::ConfigError;
 
 use super::check::Checker;
-use super::pool::Pool;
-use crate::route::hash::bucket::Buckets;
-use crate::route::hash::placing::Placing;
-use crate::route::hash::ring::KeyRing;
-use crate::route::hash::settings::HashSettings;
-use crate::route::{Built, error, hash, null, transition};
+use crate::route::engine::Built;
+use crate::route::pool::checked::Pool;
+use crate::route::pool::hash::bucket::Buckets;
+use crate::route::pool::hash::placing::Placing;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::pool::hash::settings::HashSettings;
+use crate::route::pool::{error, hash, null, transition};
 
 impl Pool {
     /// Only the servers at `places`, and `settings` for these.

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use serde_json::Value;
 use servers::server::{FailureReply, SetErrors};
 
-use super::amounts::{Count, TimeOrOff, Timeout};
 use crate::args::CONNECTIONS_MAX;
-use crate::route::hash::settings::HashSettings;
-use crate::route::{Blueprint, FailureDomain};
+use crate::route::engine::{Blueprint, FailureDomain};
+use crate::route::pool::amounts::{Count, TimeOrOff, Timeout};
+use crate::route::pool::hash::settings::HashSettings;
 
 /// A named list of servers with their settings. With `inherit`, the pool uses the settings of another pool where it
 /// has none.

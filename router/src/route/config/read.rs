@@ -15,8 +15,8 @@ use serde::de::{
 use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::{Number, Value};
 
-use super::pool::Pool;
-use crate::route::Blueprint;
+use crate::route::engine::Blueprint;
+use crate::route::pool::checked::Pool;
 
 /// Settings that are more than data.
 #[derive(Debug, Clone, Copy)]
@@ -270,7 +270,7 @@ impl<'v, C: Context> SeqAccess<'v> for List<'_, 'v, C> {
 }
 
 /// How a key is told in a path.
-pub(super) fn step(name: &str) -> String {
+pub(crate) fn step(name: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     match name.bytes().all(is_plain) {
         true => format!(".{name}"),

@@ -9,14 +9,14 @@ use config_file::error::{ConfigError, unknown};
 use serde_json::{Map, Value};
 use servers::health::eject::Ejecting;
 
-use super::amounts::Timeout;
 use super::check::{Checker, HANDLE};
-use super::pool::Pool;
 use super::pool_settings::{Domain, PoolSettings};
 use super::read;
 use super::read_servers::{Listing, PoolDefaults, Servers};
-use crate::route::hash::settings::weights;
-use crate::route::{keep_prefix, server as server_route};
+use crate::route::pool::amounts::Timeout;
+use crate::route::pool::checked::Pool;
+use crate::route::pool::hash::settings::weights;
+use crate::route::pool::{keep_prefix, server as server_route};
 
 /// What is written of a pool.
 type Fields = Map<String, Value>;

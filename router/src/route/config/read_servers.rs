@@ -10,10 +10,10 @@ use serde_json::Value;
 use servers::server::{Address, FailureReply, Listed, Server, SetErrors, Source};
 use servers::tls::{ServerTls, Verification};
 
-use super::announced::SrvWeights;
 use super::check::Checker;
 use super::pool_settings::{SecurityMechanism, TlsSettings};
-use crate::route::Blueprint;
+use crate::route::engine::Blueprint;
+use crate::route::pool::announced::SrvWeights;
 
 /// What is the same for all servers of a pool.
 pub(super) struct PoolDefaults {

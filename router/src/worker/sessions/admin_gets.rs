@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use servers::clock;
 use servers::server::Server;
 
-use crate::route::Explanation;
+use crate::route::engine::Explanation;
 use crate::stats;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
@@ -153,7 +153,7 @@ fn options(core: &Core, wanted: Option<&str>) -> Result<String, String> {
 
 /// Each pool's servers.
 fn pools(core: &Core) -> String {
-    let servers = |view: &crate::route::config::PoolView| {
+    let servers = |view: &crate::route::pool::checked::PoolView| {
         let servers = view.pool.servers.iter();
         let told = servers.map(|server| match (&server.name, server.address.to_string()) {
             (name, address) if *name == address => address,

@@ -12,10 +12,11 @@ use tracing::info;
 
 use super::merged_stats;
 use crate::args::FlushPolicy;
-use crate::route::all::worst;
-use crate::route::step::{Route, RouteContext, Step, Tried};
-use crate::route::task::{TaskContext, join_all};
-use crate::route::{Answer, Explanation, Handle, server, walk};
+use crate::route::engine::step::{Route, RouteContext, Step, Tried};
+use crate::route::engine::task::{TaskContext, join_all};
+use crate::route::engine::{Answer, Explanation, Handle, walk};
+use crate::route::handles::all::worst;
+use crate::route::pool::server;
 use crate::stats;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::reply::{Kind, Reply};

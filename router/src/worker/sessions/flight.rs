@@ -70,7 +70,7 @@ impl Flight {
 #[cfg(test)]
 mod tests {
     use super::{EXPECTED_MAX_BYTES, Flight};
-    use crate::arena::Arena;
+    use crate::wire::arena::Arena;
     use crate::wire::ids::ClientTag;
 
     #[test]

@@ -4,7 +4,7 @@ use ahash::AHashMap;
 use protocol::encode::response as lines;
 
 use crate::old_values::own_keys::lists_router_state;
-use crate::route::all::worst;
+use crate::route::handles::all::worst;
 use crate::stats::OF_SERVERS;
 use crate::wire::reply::{Kind, Reply};
 

@@ -28,9 +28,9 @@ use invalidation::pending_deletes::Invalidations;
 use servers::server::FailureReply;
 
 use super::acks::{AckQueue, Waiter};
-use crate::arena::Arena;
 use crate::counters::WorkerCounters;
-use crate::route::walk::ReplyTarget;
+use crate::route::engine::walk::ReplyTarget;
+use crate::wire::arena::Arena;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, ClientTag, FrameId, FrameTag, MultigetId, MultigetTag, ReplyTo};
 use crate::wire::reply::{Kind, ReplyRef, nothing, severity};

@@ -353,7 +353,7 @@ mod tests {
     use client::ValueAt;
 
     use super::Multiget;
-    use crate::arena::Id;
+    use crate::wire::arena::Id;
     use crate::wire::request::Op;
 
     /// Asks for keys 0.. in parts given as digits, answers the parts in `order` with the keys that hit.

@@ -11,11 +11,10 @@ use protocol::{Get, Key, encode};
 use super::multiget_keys::{Batch, Rest};
 use super::session::TypicalSize;
 use super::{Multiget, admin_gets};
-use crate::route::walk::{self};
+use crate::route::engine::walk;
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
-use crate::wire::ids::ReplyTo;
-use crate::wire::ids::{CallId, ClientId, MultigetId, ServerId, Watcher};
+use crate::wire::ids::{CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
 

@@ -18,9 +18,9 @@ use tracing::{info, warn};
 
 use super::dispatch::ReadOutcome;
 use super::flight::is_large;
-use super::multiget_send::{self, Opened};
-use super::{Client, admin_gets, every_server, local, merged_stats};
-use crate::route::walk;
+use super::multiget_send::Opened;
+use super::{Client, admin_gets, every_server, local, merged_stats, multiget_send};
+use crate::route::engine::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;

@@ -1,0 +1,558 @@
+//! Copies what moves from its old owners in the background, so that a change ends before everybody has asked for everything.
+//! Sans route: it talks to the servers itself, by the same claims as a get that misses (see `route::transition`).
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use client::Version;
+use cluster::transition::LEASE;
+use invalidation::pending_deletes::Invalidations;
+use servers::clock;
+use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::limited::{Lack, learn};
+use servers::plain::Connection;
+use servers::run_all::run_all;
+use servers::server::Server;
+use servers::tls::Tls;
+use tokio::sync::Mutex;
+use tracing::{info, warn};
+
+use crate::route::engine::task::{join_all, unix};
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::pool::transition::Moving;
+use crate::server_lists::other_routers::is_record;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest};
+
+/// Keys copied at a time from one server, and about how many bytes.
+const BATCH: usize = 500;
+const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+/// Batches under way from one server if somebody has said how fast it may be.
+const COPIES_AT_ONCE: u32 = 3;
+/// Of its own accord it takes so much of the time: three parts of ten, for copying to be felt little by clients.
+const WORKS: u32 = 3;
+const RESTS: u32 = 7;
+/// When a new owner is tried again that did not answer.
+const AGAIN: Duration = Duration::from_secs(1);
+/// How often a new owner is asked what it evicts.
+const EVICTIONS_LOOK: Duration = Duration::from_secs(1);
+/// How long a change stays open for clients if not everything can be copied in the background. Servers that are discovered meanwhile are
+/// used after it.
+const STAYS_OPEN: Duration = Duration::from_secs(60);
+/// How often it is looked whether a change has been told to end, while there is nothing to do but to wait for that.
+const STOP_LOOK: Duration = Duration::from_millis(100);
+
+/// How far copying is; shared with who does it.
+#[derive(Debug, Default)]
+pub(crate) struct Copying {
+    stopped: AtomicBool,
+    /// Somebody waits for the end of the change.
+    is_awaited: AtomicBool,
+    /// A thread copies.
+    is_under_way: AtomicBool,
+    /// Items of the old owners, and how many of these were looked at.
+    items: AtomicU64,
+    looked_at: AtomicU64,
+}
+
+impl Copying {
+    /// What is not copied yet stays where it is.
+    pub(crate) fn stop(&self) {
+        self.stopped.store(true, Relaxed);
+    }
+
+    /// Another change waits for this one: it does not stay open for clients to find what could not be copied.
+    pub(crate) fn await_end(&self) {
+        self.is_awaited.store(true, Relaxed);
+    }
+
+    /// Whether nobody copies in the background.
+    pub(crate) fn is_over(&self) -> bool {
+        !self.is_under_way.load(Relaxed)
+    }
+
+    /// The share of the old owners' items that was looked at.
+    pub(crate) fn done(&self) -> f64 {
+        let (items, looked_at) = (self.items.load(Relaxed), self.looked_at.load(Relaxed));
+        #[expect(clippy::cast_precision_loss, reason = "a share to be shown")]
+        let share = looked_at as f64 / items.max(1) as f64;
+        share.min(1.0)
+    }
+}
+
+impl Copying {
+    /// Leaves clients the time to ask for what could not be copied: it is read at its old owner, and copied then if it can be.
+    fn stay_open(&self) {
+        let until = clock::now() + STAYS_OPEN;
+        let is_over = || self.stopped.load(Relaxed) || self.is_awaited.load(Relaxed);
+        while clock::now() < until && !is_over() {
+            std::thread::park_timeout(STOP_LOOK);
+        }
+    }
+}
+
+/// Lets everybody know that a thread copies no more, whatever ended it.
+struct UnderWay(Arc<Copying>);
+
+impl UnderWay {
+    fn begin(copying: &Arc<Copying>) -> Self {
+        copying.is_under_way.store(true, Relaxed);
+        Self(Arc::clone(copying))
+    }
+}
+
+impl Drop for UnderWay {
+    fn drop(&mut self) {
+        self.0.is_under_way.store(false, Relaxed);
+    }
+}
+
+/// What became of the items of an old owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Copied,
+    /// It does not list them, or their new owners take no copies.
+    LeftThere,
+}
+
+/// A pool whose keys are copied to where `after` has them.
+pub(crate) struct Copied {
+    pub moving: Arc<Moving>,
+    pub after: Arc<KeyRing>,
+    pub targets: Vec<Arc<Server>>,
+}
+
+/// Copies in a thread of its own; not what an old owner has missed something about. Without a thread, whoever asks for a key has it
+/// copied all the same.
+pub(crate) fn start(
+    pools: Vec<Copied>,
+    rate: Option<u32>,
+    tls: &Tls,
+    invalidations: &Arc<Invalidations>,
+    copying: &Arc<Copying>,
+) {
+    let under_way = UnderWay::begin(copying);
+    let (tls, copying) = (tls.clone(), Arc::clone(copying));
+    let invalidations = Arc::clone(invalidations);
+    let started = std::thread::Builder::new()
+        .name("router-copy".to_owned())
+        .spawn(move || {
+            let _under_way = under_way;
+            let sources = pools.into_iter().map(Arc::new).flat_map(|pool| {
+                let places = 0..pool.moving.servers.len();
+                places
+                    .map(move |place| (Arc::clone(&pool), place))
+                    .collect::<Vec<_>>()
+            });
+            let all = Arc::clone(&copying);
+            let work = sources.map(|(pool, place)| {
+                let source = Source {
+                    pool,
+                    place,
+                    rate,
+                    tls: tls.clone(),
+                    invalidations: Arc::clone(&invalidations),
+                    copying: Arc::clone(&copying),
+                };
+                async move { source.copy().await }
+            });
+            match run_all(work) {
+                Ok(outcomes) if outcomes.contains(&Outcome::LeftThere) => all.stay_open(),
+                Ok(_) => {}
+                Err(error) => warn!(%error, "no items are copied in the background"),
+            }
+        });
+    if let Err(error) = started {
+        warn!(%error, "no items are copied in the background");
+    }
+}
+
+/// A server that keys are copied from.
+struct Source {
+    pool: Arc<Copied>,
+    place: usize,
+    rate: Option<u32>,
+    tls: Tls,
+    invalidations: Arc<Invalidations>,
+    copying: Arc<Copying>,
+}
+
+impl Source {
+    async fn copy(self) -> Outcome {
+        let server = Arc::clone(&self.pool.moving.servers[self.place]);
+        let name = &server.name;
+        loop {
+            match self.copy_list(&server).await {
+                Ok(Copies { taken: false, .. }) => return Outcome::LeftThere,
+                Ok(Copies { copied, left: 0, .. }) => {
+                    info!(
+                        server = name,
+                        copied, "all items that moved to other servers are copied"
+                    );
+                    return Outcome::Copied;
+                }
+                Ok(Copies { copied, left, .. }) => {
+                    warn!(
+                        server = name,
+                        copied, left, "a server that should receive items does not answer"
+                    );
+                }
+                // Whoever asks for a key has it copied all the same.
+                Err(InspectError::Refused(_)) => {
+                    learn(&server, Lack::KeyLists, true);
+                    return Outcome::LeftThere;
+                }
+                Err(error) => {
+                    warn!(server = name, %error, "some items were not copied in the background: clients get them from the old server or as misses");
+                    return Outcome::Copied;
+                }
+            }
+            if self.copying.stopped.load(Relaxed) {
+                return Outcome::Copied;
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Goes through all that the server has.
+    async fn copy_list(&self, server: &Server) -> Result<Copies, InspectError> {
+        let mut connection = open(server, &self.tls).await?;
+        if !connection
+            .version()
+            .await?
+            .is_some_and(Version::has_meta_commands)
+        {
+            // It does not tell when an item ends.
+            learn(server, Lack::MetaCommands, true);
+            return Ok(Copies {
+                taken: false,
+                ..Copies::default()
+            });
+        }
+        let stats = connection.stats().await?;
+        let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
+        let items = number("curr_items").unwrap_or(0);
+        self.copying.items.fetch_add(items, Relaxed);
+        // Its clock may be another than ours.
+        let its_time = number("time").unwrap_or_else(|| clock::unix().as_secs());
+        let list = KeyList::begin(connection).await?;
+        let list = Mutex::new(List { list, its_time });
+        // One waits for the new owner while another reads from the old one.
+        let ready_reply = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
+        let copies = (0..ready_reply).map(|_| Box::pin(self.copy_batches(server, &list, ready_reply)));
+        let mut all = Copies::default();
+        for copy in join_all(copies.collect()).await {
+            let Copies { copied, left, taken } = copy?;
+            all.copied += copied;
+            all.left += left;
+            all.taken &= taken;
+        }
+        Ok(all)
+    }
+
+    /// Copies what `list` has next until it ends, as one of `ready_reply`.
+    async fn copy_batches(
+        &self,
+        server: &Server,
+        list: &Mutex<List>,
+        ready_reply: u32,
+    ) -> Result<Copies, InspectError> {
+        let mut from = open(server, &self.tls).await?;
+        let mut to: HashMap<usize, NewOwner> = HashMap::new();
+        let mut all = Copies::default();
+        loop {
+            let batch = self.next_batch(server, &mut *list.lock().await).await?;
+            if batch.is_empty() {
+                return Ok(all);
+            }
+            let began = clock::now();
+            let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
+            let mut of_each: HashMap<usize, Vec<Listed>> = HashMap::new();
+            for (target, item) in batch {
+                of_each.entry(target).or_default().push(item);
+            }
+            for (target, items) in of_each {
+                let count = items.len();
+                match self.copy_items(&mut from, (&mut to, target), items).await {
+                    Ok(Some(stored)) => all.copied += stored,
+                    Ok(None) => all.taken = false,
+                    Err(_) => {
+                        to.remove(&target);
+                        all.left += count;
+                    }
+                }
+            }
+            let took = began.elapsed();
+            let rest = match self.rate {
+                Some(rate) => (Duration::from_secs(1) * count * ready_reply / rate).saturating_sub(took),
+                None => took * RESTS / WORKS,
+            };
+            // No time at all would be a millisecond.
+            if !rest.is_zero() {
+                tokio::time::sleep(rest).await;
+            }
+        }
+    }
+
+    /// What has to be copied of what the server lists next, and where to; nothing at the end.
+    async fn next_batch(&self, server: &Server, list: &mut List) -> io::Result<Vec<(usize, Listed)>> {
+        // Ten a second at least, for a slow pace to be an even one.
+        let whole = self
+            .rate
+            .map_or(BATCH, |rate| BATCH.min((rate / 10).max(1) as usize));
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while !self.copying.stopped.load(Relaxed) {
+            let Some(line) = list.list.next().await? else {
+                break;
+            };
+            let line = &line[..];
+            self.copying.looked_at.fetch_add(1, Relaxed);
+            if let Some(key) = listed_key(line)
+                && !is_record(&key)
+                && let Some(target) = self.target(&key)
+                && !self.invalidations.has(server, &key)
+            {
+                bytes += said(line, b" size=").unwrap_or(0);
+                let item = Listed {
+                    request: OwnedRequest::sample(Op::Get, &key),
+                    class: said(line, b" cls="),
+                    idle: said(line, b" la=").map(|last_used| list.its_time.saturating_sub(last_used)),
+                };
+                batch.push((target, item));
+            }
+            if batch.len() == whole || bytes > BATCH_BYTES {
+                break;
+            }
+        }
+        Ok(batch)
+    }
+
+    /// The place of the server that has the key now, if this one had it before.
+    fn target(&self, key: &[u8]) -> Option<usize> {
+        let Copied { moving, after, .. } = &*self.pool;
+        let is_mine = moving.old_owner(key, after) == Some(self.place) && moving.is_up_to_date(key);
+        is_mine.then(|| after.placing().owner(key))
+    }
+
+    /// Claims keys at their new owner, reads those that are not there at the old one, and stores them. How many these were; nothing if
+    /// the new owner can hold no claims.
+    async fn copy_items(
+        &self,
+        from: &mut Connection,
+        (to, target): (&mut HashMap<usize, NewOwner>, usize),
+        items: Vec<Listed>,
+    ) -> io::Result<Option<u64>> {
+        let moving = &self.pool.moving;
+        let to = match to.entry(target) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(NewOwner::open(&self.pool.targets[target], &self.tls).await?),
+        };
+        if !to.holds_claims {
+            return Ok(None);
+        }
+        let listed = items.len();
+        let keys = to.would_keep(items).await?;
+        moving
+            .counters
+            .cold
+            .fetch_add((listed - keys.len()) as u64, Relaxed);
+        let to = &mut to.connection;
+        let claims = keys.iter().map(|key| key.claim_missing(LEASE));
+        let claims = ask_all(to, claims.collect()).await?;
+        let claimed: Vec<(OwnedRequest, u64)> = keys
+            .into_iter()
+            .zip(claims)
+            .filter_map(|(key, reply)| {
+                let claimed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
+                Some((key, claimed.meta_flag(b'c').filter(|lease| *lease != 0)?))
+            })
+            .collect();
+        // From here on claims are ours, and have to end.
+        let ended = async {
+            // A write may have missed the old owner before the key was claimed.
+            let reads = claimed
+                .iter()
+                .map(|(key, _)| key.read_item().filter(|_| moving.is_up_to_date(&key.key)));
+            let found = ask_all(from, reads.collect()).await.unwrap_or_default();
+            let mut found = found.into_iter();
+            let ends = claimed.iter().map(|(key, lease)| {
+                let item = found.next().flatten().and_then(|reply| reply.item());
+                let value = item.and_then(|item| Some((item.flags, item.exptime(unix())?, item.data)));
+                let copy = value.and_then(|value| key.store_under(*lease, &value));
+                copy.or_else(|| key.give_back(*lease))
+            });
+            let ends: Vec<Option<OwnedRequest>> = ends.collect();
+            let sizes: Vec<usize> = ends
+                .iter()
+                .map(|end| end.as_ref().map_or(0, |end| end.wire.len()))
+                .collect();
+            let replies = ask_all(to, ends).await?;
+            Ok::<_, io::Error>(replies.into_iter().zip(sizes))
+        };
+        let ended = ended.await.inspect_err(|_| moving.lose_claim())?;
+        let mut copied = 0;
+        for (reply, size) in ended {
+            match reply.map(|reply| reply.kind()) {
+                Some(Kind::Stored) => {
+                    copied += 1;
+                    moving.counters.stored.fetch_add(1, Relaxed);
+                    moving.counters.copied_bytes.fetch_add(size as u64, Relaxed);
+                }
+                Some(Kind::ServerError) => moving.lose_claim(),
+                _ => {
+                    moving.counters.refused.fetch_add(1, Relaxed);
+                }
+            }
+        }
+        Ok(Some(copied))
+    }
+}
+
+/// What became of a list.
+#[derive(Debug)]
+struct Copies {
+    copied: u64,
+    /// What could not be copied as a new owner did not answer.
+    left: usize,
+    /// Whether all new owners take copies.
+    taken: bool,
+}
+
+impl Default for Copies {
+    fn default() -> Self {
+        Self {
+            copied: 0,
+            left: 0,
+            taken: true,
+        }
+    }
+}
+
+/// What a server says that it has.
+struct List {
+    list: KeyList<Connection>,
+    /// The server's own time when it was asked, in seconds.
+    its_time: u64,
+}
+
+/// An item of a list.
+struct Listed {
+    request: OwnedRequest,
+    class: Option<u64>,
+    /// For how many seconds nobody had asked for it.
+    idle: Option<u64>,
+}
+
+/// A server that keys move to.
+struct NewOwner {
+    connection: Connection,
+    holds_claims: bool,
+    /// What it evicts, by class of items.
+    evictions: HashMap<u64, Evictions>,
+    looked: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+struct Evictions {
+    count: u64,
+    /// For how many seconds nobody had asked for an item that is evicted now; `None` while none is.
+    idle: Option<u64>,
+}
+
+impl NewOwner {
+    async fn open(server: &Server, tls: &Tls) -> io::Result<Self> {
+        let mut connection = open(server, tls).await?;
+        let has_meta = connection
+            .version()
+            .await?
+            .is_some_and(Version::has_meta_commands);
+        learn(server, Lack::MetaCommands, !has_meta);
+        let mut holds_claims = has_meta;
+        if has_meta {
+            let settings = connection.stats_of(b"settings").await.unwrap_or_default();
+            holds_claims = settings.get("cas_enabled").is_none_or(|enabled| enabled != "no");
+            learn(server, Lack::CasUniques, !holds_claims);
+        }
+        Ok(Self {
+            connection,
+            holds_claims,
+            evictions: HashMap::new(),
+            looked: None,
+        })
+    }
+
+    /// Leaves out what would take the place of something that was used later: of a server that is full, and evicts.
+    async fn would_keep(&mut self, items: Vec<Listed>) -> io::Result<Vec<OwnedRequest>> {
+        let now = clock::now();
+        if self.looked.is_none_or(|looked| now >= looked + EVICTIONS_LOOK) {
+            self.look().await?;
+            self.looked = Some(now);
+        }
+        let is_kept = |item: &Listed| {
+            let evictions = item.class.and_then(|class| self.evictions.get(&class));
+            let evicted = evictions.and_then(|evictions| evictions.idle);
+            item.idle
+                .zip(evicted)
+                .is_none_or(|(idle, evicted)| idle <= evicted)
+        };
+        let kept = items.into_iter().filter(is_kept);
+        Ok(kept.map(|item| item.request).collect())
+    }
+
+    async fn look(&mut self) -> io::Result<()> {
+        let stats = self.connection.stats_of(b"items").await?;
+        let number = |class: u64, name: &str| {
+            let said = stats.get(&format!("items:{class}:{name}"))?;
+            said.parse::<u64>().ok()
+        };
+        let classes = stats.keys().filter_map(|name| {
+            let class = name.strip_prefix("items:")?.strip_suffix(":evicted")?;
+            class.parse().ok()
+        });
+        self.evictions = classes
+            .map(|class| {
+                let count = number(class, "evicted").unwrap_or(0);
+                let before = self.evictions.get(&class).map_or(count, |before| before.count);
+                let idle = number(class, "evicted_time").filter(|_| count > before);
+                (class, Evictions { count, idle })
+            })
+            .collect();
+        Ok(())
+    }
+}
+
+/// Sends all requests and takes their replies, in the same order; nothing where there was nothing to ask.
+async fn ask_all(
+    connection: &mut Connection,
+    requests: Vec<Option<OwnedRequest>>,
+) -> io::Result<Vec<Option<Reply>>> {
+    for request in requests.iter().flatten() {
+        connection.queue_spelled(&request.wire, request.expect);
+    }
+    let mut replies = Vec::with_capacity(requests.len());
+    for request in requests {
+        replies.push(match request {
+            Some(_) => {
+                let client::Reply { kind, bytes } = connection.reply().await?;
+                Some(Reply::Said { kind, bytes })
+            }
+            None => None,
+        });
+    }
+    Ok(replies)
+}
+
+/// A number that a list says of an item, behind ` name=`.
+fn said(line: &[u8], name: &[u8]) -> Option<u64> {
+    let from = memchr::memmem::find(line, name)? + name.len();
+    let digits = line[from..]
+        .iter()
+        .take_while(|byte| byte.is_ascii_digit())
+        .count();
+    std::str::from_utf8(&line[from..from + digits]).ok()?.parse().ok()
+}

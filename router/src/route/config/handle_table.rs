@@ -1,0 +1,27 @@
+//! The kinds of route handle that a configuration may name. The checker gets the table as an argument.
+
+use config_file::error::ConfigError;
+use schemars::{Schema, SchemaGenerator};
+use serde_json::Value;
+
+use super::check::Checker;
+use crate::route::engine::{Blueprint, Built};
+
+/// A kind of handle.
+pub(crate) struct HandleKind {
+    pub name: &'static str,
+    /// What the handle does. This text is part of the documentation.
+    pub about: &'static str,
+    /// Reads its settings, and makes of them what workers make it of.
+    pub build: fn(&Value, &mut Checker<'_>) -> Built,
+    pub schema: fn(&mut SchemaGenerator) -> Schema,
+}
+
+/// All that the checker needs to know about route handles.
+pub(crate) struct HandleTable {
+    pub kinds: &'static [HandleKind],
+    /// Handles of mcrouter that are refused, each with the reason.
+    pub unsupported: &'static [(&'static str, &'static str)],
+    /// Reads a handle in a list of children, where it may stand for several.
+    pub children_of: fn(&Value, &mut Checker<'_>) -> Result<Vec<Blueprint>, ConfigError>,
+}

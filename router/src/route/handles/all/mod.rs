@@ -1,0 +1,267 @@
+//! The handles that ask all of their children: they differ in whose reply is the answer.
+//!
+//! - AllAsyncRoute: nobody's: the client hears the default reply at once.
+//! - AllInitialRoute: the first child's; the others go on by themselves.
+//! - AllSyncRoute: the worst, when all have answered.
+//! - AllFastestRoute: the first that is worth something. A hit is, and a write that was done; a miss only when nobody has
+//!   better, an error only when all have failed.
+//! - AllMajorityRoute: what more than half of them say; without such a majority, when all have answered, the most frequent,
+//!   and of equally frequent ones the worse.
+
+pub(crate) mod fill;
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use crate::route::config::check::Children;
+use crate::route::engine::task::{Subrequest, first, join_all};
+use crate::route::engine::{
+    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, ready_reply,
+};
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::{Kind, Reply, ReplyRef};
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+/// Whose reply is the answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pick {
+    Nobodys,
+    First,
+    Worst,
+    Fastest,
+    Majority,
+}
+
+/// `children`, asked all.
+pub(crate) fn over(pick: Pick, children: Children) -> Built {
+    Ok(Blueprint::new(move |builder| {
+        Rc::new(AllRoute {
+            children: builder.all(&children.0),
+            pick,
+        })
+    }))
+}
+
+struct AllRoute {
+    children: Box<[Handle]>,
+    pick: Pick,
+}
+
+impl Route for AllRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        match (self.pick, &*self.children) {
+            (Pick::Nobodys, children) => {
+                children.iter().for_each(|child| cx.detach(child));
+                Step::Reply(cx.request.nothing())
+            }
+            (_, []) => Step::Nothing,
+            (_, [only]) => Step::Forward(only),
+            (Pick::First, [first, others @ ..]) => {
+                others.iter().for_each(|other| cx.detach(other));
+                Step::Forward(first)
+            }
+            (Pick::Worst | Pick::Fastest | Pick::Majority, _) => Step::Task,
+        }
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        let asked = cx.ask_all(&self.children, &request);
+        match self.pick {
+            Pick::Nobodys | Pick::First => ready_reply(Reply::nothing(&request)),
+            Pick::Worst => {
+                Box::pin(
+                    async move { worst(join_all(asked).await).unwrap_or_else(|| Reply::nothing(&request)) },
+                )
+            }
+            Pick::Fastest => Box::pin(fastest(asked, request)),
+            Pick::Majority => Box::pin(majority(asked, request)),
+        }
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some(
+            match self.pick {
+                Pick::Nobodys => "AllAsyncRoute: all, in the background",
+                Pick::First => "AllInitialRoute: all, answered by the first",
+                Pick::Worst => "AllSyncRoute: all, the worst reply",
+                Pick::Fastest => "AllFastestRoute: all, the first good reply",
+                Pick::Majority => "AllMajorityRoute: all, the reply of more than half",
+            }
+            .into(),
+        )
+    }
+
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
+    }
+
+    fn written_to(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
+    }
+}
+
+/// How bad a reply is beside those of other children. A failed delete is acknowledged once it is pending for the server that
+/// missed it. A failure that leaves nothing pending is therefore worse: it must not be hidden behind another child's.
+pub(crate) fn badness(reply: &Reply) -> (u8, bool) {
+    (reply.severity(), reply.failed() && !is_pending(reply))
+}
+
+/// Whether a server missed a write, so that a delete of the key is pending for it.
+pub(crate) fn is_pending(reply: &Reply) -> bool {
+    matches!(reply, Reply::Failed { error, .. } if error.leaves_pending())
+}
+
+/// Whether a child has the item. A claim, which another handle's copy has left there, is none.
+pub(crate) fn has_item(reply: ReplyRef<'_>) -> bool {
+    let is_claim = || reply.may_be_claim() && (reply.client_flags().is_some() || reply.to_reply().is_claim());
+    reply.is_hit() && !is_claim()
+}
+
+/// The worst of the replies; of equally bad ones the first.
+pub(crate) fn worst(replies: Vec<Reply>) -> Option<Reply> {
+    replies.into_iter().reduce(|worst, reply| {
+        if badness(&reply) > badness(&worst) {
+            reply
+        } else {
+            worst
+        }
+    })
+}
+
+/// The worst failure if any child failed, else the first reply.
+pub(crate) fn worst_failure_or_first(replies: Vec<Reply>) -> Option<Reply> {
+    if replies.iter().any(Reply::failed) {
+        return worst(replies);
+    }
+    replies.into_iter().next()
+}
+
+/// The requests that nobody waits for any more go on to their ends.
+async fn fastest(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
+    let good = |reply: &Reply| {
+        let is_claim = reply.is_hit() && !has_item(reply.as_ref());
+        !reply.failed() && !reply.is_miss() && !is_claim
+    };
+    match first(asked, good).await {
+        Ok(reply) => reply,
+        Err(replies) => {
+            let miss = replies.iter().position(Reply::is_miss);
+            let best = match miss {
+                Some(miss) => replies.into_iter().nth(miss),
+                None if request.op.is_get() => replies.into_iter().next_back(),
+                None => worst(replies),
+            };
+            best.unwrap_or_else(|| Reply::nothing(&request))
+        }
+    }
+}
+
+/// How often each result was answered.
+#[derive(Default)]
+struct Votes {
+    said: [usize; Kind::ALL.len()],
+    failed: [usize; UpstreamError::ALL.len()],
+}
+
+impl Votes {
+    fn of(&mut self, reply: &Reply) -> &mut usize {
+        match reply {
+            Reply::Said { kind, .. } => &mut self.said[kind.index()],
+            Reply::Failed { error, .. } => &mut self.failed[error.index()],
+        }
+    }
+}
+
+async fn majority(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
+    let majority = asked.len() / 2 + 1;
+    let mut votes = Votes::default();
+    let elected = first(asked, |reply| {
+        let votes = votes.of(reply);
+        *votes += 1;
+        *votes == majority
+    });
+    match elected.await {
+        Ok(reply) => reply,
+        Err(replies) => replies
+            .into_iter()
+            // Of equal ones the first stays.
+            .rev()
+            .max_by_key(|reply| (*votes.of(reply), badness(reply)))
+            .unwrap_or_else(|| Reply::nothing(&request)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::tree::testing::tree;
+
+    #[test]
+    fn everybody_is_asked_and_nobody_is_waited_for() {
+        let tree = tree(r#""AllAsyncRoute|Pool|AB""#);
+        assert_eq!(
+            tree.play("set k 0 0 1~x~", &[("a", &["timeout"]), ("b", &["STORED~"])]),
+            "=> NOT_STORED~\na: set k 0 0 1~x~\nb: set k 0 0 1~x~"
+        );
+        assert!(
+            tree.play("delete k~", &[("a", &["DELETED~"]), ("b", &["DELETED~"])])
+                .starts_with("=> NOT_FOUND~")
+        );
+    }
+
+    #[test]
+    fn a_miss_does_not_beat_a_hit_and_an_error_beats_nothing() {
+        for (line, a, b, answer) in [
+            ("get k~", "END~", "VALUE k 0 1~x~END~", "VALUE k 0 1~x~END~"),
+            ("get k~", "timeout", "END~", "END~"),
+            ("get k~", "END~", "SERVER_ERROR no~", "END~"),
+            ("get k~", "timeout", "SERVER_ERROR no~", "SERVER_ERROR no~"),
+            ("mg k v~", "EN~", "VA 1~x~", "VA 1~x~"),
+            ("set k 0 0 1~x~", "SERVER_ERROR no~", "STORED~", "STORED~"),
+            ("delete k~", "NOT_FOUND~", "DELETED~", "DELETED~"),
+        ] {
+            let story = tree(r#""AllFastestRoute|Pool|AB""#).play(line, &[("a", &[a]), ("b", &[b])]);
+            assert_eq!(story, format!("a: {line}\nb: {line}\n=> {answer}"));
+        }
+    }
+
+    #[test]
+    fn what_nobody_waits_for_goes_on_to_its_end() {
+        let route = r#"{"type": "AllFastestRoute", "children": ["PoolRoute|A",
+                        {"type": "FailoverRoute", "children": ["PoolRoute|B", "PoolRoute|R"]}]}"#;
+        let story = tree(route).play(
+            "set k 0 0 1~x~",
+            &[
+                ("a", &["STORED~"]),
+                ("b", &["timeout"]),
+                ("x", &["STORED~"]),
+                ("y", &["STORED~"]),
+                ("z", &["STORED~"]),
+            ],
+        );
+        let told: Vec<&str> = story.lines().collect();
+        assert!(told.contains(&"=> STORED~"), "{story}");
+        assert_eq!(told.len(), 4, "the failover behind it goes on: {story}");
+    }
+
+    #[test]
+    fn the_first_child_answers_whatever_the_others_do() {
+        let tree = tree(r#""AllInitialRoute|Pool|AB""#);
+        let story = tree.play("set k 0 0 1~x~", &[("a", &["NOT_STORED~"]), ("b", &["STORED~"])]);
+        let mut told: Vec<&str> = story.lines().collect();
+        told.sort_unstable();
+        assert_eq!(told, ["=> NOT_STORED~", "a: set k 0 0 1~x~", "b: set k 0 0 1~x~"]);
+    }
+
+    #[test]
+    fn what_most_say_is_the_answer() {
+        for (x, y, z, answer) in [
+            ("STORED~", "STORED~", "timeout", "STORED~"),
+            ("timeout", "NOT_STORED~", "timeout", "timeout"),
+            ("STORED~", "NOT_STORED~", "timeout", "timeout"),
+        ] {
+            let tree = tree(r#""AllMajorityRoute|Pool|R""#);
+            let story = tree.play("add k 0 0 1~x~", &[("x", &[x]), ("y", &[y]), ("z", &[z])]);
+            assert!(story.ends_with(&format!("=> {answer}")), "{story}");
+        }
+    }
+}

@@ -1,0 +1,587 @@
+//! FailoverRoute: the children in turn until one does not fail; else the last reply. Which failures count, in which
+//! order, how many children and how many requests: `errors`, `policy`, `limit`.
+//!
+//! What is written to another child than the first is a stray: it is deleted there before the next write of the first one is
+//! answered, so that no later failover finds it. See [`gutter_writes`].
+
+mod errors;
+mod exptime;
+mod limit;
+mod policy;
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::all::badness;
+use super::null;
+use crate::route::config::check::{Checker, Children, Pool};
+use crate::route::engine::task::join_all;
+use crate::route::engine::{
+    Answer, Blueprint, Built, Explanation, FailureDomain, Handle, Route, RouteContext, Step, TaskContext,
+    Tried,
+};
+use crate::route::state::lease_pairing::{LeasePairing, LeaseUse, Leases};
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::{Reply, ReplyRef};
+use crate::wire::request::{Op, OwnedRequest, RequestRef};
+use errors::FailoverErrors;
+pub(crate) use exptime::build as build_with_exptime;
+use limit::FailoverLimit;
+use policy::{OrderSettings, Policy, PolicySettings};
+
+/// Settings that all failover handles have.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct Failover {
+    #[serde(default)]
+    failover_errors: FailoverErrors,
+    failover_policy: Option<PolicySettings>,
+    failover_limit: Option<FailoverLimit>,
+    /// Adds `:failover=1` to keys that contain `|#|` when a request fails over.
+    #[serde(default)]
+    failover_tag: bool,
+    /// Sends the value of a client that holds a lease to the child that granted the lease.
+    #[serde(default)]
+    enable_lease_pairing: bool,
+    name: Option<String>,
+    #[serde(rename = "...")]
+    #[schemars(flatten)]
+    order: OrderSettings,
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct FailoverChildren {
+    children: Children,
+    #[serde(rename = "...")]
+    #[schemars(flatten)]
+    failover: Failover,
+}
+
+pub(crate) fn build(
+    FailoverChildren { children, failover }: FailoverChildren,
+    checker: &mut Checker<'_>,
+) -> Built {
+    over(children.0, failover, checker)
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct SaltedFailover {
+    pool: Pool,
+    #[serde(rename = "...")]
+    #[schemars(flatten)]
+    failover: Failover,
+}
+
+/// SaltedFailoverRoute: a pool by its hash, then its servers in the key's own order.
+pub(crate) fn build_salted(
+    SaltedFailover { pool, failover }: SaltedFailover,
+    checker: &mut Checker<'_>,
+) -> Built {
+    pool.expect_no_stale_values()?;
+    let placed = checker.place(&pool, failover.order.hash.clone(), None)?;
+    checker.listed.insert(pool.name.clone());
+    let children = [placed].into_iter().chain(pool.blueprints()).collect();
+    over(children, failover, checker)
+}
+
+/// The children in turn.
+pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<'_>) -> Built {
+    let leases = &checker.defaults().leases;
+    let pairing = match given.name {
+        _ if !given.enable_lease_pairing => None,
+        Some(name) => Some(LeasePairing::new(&name, children.len(), leases)),
+        None => {
+            let why = "\"enable_lease_pairing\" also needs a \"name\" of this handle";
+            return Err(checker.error_in("enable_lease_pairing", why));
+        }
+    };
+    let settings = Settings {
+        errors: given.failover_errors,
+        policy: match given.failover_policy {
+            Some(policy) => Policy::new(policy, given.order, children.len())?,
+            None => Policy::in_order(),
+        },
+        limit: given.failover_limit,
+        timeouts_until_tko: checker.defaults().timeouts_until_tko,
+        tag: given.failover_tag,
+        pairing,
+    };
+    if children.len() < 2 {
+        return Ok(children.into_iter().next().unwrap_or_else(null::blueprint));
+    }
+    // Its bucket is counted down in each worker by itself.
+    let settings = parking_lot::Mutex::new(settings);
+    Ok(Blueprint::new(move |builder| {
+        let children = builder.all(&children);
+        Rc::new(FailoverRoute {
+            failures: children.iter().map(|_| Cell::new(0)).collect(),
+            children,
+            settings: settings.lock().clone(),
+        })
+    }))
+}
+
+/// How a failover goes on.
+#[derive(Debug, Clone)]
+struct Settings {
+    errors: FailoverErrors,
+    policy: Policy,
+    limit: Option<FailoverLimit>,
+    /// Timeouts in a row after which a server is not asked any more.
+    timeouts_until_tko: u32,
+    /// Requests that fail over say so by `:failover=1` behind keys with a hash stop.
+    tag: bool,
+    /// Who won a lease stores where it was won.
+    pairing: Option<LeasePairing>,
+}
+
+struct FailoverRoute {
+    children: Box<[Handle]>,
+    /// Failures in a row, per child.
+    failures: Box<[Cell<u32>]>,
+    settings: Settings,
+}
+
+impl FailoverRoute {
+    fn remember(&self, child: usize, reply: ReplyRef<'_>) {
+        let failures = &self.failures[child];
+        failures.set(if policy::is_error(reply) {
+            failures.get().saturating_add(1)
+        } else {
+            0
+        });
+    }
+
+    /// Whether one more request may go on after `child` gave `reply`. What nobody was sent costs nothing. A server that is not asked
+    /// because deletes are pending for it has timed out before: that costs as much as its timeouts would, until it is TKO.
+    fn within_limit(&self, child: usize, reply: ReplyRef<'_>) -> bool {
+        let is_free = match reply {
+            ReplyRef::Failed {
+                error: UpstreamError::Enqueued,
+                ..
+            } => self.failures[child].get() > self.settings.timeouts_until_tko,
+            _ => unsent(reply),
+        };
+        is_free || self.settings.limit.as_ref().is_none_or(FailoverLimit::allows)
+    }
+
+    /// Whether the children behind the first are simply the next ones, and the last reply is the answer.
+    fn is_simple(&self, op: Op) -> bool {
+        let settings = &self.settings;
+        settings.policy.is_in_order() && !settings.tag && settings.limit.is_none() && op != Op::Delete
+    }
+
+    /// The failure domain of the server that a child would ask.
+    fn domain_of(&self, child: usize, request: &Rc<OwnedRequest>) -> Option<FailureDomain> {
+        Explanation::of(&self.children[child], &request.into())
+            .domain()
+            .cloned()
+    }
+
+    /// With leases paired: what was won from another child than the first goes back there.
+    async fn paired(
+        self: Rc<Self>,
+        pairing: LeasePairing,
+        (used, last): (LeaseUse, Option<Reply>),
+        request: Rc<OwnedRequest>,
+        cx: TaskContext,
+    ) -> Reply {
+        if let LeaseUse::Spends(token) = used {
+            let (child, request) = match pairing.redeem(token) {
+                Some((child, token)) => (child, request.with_cas_compared(token).map_or(request, Rc::new)),
+                // Won from the first child, or too long ago: no other child knows this token.
+                None => (0, request),
+            };
+            return cx.ask(&self.children[child], &request).await;
+        }
+        let (child, reply) = self.ask(last, request, cx).await;
+        match reply.lease_won() {
+            Some(token) if child > 0 || Leases::looks_like_ours(token) => {
+                reply.with_cas(pairing.keep(child, token))
+            }
+            _ => reply,
+        }
+    }
+
+    /// The reply, and which child gave it. `last` is the first child's, if it has been asked.
+    async fn ask(
+        self: Rc<Self>,
+        first: Option<Reply>,
+        request: Rc<OwnedRequest>,
+        cx: TaskContext,
+    ) -> (usize, Reply) {
+        let group = request.op.group();
+        let policy = &self.settings.policy;
+        let chosen = self.children[0].chosen(&request.hashed);
+        let mut turns = policy.turns(&request.hashed, &self.failures, chosen);
+        let mut asked = Rc::clone(&request);
+        let mut errors = 0;
+        let mut failed_domains: Vec<FailureDomain> = Vec::new();
+        let mut last: Option<(usize, Reply)> = None;
+        // What the client hears where the last reply says only that nobody was asked, or hides a worse one.
+        let mut told: Option<(usize, Reply)> = None;
+        let mut first = first;
+        loop {
+            if let Some((child, failed)) = &last {
+                if errors >= policy.max_error_tries() {
+                    break;
+                }
+                if !self.within_limit(*child, failed.as_ref()) {
+                    return told.or(last).unwrap_or_else(|| (0, Reply::nothing(&request)));
+                }
+            }
+            let shunned = |child: usize| {
+                let domain = || self.domain_of(child, &request);
+                !failed_domains.is_empty() && domain().is_some_and(|domain| failed_domains.contains(&domain))
+            };
+            let Some(child) = turns.next(shunned) else { break };
+            if last.is_some() {
+                cx.count_failover();
+                if self.settings.tag {
+                    asked = tagged(&request).unwrap_or(asked);
+                }
+            }
+            let reply = match first.take() {
+                Some(reply) => reply,
+                None => {
+                    let reply = cx.ask(&self.children[child], &asked).await;
+                    self.remember(child, reply.as_ref());
+                    reply
+                }
+            };
+            if !self.settings.errors.next_after(reply.as_ref(), group) {
+                self.keep_track(child, &request, &cx).await;
+                let renamed = !Rc::ptr_eq(&asked, &request);
+                return (child, if renamed { reply.naming(&request) } else { reply });
+            }
+            if policy.failure_domains && unsent(reply.as_ref()) {
+                failed_domains.extend(self.domain_of(child, &request));
+            }
+            errors += usize::from(policy.counts(reply.as_ref()));
+            let hides_more = match &told {
+                Some((_, earlier)) if request.op == Op::Delete => badness(&reply) <= badness(earlier),
+                Some(_) => unsent(reply.as_ref()),
+                None => false,
+            };
+            if !hides_more {
+                told = Some((child, reply.clone()));
+            }
+            last = Some((child, reply));
+        }
+        let answer = if request.op == Op::Delete { told } else { last };
+        answer.unwrap_or_else(|| (0, Reply::nothing(&request)))
+    }
+}
+
+impl FailoverRoute {
+    /// `child` has carried out the request: whatever a write leaves at the others is a stray, or was one.
+    async fn keep_track(&self, child: usize, request: &OwnedRequest, cx: &TaskContext) {
+        let strays = cx.strays();
+        if request.op.is_get() {
+            return;
+        }
+        if child > 0 {
+            if !strays.wrote(request.op, &request.key)
+                && let Some(delete) = request.delete()
+            {
+                cx.ask(&self.children[child], &Rc::new(delete)).await;
+            }
+            return;
+        }
+        if let (Some(since), Some(delete)) = (strays.find(&request.key), request.delete()) {
+            // One that cannot be reached has it pending.
+            join_all(cx.ask_all(&self.children[1..], &Rc::new(delete))).await;
+            strays.remove(&request.key, since);
+        }
+    }
+}
+
+/// Whether nobody was sent anything: the server is out of use, is not read yet, or does not let itself be connected to.
+const fn unsent(reply: ReplyRef<'_>) -> bool {
+    matches!(
+        reply,
+        ReplyRef::Failed {
+            error: UpstreamError::Tko
+                | UpstreamError::Connect
+                | UpstreamError::Drained
+                | UpstreamError::Enqueued,
+            ..
+        }
+    )
+}
+
+/// The request with a mark behind its hash stop, where it has one and room.
+fn tagged(request: &OwnedRequest) -> Option<Rc<OwnedRequest>> {
+    if cluster::hashed_part(&request.key).len() == request.key.len() {
+        return None;
+    }
+    request
+        .with_key(&[&request.key[..], b":failover=1"].concat())
+        .map(Rc::new)
+}
+
+impl Route for FailoverRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let Some(reply) = cx.last else {
+            if let Some(limit) = self.settings.limit.as_ref().filter(|_| !cx.explains) {
+                limit.request();
+            }
+            return match self
+                .settings
+                .pairing
+                .as_ref()
+                .and_then(|_| LeaseUse::of(cx.request))
+            {
+                Some(_) => Step::Task,
+                None => Step::Try(&self.children[0]),
+            };
+        };
+        if !cx.explains {
+            self.remember(cx.tried - 1, reply);
+        }
+        if !self.settings.errors.next_after(reply, cx.request.op.group()) {
+            let strays = &cx.worker.strays;
+            let child = cx.tried - 1;
+            return match cx.tried {
+                _ if cx.request.op.is_get() || cx.explains => Step::Accept,
+                1 if strays.find(cx.request.key).is_some() => Step::Task,
+                1 => Step::Accept,
+                _ => {
+                    if !strays.wrote(cx.request.op, cx.request.key)
+                        && let Some(delete) = cx.request.owned().delete()
+                    {
+                        cx.detach_request(&self.children[child], Rc::new(delete));
+                    }
+                    Step::Accept
+                }
+            };
+        }
+        if !self.is_simple(cx.request.op) {
+            return Step::Task;
+        }
+        match self.children.get(cx.tried) {
+            Some(next) => {
+                cx.count_failover();
+                Step::Try(next)
+            }
+            None => Step::Accept,
+        }
+    }
+
+    fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        let pairing = self.settings.pairing.clone();
+        match pairing.and_then(|pairing| Some((pairing, LeaseUse::of(&RequestRef::from(&request))?))) {
+            Some((pairing, used)) => Box::pin(self.paired(pairing, (used, tried.last), request, cx)),
+            None => Box::pin(async move { self.ask(tried.last, request, cx).await.1 }),
+        }
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some("FailoverRoute: the next one after an error".into())
+    }
+
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        let chosen = self.children[0].chosen(request.hashed);
+        let mut turns = self.settings.policy.turns(request.hashed, &self.failures, chosen);
+        let children = std::iter::from_fn(|| turns.next(|_| false));
+        Some(children.map(|child| &self.children[child]).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::tree::testing::{Recording, tree};
+
+    fn replicas(settings: &str) -> String {
+        format!(r#"{{"type": "FailoverRoute", "children": "Pool|R"{settings}}}"#)
+    }
+
+    const DOWN: [(&str, &[&str]); 3] = [("x", &["timeout"]), ("y", &["timeout"]), ("z", &["timeout"])];
+
+    fn asked(story: &str) -> String {
+        let names = story.lines().filter_map(|line| line.split_once(": "));
+        names.map(|(name, _)| name).collect()
+    }
+
+    #[test]
+    fn so_many_children_are_tried_as_the_policy_says() {
+        for (policy, tries) in [
+            (r#"{"type": "InOrderPolicy"}"#, 3),
+            (r#"{"type": "InOrderPolicy", "max_tries": 2}"#, 2),
+            (r#"{"type": "LeastFailuresPolicy", "max_tries": 2}"#, 2),
+            (
+                r#"{"type": "DeterministicOrderPolicy", "max_tries": 3, "max_error_tries": 2}"#,
+                2,
+            ),
+            (
+                r#"{"type": "DeterministicOrderPolicy", "max_tries": 3, "max_error_tries": 1, "exclude_errors": ["timeout"]}"#,
+                3,
+            ),
+        ] {
+            let story = tree(&replicas(&format!(r#", "failover_policy": {policy}"#))).play("get k~", &DOWN);
+            assert_eq!(asked(&story).len(), tries, "{policy}: {story}");
+        }
+    }
+
+    #[test]
+    fn least_failures_asks_those_that_did_not_fail_lately() {
+        let tree = tree(&replicas(
+            r#", "failover_policy": {"type": "LeastFailuresPolicy", "max_tries": 2}"#,
+        ));
+        let down = |healthy: &'static str| {
+            ["x", "y", "z"].map(|name| {
+                (
+                    name,
+                    if name == healthy {
+                        &["END~"][..]
+                    } else {
+                        &["timeout"]
+                    },
+                )
+            })
+        };
+        assert_eq!(asked(&tree.play("get k~", &down("z"))), "xy");
+        assert_eq!(asked(&tree.play("get k~", &down("z"))), "xz", "y has just failed");
+    }
+
+    #[test]
+    fn the_deterministic_order_is_the_keys_own() {
+        let policy = r#", "failover_policy": {"type": "DeterministicOrderPolicy", "max_tries": 3, "max_error_tries": 3}"#;
+        let orders: std::collections::HashSet<String> = (0..20)
+            .map(|key| asked(&tree(&replicas(policy)).play(&format!("get k{key}~"), &DOWN)))
+            .collect();
+        assert!(orders.iter().all(|order| order.starts_with('x')), "{orders:?}");
+        assert_eq!(orders.len(), 2, "both orders of the other two: {orders:?}");
+    }
+
+    #[test]
+    fn only_a_share_of_the_requests_may_fail_over() {
+        let tree = tree(&replicas(r#", "failover_limit": {"rate": 0.25, "burst": 2}"#));
+        let says: [(&str, &[&str]); 2] = [("x", &["timeout"]), ("y", &["END~"])];
+        let went_on = (0..22)
+            .filter(|_| asked(&tree.play("get k~", &says)).contains('y'))
+            .count();
+        assert!(
+            (6..=8).contains(&went_on),
+            "2 at once, then a quarter: {went_on} of 22"
+        );
+    }
+
+    #[test]
+    fn servers_that_are_out_of_use_spend_none_of_the_limit() {
+        // One that is not asked because deletes are pending for it costs as much as the three timeouts that would make it TKO.
+        for (first, may_go_on) in [("tko", 5), ("pending", 3), ("timeout", 1)] {
+            let tree = tree(&replicas(r#", "failover_limit": {"rate": 0.0, "burst": 1}"#));
+            let went_on = (0..5)
+                .filter(|_| asked(&tree.play("get k~", &[("x", &[first]), ("y", &["END~"])])).contains('y'));
+            assert_eq!(went_on.count(), may_go_on, "{first}");
+        }
+    }
+
+    #[test]
+    fn what_the_limit_refuses_is_answered_with_the_error_before_it() {
+        let route = r#"{"type": "FailoverRoute", "children": ["ErrorRoute|307 busy", "PoolRoute|A", "PoolRoute|B"],
+                        "failover_limit": {"rate": 0.0, "burst": 1}}"#;
+        let story = tree(route).play("get k~", &[("a", &["pending"]), ("b", &["END~"])]);
+        assert!(story.ends_with("=> SERVER_ERROR 307 busy~"), "{story}");
+    }
+
+    #[test]
+    fn a_delete_that_one_child_has_pending_is_not_done_if_another_failed() {
+        let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
+        for (a, b, answer) in [
+            ("SERVER_ERROR no~", "timeout", "SERVER_ERROR no~"),
+            ("timeout", "SERVER_ERROR no~", "SERVER_ERROR no~"),
+            ("timeout", "timeout", "timeout"),
+            ("timeout", "DELETED~", "DELETED~"),
+        ] {
+            let story = tree.play("delete k~", &[("a", &[a]), ("b", &[b])]);
+            assert!(story.ends_with(&format!("=> {answer}")), "{story}");
+        }
+    }
+
+    #[test]
+    fn a_tagged_failover_says_so_behind_the_hash_stop_and_not_to_the_client() {
+        let tree = tree(&replicas(r#", "failover_tag": true"#));
+        let says: [(&str, &[&str]); 2] = [("x", &["timeout"]), ("y", &["VALUE a|#|b:failover=1 0 1~x~END~"])];
+        assert_eq!(
+            tree.play("get a|#|b~", &says),
+            "x: get a|#|b~\ny: get a|#|b:failover=1~\n=> VALUE a|#|b 0 1~x~END~"
+        );
+    }
+
+    #[test]
+    fn what_was_written_elsewhere_is_deleted_there_when_the_first_child_is_written_again() {
+        let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
+        let set = "set k 0 0 1~x~";
+        let stray = format!("a: {set}\nb: {set}\n=> STORED~");
+        assert_eq!(tree.play(set, &[("a", &["timeout"]), ("b", &["STORED~"])]), stray);
+        let up: [(&str, &[&str]); 2] = [("a", &["STORED~"]), ("b", &["DELETED~"])];
+        assert_eq!(
+            tree.play("set other 0 0 1~x~", &up),
+            "a: set other 0 0 1~x~\n=> STORED~"
+        );
+        assert_eq!(tree.play(set, &up), format!("a: {set}\nb: delete k~\n=> STORED~"));
+        assert_eq!(
+            tree.play(set, &up),
+            format!("a: {set}\n=> STORED~"),
+            "once is enough"
+        );
+    }
+
+    #[test]
+    fn what_fails_together_is_asked_last() {
+        let policy = r#"{"type": "DeterministicOrderPolicy", "max_tries": 4, "max_error_tries": 4,
+                         "enable_failure_domains": true}"#;
+        let tree = Recording::of(&format!(
+            r#"{{"pools": {{"D": {{"servers": ["x=h:1", "y=h:2", "z=h:3", "v=h:4"],
+                                   "failure_domains": [1, 1, "rack", 0]}}}},
+                 "route": {{"type": "FailoverRoute", "children": "Pool|D", "failover_policy": {policy}}}}}"#
+        ));
+        let down: [(&str, &[&str]); 4] = ["x", "y", "z", "v"].map(|name| (name, &["tko"][..]));
+        let slow: [(&str, &[&str]); 4] = ["x", "y", "z", "v"].map(|name| (name, &["timeout"][..]));
+        let orders = |says: &[(&str, &[&str])]| -> std::collections::HashSet<String> {
+            (0..60)
+                .map(|key| asked(&tree.play(&format!("get k{key}~"), says)))
+                .collect()
+        };
+        assert_eq!(
+            orders(&down),
+            ["xzvy", "xvzy"].map(str::to_owned).into(),
+            "y shares its domain with x"
+        );
+        assert_eq!(orders(&slow).len(), 6, "a timeout says nothing of others");
+    }
+
+    #[test]
+    fn what_the_first_childs_hash_chose_is_not_asked_again() {
+        let policy = |more: &str| {
+            format!(
+                r#"{{"type": "SaltedFailoverRoute", "pool": "R", "failover_policy":
+                     {{"type": "DeterministicOrderPolicy", "max_tries": 4, "max_error_tries": 4{more}}}}}"#
+            )
+        };
+        for key in 0..20 {
+            let mut order = asked(&tree(&policy("")).play(&format!("get k{key}~"), &DOWN));
+            assert_eq!(order.len(), 3, "{order}");
+            assert!(
+                ["x", "y", "z"].iter().all(|server| order.contains(server)),
+                "{order}"
+            );
+            order = asked(
+                &tree(&policy(r#", "ignore_normal_reply_index": true"#)).play(&format!("get k{key}~"), &DOWN),
+            );
+            assert_eq!(order.len(), 4, "{order}");
+        }
+    }
+
+    #[test]
+    fn a_salted_failover_goes_from_the_pools_hash_to_its_servers() {
+        let route = r#"{"type": "SaltedFailoverRoute", "pool": "R", "failover_policy":
+                        {"type": "DeterministicOrderPolicy", "max_tries": 2, "max_error_tries": 2}}"#;
+        for key in 0..10 {
+            let line = format!("get k{key}~");
+            assert_eq!(asked(&tree(route).play(&line, &DOWN)).len(), 2);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! HashRoute in a configuration.
+
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use super::{error, latest, load_balancer, null};
+use crate::route::config::check::{Checker, Children, ConfigError};
+use crate::route::engine::{Blueprint, Built};
+use crate::route::pool::hash::blueprint;
+use crate::route::pool::hash::placing::Placing;
+use crate::route::pool::hash::settings::HashSettings;
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct HashOver {
+    children: Children,
+    /// Returns an error instead of a miss if there are no children.
+    error_on_empty: Option<bool>,
+    /// Name of the hash, or an object with its settings. Example: `"rendezvous"`
+    hash: Option<Value>,
+    /// The same settings without an object of their own.
+    #[serde(rename = "...")]
+    #[schemars(flatten, with = "HashSettings")]
+    beside: Map<String, Value>,
+}
+
+pub(crate) fn build(settings: HashOver, checker: &mut Checker<'_>) -> Built {
+    let children = settings.children.0;
+    let beside = Value::Object(settings.beside);
+    let (step, hash) = match settings.hash {
+        Some(hash) => {
+            let null::Nothing {} = checker.settings(&beside, &["children", "error_on_empty", "hash"])?;
+            (".hash", hash)
+        }
+        None => ("", beside),
+    };
+    if let Some(chosen) = chosen(&children, step, &hash, checker)? {
+        return Ok(chosen);
+    }
+    let on_empty = settings.error_on_empty;
+    let settings: HashSettings = checker.read(step, &hash)?;
+    if children.is_empty() {
+        return Ok(match on_empty {
+            Some(false) => null::blueprint(),
+            _ => error::blueprint("HashRoute with empty children"),
+        });
+    }
+    if let Some(tags) = &settings.tags
+        && tags.len() != children.len()
+    {
+        let why = format!("{} tags for {} children", tags.len(), children.len());
+        return Err(ConfigError::here(why));
+    }
+    let names = (0..children.len()).map(|index| index.to_string()).collect();
+    let placing = Placing::new(&settings, &settings.topology(names, None)).map_err(ConfigError::here)?;
+    Ok(blueprint(
+        "HashRoute".to_owned(),
+        Arc::new(placing),
+        children,
+        Vec::new(),
+    ))
+}
+
+/// Over `children` as `hash` says, if it is one of mcrouter's that choose otherwise than by the key's hash.
+pub(crate) fn chosen(
+    children: &[Blueprint],
+    step: &str,
+    hash: &Value,
+    checker: &mut Checker<'_>,
+) -> Result<Option<Blueprint>, ConfigError> {
+    let mut settings = hash.clone();
+    let name = match &mut settings {
+        Value::Object(fields) => fields.shift_remove("hash_func").unwrap_or_default(),
+        name => name.take(),
+    };
+    match name.as_str() {
+        Some("Latest") => {
+            let latest = checker.read(step, &settings)?;
+            latest::over(children.to_vec(), latest, checker).map(Some)
+        }
+        Some("LoadBalancer") => {
+            load_balancer::over(children.to_vec(), checker.read(step, &settings)?).map(Some)
+        }
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,41 @@
+//! HostIdRoute: one child, chosen once and for all by this router's host.
+
+use super::null;
+use crate::route::config::check::{Checker, Children};
+use crate::route::engine::Built;
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct HostId {
+    children: Children,
+    /// Text that is hashed together with the name of the host.
+    #[serde(default)]
+    salt: String,
+}
+
+pub(crate) fn build(HostId { children, salt }: HostId, checker: &mut Checker<'_>) -> Built {
+    let index = pick(checker.host_id(), &salt, children.0.len());
+    Ok(children.0.into_iter().nth(index).unwrap_or_else(null::blueprint))
+}
+
+/// Which of `count` a host takes.
+pub(crate) fn pick(host: &str, salt: &str, count: usize) -> usize {
+    let hash = cluster::spooky64(format!("{host}{salt}").as_bytes());
+    usize::try_from(hash % count.max(1) as u64).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::pick;
+    use crate::route::tree::testing::tree;
+
+    #[test]
+    fn a_host_keeps_its_child_and_hosts_differ() {
+        let taken: std::collections::HashSet<usize> =
+            (0..50).map(|host| pick(&format!("host{host}"), "", 3)).collect();
+        assert_eq!(taken.len(), 3);
+        assert_eq!(pick("host", "salt", 7), pick("host", "salt", 7));
+        let route = r#"{"type": "HostIdRoute", "children": ["PoolRoute|A", "PoolRoute|B"], "salt": "s"}"#;
+        let first = tree(route).goes("get k~");
+        assert!((0..20).all(|key| tree(route).goes(&format!("get k{key}~")) == first));
+    }
+}

@@ -1,0 +1,94 @@
+//! KeyParseRoute: what hashes below it look at the first parts of the key only. The key itself stays whole.
+
+use std::borrow::Cow;
+use std::num::NonZeroUsize;
+use std::rc::Rc;
+
+use crate::route::config::check::Checker;
+use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step};
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct KeyParse {
+    target: Blueprint,
+    /// Number of parts that are hashed, from the beginning of the key.
+    num_routing_parts: NonZeroUsize,
+    /// Character between two parts. Example: `":"`
+    delimiter: String,
+}
+
+pub(crate) fn build(settings: KeyParse, checker: &mut Checker<'_>) -> Built {
+    checker.hashes_parts = true;
+    let &[delimiter] = settings.delimiter.as_bytes() else {
+        return Err(checker.error_in("delimiter", "expected one character, such as \":\""));
+    };
+    Ok(Blueprint::new(move |builder| {
+        Rc::new(KeyParseRoute {
+            target: builder.once(&settings.target),
+            parts: settings.num_routing_parts.get(),
+            delimiter,
+        })
+    }))
+}
+
+struct KeyParseRoute {
+    target: Handle,
+    parts: usize,
+    delimiter: u8,
+}
+
+impl KeyParseRoute {
+    /// How much of the key is hashed: its first parts with their delimiters, or all of it if it has fewer.
+    fn len(&self, key: &[u8]) -> usize {
+        memchr::memchr_iter(self.delimiter, key)
+            .nth(self.parts - 1)
+            .map_or(key.len(), |at| at + 1)
+    }
+}
+
+impl Route for KeyParseRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let request = cx.request.owned();
+        let hashed = request.hashed.slice(..self.len(&request.hashed));
+        let request = OwnedRequest {
+            hashed,
+            ..(*request).clone()
+        };
+        Step::Rewrite(Rc::new(request), &self.target)
+    }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let hashed = &request.hashed[..self.len(request.hashed)];
+        Some(format!("KeyParseRoute: by {}", hashed.escape_ascii()).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::tree::testing::tree;
+
+    #[test]
+    fn keys_of_the_same_first_parts_go_together_and_whole() {
+        let route = r#"{"type": "KeyParseRoute", "target": "PoolRoute|AB", "num_routing_parts": 2, "delimiter": ":"}"#;
+        let parsed = tree(route);
+        let plain = tree(r#""PoolRoute|AB""#);
+        let says: [(&str, &[&str]); 2] = [("a", &["END~"]), ("b", &["END~"])];
+        let mut apart = 0;
+        for part in 0..30 {
+            let home = plain.goes(&format!("get user:{part}:~"));
+            for rest in 0..5 {
+                let line = format!("get user:{part}:{rest}~");
+                assert_eq!(parsed.play(&line, &says), format!("{home}: {line}\n=> END~"));
+                assert!(
+                    parsed.plan(&line).contains(&format!("{home} at")),
+                    "{}",
+                    parsed.plan(&line)
+                );
+                apart += usize::from(plain.goes(&line) != home);
+            }
+        }
+        assert!(apart > 20, "without it they go apart: {apart}");
+        let home = plain.goes("get short~");
+        assert!(parsed.play("get short~", &says).starts_with(&home));
+    }
+}

@@ -1,0 +1,322 @@
+//! L1L2CacheRoute: a small pool in front of a large one. What L1 lacks is asked of L2 and put into L1 for a while, under a claim;
+//! writes and deletes go to L1 only, as in mcrouter: keeping L2 true is the application's business, and it has to write L2 first.
+//!
+//! With `ncacheExptime` and `ncacheUpdatePeriod` L1 also remembers what L2 lacks, by an item with a flag of its own.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use protocol::Exptime;
+
+use super::all::fill::{FillRoute, places, writes};
+use crate::route::config::check::Checker;
+use crate::route::engine::{
+    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
+use crate::route::pool::copy::{Claim, fetch, without_claim};
+use crate::wire::reply::Reply;
+use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef, Value};
+
+/// mcrouter's flag of an item that stands for a miss, and its value.
+const NEGATIVE: u32 = 0x1_0000;
+const NEGATIVE_VALUE: &[u8] = b"ncache";
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct L1L2Cache {
+    l1: Blueprint,
+    l2: Blueprint,
+    /// Time to live of items that are copied to `l1`, in seconds.
+    #[serde(rename = "upgradingL1Exptime")]
+    exptime: i64,
+    /// How long `l1` remembers that `l2` does not have a key, in seconds. 0 means without limit.
+    #[serde(rename = "ncacheExptime", default)]
+    negative_exptime: i64,
+    /// Number of gets after which `l2` is asked again for a key that it did not have. 0 asks it every time.
+    #[serde(rename = "ncacheUpdatePeriod", default)]
+    negative_period: usize,
+}
+
+pub(crate) fn build(given: L1L2Cache, _: &mut Checker<'_>) -> Built {
+    let settings = Settings {
+        exptime: Exptime(given.exptime),
+        negative_exptime: Exptime(given.negative_exptime),
+        negative_period: given.negative_period,
+    };
+    Ok(Blueprint::new(move |builder| {
+        let l1 = builder.once(&given.l1);
+        let l2 = builder.once(&given.l2);
+        let refresh = Rc::new(RefreshRoute {
+            l1: Rc::clone(&l1),
+            l2: Rc::clone(&l2),
+            settings,
+        });
+        let copies = Rc::new(FillRoute {
+            from: Rc::clone(&l2),
+            to: Rc::clone(&l1),
+            exptime: Some(settings.exptime),
+        });
+        Rc::new(L1L2CacheRoute {
+            writes: writes(&l1),
+            l1,
+            l2,
+            settings,
+            copies,
+            refresh,
+            until_refresh: Cell::new(settings.negative_period),
+        })
+    }))
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Settings {
+    /// Of what L1 gets from L2.
+    exptime: Exptime,
+    negative_exptime: Exptime,
+    /// Every so many negative hits L2 is asked again; 0: negative items are not used.
+    negative_period: usize,
+}
+
+struct L1L2CacheRoute {
+    l1: Handle,
+    /// The same for what changes items.
+    writes: Handle,
+    l2: Handle,
+    settings: Settings,
+    /// Gives L1 what it lacks.
+    copies: Handle,
+    refresh: Handle,
+    until_refresh: Cell<usize>,
+}
+
+impl Settings {
+    /// What L1 is to remember of L2's answer, if anything.
+    fn to_keep(self, l2: &Reply) -> Option<Value> {
+        if let Some(item) = l2.item() {
+            return Some((item.flags, self.exptime, item.data));
+        }
+        let remembered = l2.is_miss() && self.negative_period > 0;
+        remembered.then(|| {
+            (
+                NEGATIVE,
+                self.negative_exptime,
+                Bytes::from_static(NEGATIVE_VALUE),
+            )
+        })
+    }
+}
+
+impl L1L2CacheRoute {
+    /// `l1` is its reply: anything but a hit that is to be told.
+    async fn read(self: Rc<Self>, l1: Option<Reply>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        if l1.is_some_and(|l1| l1.is_hit() && !l1.as_ref().may_be_claim()) {
+            let left = self.until_refresh.get();
+            if self.settings.negative_period > 0 {
+                if left <= 1 {
+                    self.until_refresh.set(self.settings.negative_period);
+                    cx.detach(&self.refresh, &request);
+                } else {
+                    self.until_refresh.set(left - 1);
+                }
+            }
+            return Reply::nothing(&request);
+        }
+        if places(&self.l1, &request).len() > 1 {
+            // A claim is one server's. L1 remembers no misses then.
+            let l2 = cx.ask(&self.l2, &request).await;
+            if l2.is_hit() {
+                cx.detach(&self.copies, &request);
+            }
+            return l2;
+        }
+        let claim = Claim::of_missing(&self.l1, &request, &cx).await;
+        let l2 = cx.ask(&self.l2, &request).await;
+        let end = claim.and_then(|claim| claim.end(&request, self.settings.to_keep(&l2).as_ref(), &cx));
+        if let Some(end) = end {
+            cx.detach(&self.l1, &Rc::new(end));
+        }
+        l2
+    }
+
+    /// `mg`: the answer has to be a server's own, so L1 is filled first and asked again.
+    async fn read_meta(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        if self.settings.negative_period > 0
+            && let Ok(found) = fetch(&self.l1, &request, &cx).await
+            && found.item.flags & NEGATIVE != 0
+        {
+            return Reply::nothing(&request);
+        }
+        let l1 = cx.ask(&self.l1, &request).await;
+        let l1 = without_claim(l1, &self.l1, &request, &cx).await;
+        if !l1.is_miss() && !l1.failed() {
+            return l1;
+        }
+        cx.ask(&self.copies, &request).await;
+        let l1 = cx.ask(&self.l1, &request).await;
+        without_claim(l1, &self.l1, &request, &cx).await
+    }
+}
+
+impl Route for L1L2CacheRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        match (cx.request.expect, cx.last) {
+            (ReplyFormat::Retrieval, None) => Step::Try(&self.l1),
+            (ReplyFormat::Retrieval, Some(l1))
+                if l1.client_flags().is_some_and(|flags| flags & NEGATIVE == 0) && !l1.may_be_claim() =>
+            {
+                Step::Accept
+            }
+            (ReplyFormat::Retrieval, Some(_)) | (ReplyFormat::MetaGet, _) => Step::Task,
+            _ => Step::Forward(&self.writes),
+        }
+    }
+
+    fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        if request.expect == ReplyFormat::MetaGet {
+            Box::pin(self.read_meta(request, cx))
+        } else {
+            Box::pin(self.read(tried.last, request, cx))
+        }
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some("L1L2CacheRoute: L1. Gets that miss there go to L2".into())
+    }
+
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        let mut asked = vec![&self.l1];
+        asked.extend(request.op.is_get().then_some(&self.l2));
+        Some(asked)
+    }
+}
+
+/// Brings L1's memory of a miss up to date.
+struct RefreshRoute {
+    l1: Handle,
+    l2: Handle,
+    settings: Settings,
+}
+
+impl Route for RefreshRoute {
+    fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
+        Step::Task
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            let (Some(get), Some(look)) = (request.get(), request.look()) else {
+                return Reply::nothing(&request);
+            };
+            // What L1 remembers is as good as a claim: whoever writes there ends it.
+            let ended = cx.connections_ended();
+            let known = cx.ask(&self.l1, &Rc::new(look)).await;
+            let is_negative = known
+                .meta_flag(b'f')
+                .is_some_and(|flags| flags & u64::from(NEGATIVE) != 0);
+            let Some(cas) = known.meta_flag(b'c').filter(|_| is_negative) else {
+                return known;
+            };
+            let l2 = cx.ask(&self.l2, &Rc::new(get)).await;
+            let Some(value) = self.settings.to_keep(&l2) else {
+                return l2;
+            };
+            match Claim::new(cas, ended).end(&request, Some(&value), &cx) {
+                Some(end) => cx.ask(&self.l1, &Rc::new(end)).await,
+                None => l2,
+            }
+        })
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::tree::testing::tree;
+
+    fn route(settings: &str) -> String {
+        format!(
+            r#"{{"type": "L1L2CacheRoute", "l1": "PoolRoute|A", "l2": "PoolRoute|B", "upgradingL1Exptime": 60{settings}}}"#
+        )
+    }
+
+    /// What L1 says to a claim, and how a story goes on then.
+    const TAKES: [&str; 2] = ["EN~", "HD c92~"];
+    const CLAIM: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\n";
+
+    #[test]
+    fn what_l1_lacks_comes_from_l2_and_stays_for_a_while() {
+        let play =
+            |line: &str, l1: &[&str], l2: &[&str]| tree(&route("")).play(line, &[("a", l1), ("b", l2)]);
+        assert_eq!(
+            play(
+                "get k~",
+                &["END~", TAKES[0], TAKES[1], "HD~"],
+                &["VALUE k 7 1~x~END~"]
+            ),
+            format!("a: get k~\n{CLAIM}b: get k~\n=> VALUE k 7 1~x~END~\na: ms k 1 C92 F7 T60~x~")
+        );
+        assert_eq!(
+            play("get k~", &["END~", TAKES[0], TAKES[1], "HD~"], &["END~"]),
+            format!("a: get k~\n{CLAIM}b: get k~\n=> END~\na: md k C92~")
+        );
+        assert_eq!(
+            play(
+                "get k~",
+                &["VALUE k 1213355080 0~~END~", "HD f1213355080~"],
+                &["VALUE k 7 1~x~END~"]
+            ),
+            "a: get k~\na: mg k f~\nb: get k~\n=> VALUE k 7 1~x~END~",
+            "somebody else is at it"
+        );
+        assert_eq!(
+            play(
+                "mg k c v~",
+                &["EN~", TAKES[0], TAKES[1], "HD~", "VA 1 c5~x~"],
+                &["VA 1 t9 f7~x~"]
+            ),
+            format!(
+                "a: mg k c v~\n{CLAIM}b: mg k t f v~\na: ms k 1 C92 F7 T60~x~\na: mg k c v~\n=> VA 1 c5~x~"
+            )
+        );
+        assert_eq!(tree(&route("")).goes("set k 0 0 1~x~"), "a");
+        assert_eq!(tree(&route("")).goes("delete k~"), "a");
+    }
+
+    #[test]
+    fn a_miss_is_remembered_and_looked_at_again_from_time_to_time() {
+        let tree = tree(&route(r#", "ncacheExptime": 5, "ncacheUpdatePeriod": 2"#));
+        let negative = "VALUE k 65536 6~ncache~END~";
+        let looked_at = "HD c5 f65536 s6~";
+        assert_eq!(
+            tree.play(
+                "get k~",
+                &[("a", &["END~", TAKES[0], TAKES[1], "HD~"]), ("b", &["END~"])]
+            ),
+            format!("a: get k~\n{CLAIM}b: get k~\n=> END~\na: ms k 6 C92 F65536 T5~ncache~")
+        );
+        assert_eq!(tree.play("get k~", &[("a", &[negative])]), "a: get k~\n=> END~");
+        assert_eq!(
+            tree.play(
+                "get k~",
+                &[
+                    ("a", &[negative, looked_at, "HD~"]),
+                    ("b", &["VALUE k 7 1~x~END~"])
+                ]
+            ),
+            "a: get k~\n=> END~\na: mg k c f s~\nb: get k~\na: ms k 1 C5 F7 T60~x~"
+        );
+        assert_eq!(
+            tree.play("gat 9 k~", &[("a", &[negative])]),
+            "a: gat 9 k~\n=> END~"
+        );
+        assert_eq!(
+            tree.play("gat 9 k~", &[("a", &[negative, "HD c5 f7 s1~"])]),
+            "a: gat 9 k~\n=> END~\na: mg k c f s~",
+            "somebody has written it since"
+        );
+    }
+}

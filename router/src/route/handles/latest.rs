@@ -1,0 +1,65 @@
+//! LatestRoute: every key to the same few children, chosen by this host, the later ones only after failures.
+
+use super::failover;
+use super::failover::Failover;
+use crate::route::config::check::{Checker, Children};
+use crate::route::engine::{Blueprint, Built};
+
+/// How many children it may fail over to, unless it says otherwise (mcrouter's default).
+const FAILOVER_COUNT: usize = 5;
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct LatestRoute {
+    children: Children,
+    #[serde(rename = "...")]
+    #[schemars(flatten)]
+    latest: Latest,
+}
+
+/// Settings that this has as a handle and as a hash.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct Latest {
+    /// Number of children that may be tried. Default: 5.
+    failover_count: Option<usize>,
+    /// Text that is hashed together with the name of the host and the place of the child.
+    #[serde(default)]
+    salt: String,
+    #[serde(rename = "...")]
+    #[schemars(flatten)]
+    failover: Failover,
+}
+
+pub(crate) fn build(LatestRoute { children, latest }: LatestRoute, checker: &mut Checker<'_>) -> Built {
+    over(children.0, latest, checker)
+}
+
+pub(crate) fn over(children: Vec<Blueprint>, latest: Latest, checker: &mut Checker<'_>) -> Built {
+    // Highest hash of (host, child, salt) first: each host its own order, stable as children come and go.
+    let (host, salt) = (checker.host_id(), &latest.salt);
+    let mut order: Vec<(u32, Blueprint)> = children
+        .into_iter()
+        .enumerate()
+        .map(|(index, child)| (crc32(&format!("{host}/{index}/{salt}")), child))
+        .collect();
+    order.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
+    order.truncate(latest.failover_count.unwrap_or(FAILOVER_COUNT).max(1));
+    let chosen = order.into_iter().map(|(_, child)| child).collect();
+    failover::over(chosen, latest.failover, checker)
+}
+
+/// CRC-32 (IEEE 802.3), bit by bit: for a handful of children at configuration time.
+fn crc32(text: &str) -> u32 {
+    !text.bytes().fold(!0_u32, |crc, byte| {
+        (0..8).fold(crc ^ u32::from(byte), |crc, _| {
+            (crc >> 1) ^ (0xedb8_8320 & (crc & 1).wrapping_neg())
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_checksum_is_the_one_everybody_means() {
+        assert_eq!(super::crc32("123456789"), 0xcbf4_3926);
+    }
+}

@@ -1,0 +1,167 @@
+//! OutstandingLimitRoute: so many requests of a worker under way below it; more wait their turn, first come first served,
+//! and too many more are refused.
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::task::Poll;
+
+use servers::server::FailureReply;
+
+use crate::route::config::check::Checker;
+use crate::route::engine::task::TaskWaker;
+use crate::route::engine::{
+    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
+use crate::route::pool::amounts::Count;
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::Reply;
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+/// Requests that may wait for their turn.
+const WAITING_MAX: usize = 65_536;
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct OutstandingLimit {
+    target: Blueprint,
+    /// Number of requests of each thread that may wait for a reply. 0 means no limit.
+    max_outstanding: Outstanding,
+}
+
+/// A value of `max_outstanding`, up to mcrouter's largest.
+pub(crate) type Outstanding = Count<0, 1_000_000>;
+
+pub(crate) fn build(settings: OutstandingLimit, _: &mut Checker<'_>) -> Built {
+    Ok(blueprint(settings.target, settings.max_outstanding))
+}
+
+/// `target` with at most so many requests under way.
+pub(crate) fn blueprint(target: Blueprint, Count(most): Outstanding) -> Blueprint {
+    if most == 0 {
+        return target;
+    }
+    Blueprint::new(move |builder| {
+        Rc::new(OutstandingLimitRoute {
+            target: builder.once(&target),
+            gate: Semaphore {
+                most,
+                inside: Cell::new(0),
+                waiting: RefCell::new(VecDeque::new()),
+            },
+        })
+    })
+}
+
+/// Lets so many in at a time.
+struct Semaphore {
+    most: usize,
+    inside: Cell<usize>,
+    waiting: RefCell<VecDeque<Rc<Waiter>>>,
+}
+
+struct Waiter {
+    let_in: Cell<bool>,
+    waker: TaskWaker,
+}
+
+impl Semaphore {
+    /// Whether there was a place.
+    fn enter(&self) -> bool {
+        let free = self.inside.get() < self.most;
+        self.inside.set(self.inside.get() + usize::from(free));
+        free
+    }
+
+    /// Lets the next one in.
+    fn leave(&self) {
+        match self.waiting.borrow_mut().pop_front() {
+            Some(next) => {
+                next.let_in.set(true);
+                next.waker.wake();
+            }
+            None => self.inside.set(self.inside.get() - 1),
+        }
+    }
+
+    /// Ends when there is a place; false if too many wait already.
+    async fn wait(&self, cx: &TaskContext) -> bool {
+        if self.enter() {
+            return true;
+        }
+        if self.waiting.borrow().len() >= WAITING_MAX {
+            return false;
+        }
+        let waiter = Rc::new(Waiter {
+            let_in: Cell::new(false),
+            waker: cx.waker(),
+        });
+        self.waiting.borrow_mut().push_back(Rc::clone(&waiter));
+        std::future::poll_fn(|_| {
+            if waiter.let_in.get() {
+                Poll::Ready(true)
+            } else {
+                Poll::Pending
+            }
+        })
+        .await
+    }
+}
+
+struct OutstandingLimitRoute {
+    target: Handle,
+    gate: Semaphore,
+}
+
+impl Route for OutstandingLimitRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        if cx.explains {
+            Step::Forward(&self.target)
+        } else if cx.last.is_some() {
+            self.gate.leave();
+            Step::Accept
+        } else if self.gate.enter() {
+            Step::Try(&self.target)
+        } else {
+            Step::Task
+        }
+    }
+
+    /// Waits for a place.
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            if !self.gate.wait(&cx).await {
+                return Reply::Failed {
+                    error: UpstreamError::Busy,
+                    gets: FailureReply::Error,
+                };
+            }
+            let reply = cx.ask(&self.target, &request).await;
+            self.gate.leave();
+            reply
+        })
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some(format!("OutstandingLimitRoute: {} at a time", self.gate.most).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::tree::testing::tree;
+
+    #[test]
+    fn so_many_are_under_way_and_the_others_wait_for_them() {
+        // All of them go through one gate, which lets one in.
+        let route = r#"{"type": "AllSyncRoute", "children": ["limited", "limited", "limited"]}"#;
+        let limited = r#"{"type": "OutstandingLimitRoute", "name": "limited", "target": {"type": "LatencyInjectionRoute",
+                          "child": "PoolRoute|A", "after_latency_ms": 5}, "max_outstanding": 1}"#;
+        let route = route.replacen("\"limited\"", limited, 1);
+        let story = tree(&route).play("get k~", &[("a", &["END~"])]);
+        assert_eq!(
+            story,
+            "a: get k~\n(time passes)\na: get k~\n(time passes)\na: get k~\n(time passes)\n=> END~"
+        );
+    }
+}

@@ -1,0 +1,74 @@
+//! PoolRoute: a pool's servers, each owning its share of the keys. Its settings wrap the servers one by one
+//! (`max_outstanding`, `slow_warmup`, `shadows`) or all of them (`rates`), as the handles of those names do.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::outstanding_limit::Outstanding;
+use super::rate_limit::Rates;
+use super::shadow::Shadows;
+use super::shard_split::Split;
+use super::slow_warm_up::SlowWarmUp;
+use super::{hash, lease, null, outstanding_limit, rate_limit, shadow, shard_split, slow_warm_up};
+use crate::route::config::check::{Checker, Pool};
+use crate::route::engine::Built;
+use crate::route::pool::hash::bucket::{Bucketizing, Buckets};
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct PoolRoute {
+    pool: Pool,
+    /// Name of the hash, or an object with its settings. Default: the hash of the pool.
+    hash: Option<Value>,
+    /// Limits of a RateLimitRoute in front of the pool.
+    rates: Option<Rates>,
+    /// Limit of an OutstandingLimitRoute in front of each server.
+    max_outstanding: Option<Outstanding>,
+    /// Settings of a SlowWarmUpRoute in front of each server.
+    slow_warmup: Option<SlowWarmUp>,
+    /// Settings of a ShadowRoute in front of each server.
+    #[serde(default)]
+    shadows: Shadows,
+    /// Number of copies of each hot shard. The shard is the second part of a key, as in `prefix:SHARD:rest`. Example:
+    /// `{"12": 3}`
+    #[serde(default)]
+    shard_splits: BTreeMap<String, Split>,
+    #[serde(rename = "...")]
+    #[schemars(flatten)]
+    buckets: Bucketizing,
+}
+
+pub(crate) fn build(settings: PoolRoute, checker: &mut Checker<'_>) -> Built {
+    let mut pool = settings.pool;
+    if let Some(most) = settings.max_outstanding {
+        pool.wrap(|_, server| outstanding_limit::blueprint(server, most));
+    }
+    if let Some(slow) = settings.slow_warmup {
+        pool.wrap(|_, server| slow_warm_up::blueprint(server, slow.clone()));
+    }
+    let shadows = settings.shadows.read(checker)?;
+    pool.wrap(|place, server| shadow::blueprint(server, shadows(place)));
+    let buckets = Buckets::of(settings.buckets)?;
+    let hash = settings.hash;
+    let chosen = match &hash {
+        Some(hash) => hash::chosen(&pool.blueprints(), ".hash", hash, checker)?,
+        None => None,
+    };
+    let placed = match chosen {
+        Some(chosen) => chosen,
+        None => {
+            let hash = hash.map(|hash| checker.read(".hash", &hash)).transpose()?;
+            checker.place(&pool, hash, buckets)?
+        }
+    };
+    let placed = lease::of_pool(placed, &pool, checker);
+    let placed = match settings.rates {
+        Some(rates) => rate_limit::blueprint(placed, null::blueprint(), &rates),
+        None => placed,
+    };
+    Ok(shard_split::blueprint(
+        placed,
+        settings.shard_splits,
+        checker.host_id(),
+    ))
+}

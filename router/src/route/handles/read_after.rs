@@ -1,0 +1,124 @@
+//! In front of all routes if the router follows the log of a database: a client can ask for data that is at least as new as a
+//! transaction.
+//!
+//! It adds the position of the transaction to the key, as in `get user:7|after=0/16B3748`, or sends it in the meta flag `P`, which
+//! memcached ignores. The get is a miss until the router has deleted the keys of all changes up to there. Other requests may have
+//! the same addition, which is removed.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use database_log::positions::{Position, Positions};
+use database_log::sampler::Sample;
+
+use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
+use crate::wire::request::{KeyRequest, RequestRef};
+
+/// What stands between the key and the position.
+const MARK: &[u8] = b"|after=";
+
+pub(crate) fn blueprint(route: Blueprint, positions: Arc<Positions>) -> Blueprint {
+    Blueprint::new(move |builder| {
+        Rc::new(ReadAfterRoute {
+            target: builder.once(&route),
+            positions: Arc::clone(&positions),
+        })
+    })
+}
+
+struct ReadAfterRoute {
+    target: Handle,
+    positions: Arc<Positions>,
+}
+
+/// The key without the addition, and the position.
+fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let at = memchr::memrchr(MARK[0], key)?;
+    let position = key[at..].strip_prefix(MARK)?;
+    (at > 0).then_some((&key[..at], position))
+}
+
+/// The position in the meta flag `P`.
+fn flag(request: &RequestRef<'_>) -> Option<Position> {
+    let read = |request: KeyRequest<'_>| match request {
+        KeyRequest::MetaGet(get) => {
+            let flag = get.flags.into_iter().find(|flag| flag.letter == b'P')?;
+            Position::parse(flag.arg)
+        }
+        _ => None,
+    };
+    request.read(read).flatten()
+}
+
+impl Route for ReadAfterRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let request = cx.request;
+        let is_get = request.op.is_get();
+        // The reply to a sampled read.
+        if let Some(reply) = cx.last {
+            if let Some(sample) = Sample::of(request.key).filter(|_| reply.is_hit() && !cx.explains) {
+                self.positions.sampler.read(sample);
+            }
+            return Step::Accept;
+        }
+        let Some((key, position)) = split(request.key) else {
+            return match is_get.then(|| flag(request)).flatten() {
+                Some(position) if !self.positions.are_past(position, request.key) => Step::Nothing,
+                _ if is_get && Sample::of(request.key).is_some() => Step::Try(&self.target),
+                _ => Step::Forward(&self.target),
+            };
+        };
+        // What is no position is a part of the key.
+        let Some(position) = Position::parse(position) else {
+            return Step::Forward(&self.target);
+        };
+        if is_get && !self.positions.are_past(position, key) {
+            return Step::Nothing;
+        }
+        match request.owned().with_key(key) {
+            Some(renamed) => Step::Rewrite(Rc::new(renamed), &self.target),
+            None => Step::Forward(&self.target),
+        }
+    }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let (key, _) = split(request.key)?;
+        Some(format!("read after a position of the database: as {}", key.escape_ascii()).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use database_log::positions::{Position, Positions};
+
+    use crate::route::config::defaults::Defaults;
+    use crate::route::tree::testing::{POOLS, Recording};
+
+    #[test]
+    fn a_get_is_a_miss_until_the_position_is_applied() {
+        let positions = Arc::new(Positions::default());
+        let defaults = Defaults {
+            positions: Some(Arc::clone(&positions)),
+            ..Defaults::default()
+        };
+        let tree = Recording::with(&format!(r#"{{{POOLS}, "route": "PoolRoute|A"}}"#), &defaults);
+        positions.finish(Position::Offset(0x100));
+        for (line, goes) in [
+            ("get k~", "a"),
+            ("get k|after=0/100~", "a?"),
+            ("get k|after=0/101~", "nothing"),
+            ("get k|after=me~", "a"),
+            ("mg k v P0/101~", "nothing"),
+            ("mg k v P0/100~", "a"),
+            ("mg k v Pother~", "a"),
+            ("delete k|after=0/101~", "a?"),
+        ] {
+            assert_eq!(tree.goes(line), goes, "{line}");
+        }
+        let told = tree.play("get k|after=0/100~", &[("a", &["VALUE k 0 1~x~END~"])]);
+        assert_eq!(told, "a: get k~\n=> VALUE k|after=0/100 0 1~x~END~");
+    }
+}

@@ -1,0 +1,683 @@
+//! ReplicatedPoolRoute: every key on every server of the pool, and alike on all of them once writes have ended.
+//!
+//! A key's *leader* is the server that it prefers among those that may be read. A write ends the others' copies, is decided by
+//! the leader, and puts the copies back, under claims that anybody else's write ends (see [`crate::route::pool::copy`]):
+//!
+//! ```text
+//! set      1  others, at once   ms KEY 0 F… T5 c     HD c92: the old copy is gone, and the claim 92 is ours
+//!          2  leader            set KEY …            from now on the new value counts
+//!          3  others, at once   ms KEY … C92         EX: somebody else has written here, delete KEY
+//! delete   1  leader            delete KEY
+//!          2  others, at once   delete KEY
+//! ```
+//! Suppose the leader ends with A and another server with B. B's copy was stored, so nobody touched that server between B's claim
+//! and its store: A's last touch came before B's claim, A was at the leader before B was, and the leader would have ended with B.
+//! `docs/model/writes.rs` explores every schedule.
+//!
+//! What depends on the item (`add`, `cas`, `incr`, `append`, …) is looked at first, so that a refusal costs no copies. Reads go to the
+//! leader and, if that has nothing, to the next: it may have been restarted. Some go to another server first, so that no copy is
+//! forgotten; what that one lacks is copied from the leader behind the client's back.
+//!
+//! For a server that missed something a delete of the key is pending, and it is not read until that is done; see
+//! [`invalidation::pending_deletes`]. The client hears of success only when that is kept. A delete that is neither done nor durably pending
+//! everywhere is an error.
+
+mod read;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use cluster::Preference;
+use cluster::transition::LEASE;
+use discovery::round_trips::RoundTrip;
+use invalidation::pending_deletes::{ServerBacklog, stale_flags};
+use servers::server::{FailureReply, Server};
+
+use crate::counters::hot_keys;
+use crate::route::config::check::{Checker, ConfigError, Pool};
+use crate::route::engine::task::{Subrequest, join_all};
+use crate::route::engine::{
+    Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
+use crate::route::pool::amounts::Share;
+use crate::route::pool::copy::{Claim, CopyRoute, fetch};
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef, Value};
+use read::{LeaderRoute, ReadRoute};
+
+/// The share of gets that ask another server than the leader first, unless the route says otherwise: enough to find missing copies.
+const READ_OTHERS: f64 = 0.03;
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct Replicated {
+    pool: Pool,
+    /// Share of the gets that go to another server than the key's first server. Default: 0.03. These gets keep the
+    /// copies from being evicted.
+    read_others: Option<Share>,
+    #[serde(default)]
+    read: ReadFrom,
+}
+
+/// Which server gets read requests first: `leader`, the first server of the key, or `nearest`, a server with a short
+/// round trip. `nearest` needs servers that are found by gossip. Default: `leader`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "lowercase")]
+enum ReadFrom {
+    #[default]
+    Leader,
+    Nearest,
+}
+
+/// Servers are as near as the nearest if a packet takes no longer than half as much again, and this many microseconds, which
+/// estimates may be off: those of one site share its keys.
+const NEARBY_MICROS: u32 = 2000;
+
+pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
+    let pool = settings.pool;
+    if pool.has_routes() {
+        return Err(ConfigError::here(
+            "a replicated pool can only contain servers: remove the route handles from its list",
+        ));
+    }
+    let read_others = settings.read_others.map_or(READ_OTHERS, |share| share.0);
+    let round_trip = |server: &Arc<Server>| checker.defaults().round_trips.to(&server.address.to_string());
+    let round_trips: Vec<RoundTrip> = pool.servers.iter().map(round_trip).collect();
+    let replicated = pool.replicated();
+    for (index, server) in pool.servers.iter().enumerate() {
+        if pool.servers[..index].contains(server) {
+            let why = format!("server {:?} cannot be two replicas", server.name);
+            return Err(ConfigError::here(why));
+        }
+    }
+    if !checker.replicated.contains(&replicated) {
+        checker.replicated.push(replicated);
+    }
+    if pool.servers.is_empty() {
+        // As in a pool whose keys are spread over its servers.
+        return checker.place(&pool, None, None);
+    }
+    let servers = pool.servers.clone();
+    let replicas = pool.blueprints();
+    let route = Blueprint::new(move |builder| {
+        let members = replicas.iter().zip(&servers).zip(&round_trips);
+        let members = members.map(|((replica, server), round_trip)| ReplicaServer {
+            handle: builder.once(replica),
+            replica: builder.invalidations.replica(server),
+            gets: server.get_errors,
+            round_trip: round_trip.clone(),
+            knows_meta: Cell::new(None),
+        });
+        let replicas = Rc::new(Replicas {
+            members: members.collect(),
+            preference: Preference::new(servers.iter().map(|server| server.name.as_str())),
+        });
+        let leader: Handle = Rc::new(LeaderRoute(Rc::clone(&replicas)));
+        let copies = replicas.members.iter().map(|member| -> Handle {
+            Rc::new(CopyRoute {
+                from: Rc::clone(&leader),
+                to: Rc::clone(&member.handle),
+                exptime: None,
+            })
+        });
+        Rc::new(ReplicatedPoolRoute {
+            copies: copies.collect(),
+            reads: Rc::new(ReadRoute(Rc::clone(&replicas))),
+            replicas,
+            read_others,
+            read: settings.read,
+            durable: builder.invalidations.are_durable(),
+        })
+    });
+    Ok(super::lease::of_pool(route, &pool, checker))
+}
+
+/// A server of the pool.
+struct ReplicaServer {
+    handle: Handle,
+    replica: Arc<ServerBacklog>,
+    gets: FailureReply,
+    round_trip: RoundTrip,
+    /// It was found to know the meta commands when so many of the worker's connections had ended.
+    knows_meta: Cell<Option<u64>>,
+}
+
+impl ReplicaServer {
+    fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
+        cx.ask(&self.handle, request)
+    }
+
+    /// What a server says that something is pending for, and that is therefore not read.
+    fn behind(&self) -> Reply {
+        Reply::Failed {
+            error: UpstreamError::Enqueued,
+            gets: self.gets,
+        }
+    }
+
+    /// Ends its copy, and claims its place for the next; an error if the server did not hear of it. One that does not know the
+    /// meta commands is left without.
+    async fn claim(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<Option<Claim>, Reply> {
+        if self.knows_meta.get() != Some(cx.connections_ended())
+            && let Some(peek) = request.peek()
+        {
+            // It would take the rest of an `ms` that it does not know for other commands.
+            match self.ask(&regardless(peek), cx).await {
+                failed if failed.failed() => return Err(failed),
+                reply if reply.kind() == Kind::UnknownCommand => {}
+                _ => self.knows_meta.set(Some(cx.connections_ended())),
+            }
+        }
+        if self.knows_meta.get() == Some(cx.connections_ended())
+            && let Some(claim) = request.claim_over()
+        {
+            match Claim::ask(&self.handle, claim, cx).await {
+                Ok(claim) => return Ok(Some(claim)),
+                Err(failed @ Reply::Failed { .. }) => return Err(failed),
+                Err(Reply::Said { .. }) => {}
+            }
+        }
+        self.delete(request, cx).await.map(|()| None)
+    }
+
+    /// Puts the copy there that `claim` is for. What somebody else has put there by now is nobody's copy any more.
+    async fn store(
+        &self,
+        claim: Claim,
+        request: &OwnedRequest,
+        value: Option<&Value>,
+        cx: &TaskContext,
+    ) -> Result<(), Reply> {
+        if let Some(end) = claim.end(request, value, cx) {
+            let reply = self.ask(&regardless(end), cx).await;
+            match reply.kind() {
+                Kind::Stored | Kind::Deleted | Kind::NotFound => return Ok(()),
+                _ if matches!(reply, Reply::Failed { .. }) => return Err(reply),
+                _ => {}
+            }
+        }
+        self.delete(request, cx).await
+    }
+
+    /// Ends its copy.
+    async fn delete(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<(), Reply> {
+        let Some(delete) = request.delete() else {
+            return Ok(());
+        };
+        let reply = self.ask(&Rc::new(delete), cx).await;
+        if reply.failed() { Err(reply) } else { Ok(()) }
+    }
+
+    /// What it has. A claim that is left from when another server led is given back.
+    async fn look(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<Found, Reply> {
+        let Some(inspect) = request.inspect() else {
+            return Ok(Found::Unknown);
+        };
+        let reply = self.ask(&Rc::new(inspect), cx).await;
+        let (cas, ttl) = match reply.inspected() {
+            Some(inspected) => inspected,
+            None if reply.failed() => return Err(reply),
+            None if reply.is_miss() => return Ok(Found::Nothing),
+            None => return Ok(Found::Unknown),
+        };
+        if u64::try_from(ttl).is_ok_and(|ttl| ttl <= LEASE.as_secs())
+            && let (Some(look), Some(give_back)) = (request.look(), request.give_back(cas))
+        {
+            let reply = self.ask(&Rc::new(look), cx).await;
+            if reply.meta_flag(b'f') == Some(CLAIM_FLAGS.into()) && reply.meta_flag(b's') == Some(0) {
+                self.ask(&Rc::new(give_back), cx).await;
+                return Ok(Found::Nothing);
+            }
+        }
+        Ok(Found::Item(cas))
+    }
+}
+
+/// The same request as one that does not depend on the item that is there. A server with pending deletes gets it, too: it is not read,
+/// but a write that it is left out of would be one more pending delete.
+fn regardless(mut request: OwnedRequest) -> Rc<OwnedRequest> {
+    request.op = Op::Set;
+    Rc::new(request)
+}
+
+/// Whether a server was not asked because it is not read while deletes are pending for it. It takes deletes.
+fn is_left_out(reply: &Reply) -> bool {
+    let error = UpstreamError::Enqueued;
+    matches!(reply, Reply::Failed { error: why, .. } if *why == error)
+}
+
+/// Whether an increment or an append makes the item where there is none.
+fn creates_item(request: &OwnedRequest) -> bool {
+    let creates = |single: KeyRequest<'_>| matches!(single, KeyRequest::MetaSet(set) if set.flags.has(b'N'));
+    request.makes_item() || request.read(creates).unwrap_or(false)
+}
+
+/// What a server has under a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    /// An item with this cas unique.
+    Item(u64),
+    /// It cannot say.
+    Unknown,
+}
+
+impl Found {
+    /// Whether a server that has this is sure to refuse the request.
+    fn refuses(self, request: &OwnedRequest) -> bool {
+        match (request.op, self) {
+            (_, Self::Unknown) => false,
+            (_, Self::Nothing) if creates_item(request) => false,
+            (Op::Add, found) => found != Self::Nothing,
+            (Op::Cas, Self::Item(cas)) => request.cas_compared() != Some(cas),
+            (_, found) => found == Self::Nothing,
+        }
+    }
+}
+
+/// The servers of a pool, and whom a key prefers.
+struct Replicas {
+    members: Box<[ReplicaServer]>,
+    preference: Preference,
+}
+
+impl Replicas {
+    /// The server that `key` prefers of those that may be read and that it prefers less than `below`; and how much.
+    fn next(&self, key: &[u8], below: u64) -> Option<(u64, &ReplicaServer)> {
+        let draws = self.preference.draws(key).zip(&self.members);
+        let readable = draws.filter(|(draw, member)| *draw < below && member.replica.is_readable());
+        readable.max_by_key(|(draw, _)| *draw)
+    }
+
+    /// All servers in the key's order, those that may not be read last.
+    fn order(&self, key: &[u8]) -> Vec<&ReplicaServer> {
+        let mut ranks: Vec<(bool, u64, &ReplicaServer)> = self
+            .preference
+            .draws(key)
+            .zip(&self.members)
+            .map(|(draw, member)| (member.replica.is_readable(), draw, member))
+            .collect();
+        ranks.sort_by_key(|(readable, draw, _)| std::cmp::Reverse((*readable, *draw)));
+        ranks.into_iter().map(|(_, _, member)| member).collect()
+    }
+
+    /// Whether all may be read. Then every router that copies anything has the same leader for a key: copies that were made both
+    /// ways could bring back what was deleted.
+    fn are_all_readable(&self) -> bool {
+        self.members.iter().all(|member| member.replica.is_readable())
+    }
+}
+
+struct ReplicatedPoolRoute {
+    replicas: Rc<Replicas>,
+    /// Asks the leader first.
+    reads: Handle,
+    /// Gives each server what it lacks and the leader has.
+    copies: Box<[Handle]>,
+    read_others: f64,
+    read: ReadFrom,
+    /// What is pending survives this process.
+    durable: bool,
+}
+
+/// Whether a server that gave this reply may have done what it was asked, or may yet.
+fn may_have_done(reply: &Reply) -> bool {
+    match reply {
+        Reply::Failed { error, .. } => error.may_have_been_done(),
+        Reply::Said { .. } => false,
+    }
+}
+
+/// Whether the leader has done it, so that the others have to follow.
+fn is_done(reply: &Reply) -> bool {
+    matches!(
+        reply.kind(),
+        Kind::Stored | Kind::Number | Kind::Touched | Kind::Hit | Kind::Deleted
+    )
+}
+
+impl ReplicatedPoolRoute {
+    /// Leaves a delete pending for those that missed something. An error if that cannot be kept.
+    async fn enqueue(
+        &self,
+        request: &OwnedRequest,
+        missed: &[&ReplicaServer],
+        cx: &TaskContext,
+    ) -> Result<(), Reply> {
+        let owed = missed
+            .iter()
+            .map(|member| cx.enqueue(&member.replica, &request.key))
+            .collect();
+        let kept = join_all(owed).await;
+        kept.into_iter().find(Reply::failed).map_or(Ok(()), Err)
+    }
+
+    /// The leader first: what is copied from it meanwhile would be found at the others after their delete.
+    async fn delete(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        let members = self.replicas.order(&request.key);
+        let Some((leader, others)) = members.split_first() else {
+            return Reply::nothing(request);
+        };
+        let led = leader.ask(request, cx).await;
+        let has_condition = request.has_condition();
+        if has_condition && !is_done(&led) {
+            // A cas unique is the leader's alone. Nobody is told of a success: whether that is kept changes nothing.
+            let missed = if may_have_done(&led) { &members[..1] } else { &[] };
+            let _ = self.enqueue(request, missed, cx).await;
+            return led;
+        }
+        // What cannot be deleted there must not be copied from there any more, either.
+        let mut kept = match led.failed() {
+            true => self.enqueue(request, &[leader], cx).await,
+            false => Ok(()),
+        };
+        let delete = match request.delete() {
+            Some(delete) if has_condition => Rc::new(delete),
+            _ => Rc::clone(request),
+        };
+        let asked = others.iter().map(|member| member.ask(&delete, cx)).collect();
+        let replies = join_all(asked).await;
+        let missed: Vec<&ReplicaServer> = others
+            .iter()
+            .zip(&replies)
+            .filter_map(|(member, reply)| reply.failed().then_some(*member))
+            .collect();
+        kept = kept.and(self.enqueue(request, &missed, cx).await);
+        let (failed, said): (Vec<Reply>, Vec<Reply>) =
+            std::iter::once(led).chain(replies).partition(Reply::failed);
+        // It is deleted if any had it; the answer to a condition is the leader's.
+        let rank = |reply: &Reply| match reply.kind() {
+            Kind::NotFound => 0,
+            Kind::Deleted => 1,
+            _ => 2,
+        };
+        let said = match has_condition {
+            true => said.into_iter().next(),
+            false => said.into_iter().max_by_key(rank),
+        };
+        match (failed.into_iter().next(), kept) {
+            // Without a spool the reason is the server's, with one it is the spool's.
+            (Some(failed), Err(_)) if !self.durable => failed,
+            (Some(_), Err(not_kept)) => not_kept,
+            _ => said.unwrap_or_else(|| Reply::nothing(request)),
+        }
+    }
+
+    /// `said`, unless the client would be told of a success that some servers are durably to hear of and will not.
+    fn answer(&self, said: Reply, kept: Result<(), Reply>) -> Reply {
+        match kept {
+            Err(not_kept) if self.durable && is_done(&said) => not_kept,
+            _ => said,
+        }
+    }
+
+    /// What changes no value: all at once, and the leader's answer.
+    async fn touch(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        let members = self.replicas.order(&request.key);
+        // Those that may be read come first. No value is taken from the others.
+        let may_answer = match request.op {
+            Op::Touch => members.len(),
+            _ => members
+                .iter()
+                .take_while(|member| member.replica.is_readable())
+                .count(),
+        };
+        if may_answer == 0 {
+            return members
+                .first()
+                .map_or_else(|| Reply::nothing(request), |first| first.behind());
+        }
+        let mut replies = join_all(members.iter().map(|member| member.ask(request, cx)).collect()).await;
+        let answered = replies[..may_answer].iter().position(|reply| !reply.failed());
+        let said = replies[answered.unwrap_or(0)].clone();
+        if answered.is_some() {
+            // A copy that keeps its old expiry could outlive the others.
+            let left_out: Vec<usize> = (0..members.len())
+                .filter(|place| is_left_out(&replies[*place]))
+                .collect();
+            let deletes = left_out
+                .iter()
+                .map(|place| Box::pin(members[*place].delete(request, cx)));
+            for (place, deleted) in left_out.iter().zip(join_all(deletes.collect()).await) {
+                replies[*place] = deleted.err().unwrap_or_else(|| said.clone());
+            }
+        }
+        let missed = replies
+            .iter()
+            .zip(members)
+            .filter(|(reply, _)| reply.failed() && (is_done(&said) || may_have_done(reply)));
+        let missed: Vec<&ReplicaServer> = missed.map(|(_, member)| member).collect();
+        let kept = self.enqueue(request, &missed, cx).await;
+        let said = self.answer(said, kept);
+        if said.as_ref().may_be_claim() && request.expect == ReplyFormat::Retrieval {
+            return Reply::nothing(request);
+        }
+        said
+    }
+
+    /// What the first of `members` has that answers; those before it are `missed`.
+    async fn look<'m>(
+        &self,
+        members: &mut Vec<&'m ReplicaServer>,
+        missed: &mut Vec<&'m ReplicaServer>,
+        request: &OwnedRequest,
+        cx: &TaskContext,
+    ) -> Result<Found, Reply> {
+        let mut failed = None;
+        while let Some(leader) = members.first() {
+            if !leader.replica.is_readable() {
+                return Err(failed.unwrap_or_else(|| leader.behind()));
+            }
+            match leader.look(request, cx).await {
+                Ok(found) => return Ok(found),
+                Err(reply) => failed = Some(reply),
+            }
+            missed.push(members.remove(0));
+        }
+        Err(failed.unwrap_or_else(|| Reply::server_error("a pool without servers")))
+    }
+
+    /// What the leader will refuse by all appearances. It is asked alone, and says so in its own words.
+    async fn write_alone<'m>(
+        &self,
+        members: &[&'m ReplicaServer],
+        mut missed: Vec<&'m ReplicaServer>,
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Reply {
+        let said = members[0].ask(request, cx).await;
+        if is_done(&said) {
+            // Somebody was faster. No other server may keep what there was before.
+            let deletes = members[1..]
+                .iter()
+                .map(|member| Box::pin(member.delete(request, cx)));
+            let deleted = join_all(deletes.collect()).await;
+            missed.extend(failed(&members[1..], deleted));
+        } else {
+            missed.clear();
+            missed.extend(may_have_done(&said).then_some(members[0]));
+        }
+        let kept = self.enqueue(request, &missed, cx).await;
+        self.answer(said, kept)
+    }
+
+    /// Whatever gives the key a value.
+    async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        let mut members = self.replicas.order(&request.key);
+        // Those that do not hear of what the others do.
+        let mut missed: Vec<&ReplicaServer> = Vec::new();
+        if request.op != Op::Set {
+            match self.look(&mut members, &mut missed, request, cx).await {
+                Ok(found) if found.refuses(request) => {
+                    return self.write_alone(&members, missed, request, cx).await;
+                }
+                Ok(_) => {}
+                Err(failed) => return failed,
+            }
+        }
+        let mut leader = members.remove(0);
+        let claims = members.iter().map(|member| Box::pin(member.claim(request, cx)));
+        let mut others = Vec::new();
+        for (claim, member) in join_all(claims.collect()).await.into_iter().zip(members) {
+            match claim {
+                Ok(claim) => others.push((member, claim)),
+                Err(_) => missed.push(member),
+            }
+        }
+        let mut unsure = Vec::new();
+        let said = loop {
+            let said = leader.ask(request, cx).await;
+            unsure.extend(may_have_done(&said).then_some(leader));
+            // Another can take its place with a value, but not with what it would need the old one for.
+            if !said.failed() || request.op != Op::Set || others.is_empty() {
+                break said;
+            }
+            missed.push(leader);
+            (leader, _) = others.remove(0);
+        };
+        let (others, claims): (Vec<&ReplicaServer>, Vec<Claim>) = others
+            .into_iter()
+            .filter_map(|(member, claim)| Some((member, claim?)))
+            .unzip();
+        if !is_done(&said) {
+            for (member, claim) in others.iter().zip(claims) {
+                if let Some(end) = claim.end(request, None, cx) {
+                    cx.detach(&member.handle, &Rc::new(end));
+                }
+            }
+            let kept = self.enqueue(request, &unsure, cx).await;
+            return self.answer(said, kept);
+        }
+        // Before the copies are stored: until then somebody may copy from these what is old now.
+        let kept = self.enqueue(request, &missed, cx).await;
+        let value = match request.op {
+            Op::Set | Op::Add | Op::Replace | Op::Cas => request.value(),
+            _ => {
+                let found = fetch(&leader.handle, request, cx).await.ok();
+                found.and_then(|found| found.value(None))
+            }
+        };
+        let stores = others
+            .iter()
+            .zip(claims)
+            .map(|(member, claim)| Box::pin(member.store(claim, request, value.as_ref(), cx)));
+        let stored = join_all(stores.collect()).await;
+        let kept = kept.and(self.enqueue(request, &failed(&others, stored), cx).await);
+        self.answer(said, kept)
+    }
+
+    /// The server that the key prefers of those nearby, or any of them if it is hot; nothing if that is its leader.
+    fn nearest(&self, key: &[u8], is_hot: bool) -> Option<usize> {
+        let members = &self.replicas.members;
+        let micros = |member: &ReplicaServer| match member.replica.is_readable() {
+            true => member.round_trip.micros(),
+            false => None,
+        };
+        let nearest = members.iter().filter_map(micros).min()?;
+        let nearby = nearest.saturating_add(nearest / 2).saturating_add(NEARBY_MICROS);
+        let draws = self.replicas.preference.draws(key).enumerate();
+        let near = draws.filter(|(place, _)| micros(&members[*place]).is_some_and(|micros| micros <= nearby));
+        let (place, _) = near.max_by_key(|(_, draw)| if is_hot { rand::random() } else { *draw })?;
+        let (_, leader) = self.replicas.next(key, u64::MAX)?;
+        (!std::ptr::eq(&raw const members[place], leader)).then_some(place)
+    }
+
+    /// A server other than the key's leader, if this get is one of those that ask another first: a few do, so that no copy is
+    /// forgotten, and those of keys that would be too much for one server.
+    fn another(&self, cx: &RouteContext<'_>) -> Option<usize> {
+        let members = &self.replicas.members;
+        if cx.explains || members.len() < 2 {
+            return None;
+        }
+        let key = cx.request.key;
+        let is_hot = || cx.worker.hot_keys.share(key) >= hot_keys::share_of_load(members.len());
+        if self.read == ReadFrom::Nearest {
+            return self.nearest(key, is_hot());
+        }
+        let drawn = rand::random::<f64>();
+        #[expect(clippy::cast_precision_loss, reason = "a few servers")]
+        let servers = members.len() as f64;
+        if drawn >= self.read_others && (drawn >= 1.0 - 1.0 / servers || !is_hot()) {
+            return None;
+        }
+        let (_, leader) = self.replicas.next(key, u64::MAX)?;
+        let first = rand::random_range(0..members.len());
+        let mut places = (0..members.len()).map(|place| (first + place) % members.len());
+        places.find(|place| {
+            let member = &members[*place];
+            member.replica.is_readable() && !std::ptr::eq(member, leader)
+        })
+    }
+}
+
+/// Those whose outcome is a failure.
+fn failed<'m, T>(members: &[&'m ReplicaServer], outcomes: Vec<Result<T, Reply>>) -> Vec<&'m ReplicaServer> {
+    let both = members.iter().zip(outcomes);
+    both.filter_map(|(member, outcome)| outcome.is_err().then_some(*member))
+        .collect()
+}
+
+impl Route for ReplicatedPoolRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        if stale_flags::is_reserved(cx.request.key) {
+            // By it a client could have every replica taken for stale.
+            return match cx.request.op.is_get() {
+                true => Step::Nothing,
+                false => Step::Reply(Reply::server_error("the key is reserved for routers")),
+            };
+        }
+        match (cx.request.op, cx.request.expect) {
+            (Op::Get, ReplyFormat::Retrieval) => {}
+            // A cas unique has to be the leader's.
+            (Op::Get | Op::Gets, _) => return Step::Forward(&self.reads),
+            _ => return Step::Task,
+        }
+        let Some(reply) = cx.last else {
+            let Some(place) = self.another(cx) else {
+                return Step::Forward(&self.reads);
+            };
+            cx.memo = place as u64;
+            return Step::Try(&self.replicas.members[place].handle);
+        };
+        let has_it = reply.is_hit() && !reply.may_be_claim();
+        if cx.tried == 1 && !has_it {
+            if reply.failed() {
+                cx.memo = u64::MAX;
+            }
+            return Step::Try(&self.reads);
+        }
+        if cx.tried > 1
+            && has_it
+            && let Some(copy) = usize::try_from(cx.memo)
+                .ok()
+                .and_then(|place| self.copies.get(place))
+            && self.replicas.are_all_readable()
+        {
+            cx.detach(copy);
+        }
+        Step::Accept
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            match request.op {
+                Op::Delete => self.delete(&request, &cx).await,
+                Op::Touch | Op::Gat | Op::Gats => self.touch(&request, &cx).await,
+                _ => self.write(&request, &cx).await,
+            }
+        })
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some("ReplicatedPoolRoute: every server, the leader first".into())
+    }
+
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        let order = self.replicas.order(request.key).into_iter();
+        Some(order.map(|member| &member.handle).collect())
+    }
+}

@@ -1,0 +1,215 @@
+//! The top of the tree: the route of the key's routing prefix (`/region/cluster/key`), else the default route.
+//!
+//! A `*` in the prefix stands for anything: `/*/*/key` goes to all routes, `/b*/*/key` to those of regions with a b first. The default route answers if it is one of
+//! them, else the first; the others go on by themselves. A region's routes may have a cluster `fallback` for clusters that
+//! have no route. Without `routes` in the configuration no key has a prefix, whatever it starts with.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use crate::route::config::defaults::UnknownPrefix;
+use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+/// The default route and the routes of prefixes, each with its slashes: `/a/b/`.
+pub(crate) fn blueprint(
+    default: Blueprint,
+    prefixed: Vec<(Vec<u8>, Blueprint)>,
+    unknown: UnknownPrefix,
+) -> Blueprint {
+    if prefixed.is_empty() && unknown == UnknownPrefix::PartOfTheKey {
+        return default;
+    }
+    Blueprint::new(move |builder| {
+        Rc::new(RootRoute {
+            default: builder.once(&default),
+            prefixed: prefixed
+                .iter()
+                .map(|(prefix, route)| (prefix.clone(), builder.once(route)))
+                .collect(),
+            unknown,
+        })
+    })
+}
+
+struct RootRoute {
+    default: Handle,
+    prefixed: Box<[(Vec<u8>, Handle)]>,
+    unknown: UnknownPrefix,
+}
+
+/// mcrouter's cluster for clusters without a route.
+const FALLBACK: &[u8] = b"fallback";
+
+/// `/region/cluster/` of a key, if it begins so.
+fn prefix(key: &[u8]) -> Option<(&[u8], &[u8], usize)> {
+    let rest = key.strip_prefix(b"/")?;
+    let region = memchr::memchr(b'/', rest)?;
+    let cluster = memchr::memchr(b'/', &rest[region + 1..])?;
+    let length = region + cluster + 3;
+    let named = region > 0 && cluster > 0 && key.len() > length;
+    named.then(|| (&rest[..region], &rest[region + 1..region + 1 + cluster], length))
+}
+
+/// Whether `name` is what `pattern` says, in which each `*` stands for anything.
+fn fits(pattern: &[u8], name: &[u8]) -> bool {
+    let mut pieces = pattern.split(|byte| *byte == b'*');
+    let Some(rest) = pieces.next().and_then(|first| name.strip_prefix(first)) else {
+        return false;
+    };
+    let Some(last) = pieces.next_back() else {
+        return rest.is_empty();
+    };
+    let Some(mut rest) = rest.strip_suffix(last) else {
+        return false;
+    };
+    pieces.all(|piece| {
+        let found = memchr::memmem::find(rest, piece);
+        rest = &rest[found.map_or(0, |at| at + piece.len())..];
+        found.is_some()
+    })
+}
+
+impl RootRoute {
+    /// Who is asked for a key with a prefix, who answers first; and how long the prefix is.
+    fn prefixed<'r>(&'r self, key: &[u8]) -> Option<(usize, Vec<&'r Handle>)> {
+        if key.first() != Some(&b'/') {
+            return None;
+        }
+        let (region, cluster, length) = prefix(key)?;
+        let matching = |region: &[u8], cluster: &[u8]| {
+            let mut found: Vec<&'r Handle> = Vec::new();
+            for (known, route) in &self.prefixed {
+                let inside = known[1..known.len() - 1].split(|byte| *byte == b'/');
+                let [known_region, known_cluster] = inside.collect::<Vec<_>>()[..] else {
+                    continue;
+                };
+                let new = !found.iter().any(|found| Rc::ptr_eq(found, route));
+                if new && fits(region, known_region) && fits(cluster, known_cluster) {
+                    found.push(route);
+                }
+            }
+            found
+        };
+        let mut found = matching(region, cluster);
+        if found.is_empty() {
+            found = matching(region, FALLBACK);
+        }
+        if found.is_empty() && self.unknown == UnknownPrefix::OfTheDefault {
+            found.push(&self.default);
+        }
+        // Stable: the others stay in the file's order.
+        found.sort_by_key(|route| !Rc::ptr_eq(route, &self.default));
+        (!found.is_empty()).then_some((length, found))
+    }
+}
+
+impl Route for RootRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let Some((length, routes)) = self.prefixed(cx.request.key) else {
+            return Step::Forward(&self.default);
+        };
+        let (prefix, key) = cx.request.key.split_at(length);
+        let stripped = cx.request.owned().with_key(key).map(|stripped| OwnedRequest {
+            routing_prefix: Bytes::copy_from_slice(prefix),
+            ..stripped
+        });
+        let Some(stripped) = stripped.map(Rc::new) else {
+            return Step::Reply(Reply::said(
+                Kind::ClientError,
+                b"CLIENT_ERROR what stands behind the routing prefix is no key\r\n",
+            ));
+        };
+        for other in &routes[1..] {
+            cx.detach_request(other, Rc::clone(&stripped));
+        }
+        Step::Rewrite(stripped, routes[0])
+    }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some(match self.prefixed(request.key) {
+            Some((length, _)) => format!("routing prefix {}", request.key[..length].escape_ascii()).into(),
+            None => "no routing prefix: the default route".into(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::config::defaults::{Defaults, UnknownPrefix};
+    use crate::route::tree::testing::{POOLS, Recording};
+
+    #[test]
+    fn a_prefix_that_no_route_has_is_taken_off_for_the_default_route_if_so_told() {
+        let defaults = Defaults {
+            unknown_prefix: UnknownPrefix::OfTheDefault,
+            route_prefix: Some("/a/a/".to_owned()),
+            ..Defaults::default()
+        };
+        let tree = Recording::with(&format!(r#"{{{POOLS}, "route": "PoolRoute|A"}}"#), &defaults);
+        for key in ["/none/none/k", "/a/a/k", "k"] {
+            assert_eq!(
+                tree.play(&format!("delete {key}~"), &[("a", &["DELETED~"])]),
+                "a: delete k~\n=> DELETED~",
+                "{key}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_star_of_a_pattern_stands_for_anything() {
+        for (pattern, name, expected) in [
+            ("west", "west", true),
+            ("west", "wes", false),
+            ("*", "west", true),
+            ("w*t", "west", true),
+            ("w*t", "t", false),
+            ("we*est", "west", false),
+            ("*e*s*", "west", true),
+            ("*s*e*", "west", false),
+            ("**", "", true),
+        ] {
+            assert_eq!(
+                super::fits(pattern.as_bytes(), name.as_bytes()),
+                expected,
+                "{pattern} {name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_star_in_the_prefix_is_every_region_or_cluster() {
+        let tree = Recording::of(&format!(
+            r#"{{{POOLS}, "routes": [{{"aliases": ["/b/b/"], "route": "PoolRoute|B"}},
+                                     {{"aliases": ["/././", "/a/a/"], "route": "PoolRoute|A"}},
+                                     {{"aliases": ["/a/fallback/"], "route": "NullRoute"}}]}}"#
+        ));
+        let play = |line: &str| {
+            let story = tree.play(line, &[("a", &["DELETED~"]), ("b", &["NOT_FOUND~"])]);
+            let mut told: Vec<String> = story.lines().map(str::to_owned).collect();
+            told.sort_unstable();
+            told
+        };
+        assert_eq!(
+            play("delete /*/*/k~"),
+            ["=> DELETED~", "a: delete k~", "b: delete k~"],
+            "the default answers"
+        );
+        assert_eq!(play("delete /b/*/k~"), ["=> NOT_FOUND~", "b: delete k~"]);
+        assert_eq!(play("delete /*b*/b*/k~"), ["=> NOT_FOUND~", "b: delete k~"]);
+        assert_eq!(
+            play("delete /a/none/k~"),
+            ["=> NOT_FOUND~"],
+            "the region's fallback"
+        );
+        assert_eq!(
+            tree.goes("get /none/none/k~"),
+            "a",
+            "no prefix that anybody knows: part of the key"
+        );
+        assert_eq!(tree.goes("get /*/k~"), "a");
+    }
+}

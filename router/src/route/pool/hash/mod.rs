@@ -1,0 +1,77 @@
+//! HashRoute: one child by the key's hash. A pool is a HashRoute over its servers.
+
+pub(crate) mod bucket;
+pub(crate) mod placing;
+pub(crate) mod ring;
+pub(crate) mod settings;
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
+use crate::wire::ids::ServerId;
+use crate::wire::request::RequestRef;
+use placing::Placing;
+use settings::HashSettings;
+
+/// A route to the child that `placing` names; the children are in its order. What is `beside` it is never asked, but
+/// there.
+pub(crate) fn blueprint(
+    what: String,
+    placing: Arc<Placing>,
+    children: Vec<Blueprint>,
+    beside: Vec<Blueprint>,
+) -> Blueprint {
+    Blueprint::new(move |builder| {
+        let children = builder.all(&children);
+        Rc::new(HashRoute {
+            what: what.clone(),
+            placing: Arc::clone(&placing),
+            servers: children.iter().map(|child| child.server()).collect(),
+            children,
+            beside: builder.all(&beside),
+        })
+    })
+}
+
+struct HashRoute {
+    /// What it is called when it is explained.
+    what: String,
+    placing: Arc<Placing>,
+    children: Box<[Handle]>,
+    /// The same, if they are nothing but servers: as in most pools.
+    servers: Option<Box<[ServerId]>>,
+    /// Connected to and never asked.
+    beside: Box<[Handle]>,
+}
+
+impl Route for HashRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let owner = self.placing.owner(cx.request.hashed);
+        match &self.servers {
+            // What a server may not understand is for its own route to see.
+            Some(servers) if !cx.explains && !cx.request.expect.is_meta() => Step::Send(servers[owner]),
+            _ => Step::Forward(&self.children[owner]),
+        }
+    }
+
+    fn chosen(&self, key: &[u8]) -> Option<usize> {
+        // Places count among all servers only while all are there.
+        self.beside.is_empty().then(|| self.placing.owner(key))
+    }
+
+    fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let key = request.hashed;
+        if let Some((bucket, keyspace)) = self.placing.bucket(key).zip(self.placing.keyspace()) {
+            into.bucket(bucket, keyspace);
+        }
+        let (what, hash) = (&self.what, self.placing.hash());
+        let (number, of) = (self.placing.owner(key) + 1, self.children.len());
+        let part = match self.placing.bucket(key) {
+            Some(bucket) => format!("bucket {bucket}"),
+            None => format!("{:?}", self.placing.part(key).escape_ascii().to_string()),
+        };
+        Some(format!("{what}: {hash} of {part} is {number} of {of}").into())
+    }
+}

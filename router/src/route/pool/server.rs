@@ -1,0 +1,87 @@
+//! One server: the leaf of every tree. If a worker has several connections to it, each key keeps to one of them, so that
+//! what is asked about a key is answered in the order in which it was asked.
+//!
+//! Every request for a server passes here, and here alone it is known what the server can do: see [`super::dialect`].
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use servers::server::Server;
+
+use super::dialect::Lane;
+use crate::route::engine::{
+    Answer, Blueprint, Explanation, FailureDomain, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
+use crate::wire::ids::ServerId;
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+struct ServerRoute {
+    connections: Box<[Lane]>,
+    destination: Arc<Server>,
+    domain: Option<FailureDomain>,
+}
+
+/// The route to `destination`, which fails together with others of its `domain`.
+pub(crate) fn blueprint(destination: Arc<Server>, domain: Option<FailureDomain>) -> Blueprint {
+    Blueprint::new(move |builder| {
+        let connect = |number| Lane::new((builder.connect)(&destination, number));
+        Rc::new(ServerRoute {
+            connections: (0..destination.connections.max(1)).map(connect).collect(),
+            destination: Arc::clone(&destination),
+            domain: domain.clone(),
+        })
+    })
+}
+
+/// The route over one connection that is there already.
+pub(crate) fn over(connection: ServerId, destination: &Arc<Server>) -> Handle {
+    Rc::new(ServerRoute {
+        connections: Box::new([Lane::new(connection)]),
+        destination: Arc::clone(destination),
+        domain: None,
+    })
+}
+
+impl ServerRoute {
+    fn lane(&self, hashed: &[u8]) -> &Lane {
+        if let [only] = &*self.connections {
+            return only;
+        }
+        // Another hash than those by which keys find their servers: one server's keys are spread over all of them.
+        let hash = u128::from(cluster::spooky64(hashed));
+        let place = (hash * self.connections.len() as u128) >> 64;
+        &self.connections[usize::try_from(place).expect("less than there are")]
+    }
+}
+
+impl Route for ServerRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let lane = self.lane(cx.request.hashed);
+        if cx.request.expect.is_meta() && !cx.explains && !lane.takes(cx.request, cx.worker) {
+            return Step::Task;
+        }
+        Step::Send(lane.connection)
+    }
+
+    /// What the server may not understand as it is.
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            let lane = self.lane(&request.hashed);
+            lane.ask(&self.destination, &request, &cx).await
+        })
+    }
+
+    fn server(&self) -> Option<ServerId> {
+        match &*self.connections {
+            [only] => Some(only.connection),
+            _ => None,
+        }
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>> {
+        into.server(&self.destination);
+        into.in_domain(self.domain.as_ref());
+        None
+    }
+}

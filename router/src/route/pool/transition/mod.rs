@@ -1,0 +1,349 @@
+//! Stands over a pool's old ring and its new one while its servers change, and is not there at any other time. Keys that do
+//! not move go to their server; for one that moves, `O` is its owner before the change and `N` the one after it:
+//!
+//! | | fence | pull | settle |
+//! |---|---|---|---|
+//! | get | O | N; what it lacks is copied from O | N |
+//! | set | delete at O and N, "stored" | delete at O, set at N | delete at O, set at N |
+//! | delete | delete at O, then at N | the same | the same |
+//! | others | wait for `pull` | copy first; delete at O; do it at N | delete at O, do it at N |
+//!
+//! O has answered before N is asked, in every write. So whatever O still has is no older than the last write, and may be
+//! copied: under a [claim](super::copy) on the key at N, which every write there ends.
+//!
+//! Some servers cannot hold claims. Nothing is copied to these: what is only at O is read and changed there until the pull is over.
+
+pub(crate) mod moving;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use cluster::transition::{LEASE, Phase};
+
+use super::copy::{Found, Place, claim, fetch, look};
+use super::hash::ring::KeyRing;
+use super::server;
+use crate::route::engine::{
+    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, ready_reply,
+};
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
+pub(crate) use moving::{Moving, MovingCounters, Transitions};
+
+/// How long a request waits for the next phase, or for another's copy, before it is an error.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// How often it looks.
+const LOOK: Duration = Duration::from_millis(1);
+/// How often it is looked whether another's copy has come.
+const CLAIM_LOOK: Duration = Duration::from_millis(4);
+/// After so long another's claim is ended: its owner has had the time for a copy, or has forgotten it.
+const CLAIM_PATIENCE: Duration = Duration::from_millis(100);
+
+/// The route to a pool whose servers change; `new` goes by the ring `after`.
+pub(crate) fn blueprint(
+    new: Blueprint,
+    after: Arc<KeyRing>,
+    phase: Phase,
+    moving: &Arc<Moving>,
+) -> Blueprint {
+    let moving = Arc::clone(moving);
+    let servers = moving.servers.iter();
+    let old: Vec<Blueprint> = servers
+        .map(|server| server::blueprint(Arc::clone(server), None))
+        .collect();
+    Blueprint::new(move |builder| {
+        let new = builder.once(&new);
+        let route: Handle = Rc::new(TransitionRoute {
+            phase,
+            old: builder.all(&old),
+            ends_claim: Rc::new(EndClaim {
+                new: Rc::clone(&new),
+                moving: Arc::clone(&moving),
+            }),
+            new,
+            after: Arc::clone(&after),
+            moving: Arc::clone(&moving),
+        });
+        builder.worker.enter_phase(Arc::as_ptr(&moving) as usize, &route);
+        route
+    })
+}
+
+struct TransitionRoute {
+    phase: Phase,
+    /// The servers before the change, in their ring's order.
+    old: Box<[Handle]>,
+    new: Handle,
+    /// Asks `new`, and sees to it that the claim ends.
+    ends_claim: Handle,
+    after: Arc<KeyRing>,
+    moving: Arc<Moving>,
+}
+
+/// Ends a claim at the new owner, by a copy or by giving it back; takes note if that may not have arrived.
+struct EndClaim {
+    new: Handle,
+    moving: Arc<Moving>,
+}
+
+impl Route for EndClaim {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let Some(reply) = cx.last else {
+            return Step::Try(&self.new);
+        };
+        let counters = &self.moving.counters;
+        match (reply.kind(), cx.request.op) {
+            (Kind::ServerError, _) => self.moving.lose_claim(),
+            (_, Op::Delete) => {}
+            (Kind::Stored, _) => {
+                counters.stored.fetch_add(1, Relaxed);
+            }
+            _ => {
+                counters.refused.fetch_add(1, Relaxed);
+            }
+        }
+        Step::Accept
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        None
+    }
+}
+
+impl TransitionRoute {
+    fn old_owner(&self, key: &[u8]) -> Option<&Handle> {
+        self.moving
+            .old_owner(key, &self.after)
+            .map(|place| &self.old[place])
+    }
+
+    /// What the old owner has, unless it may have missed a write.
+    async fn read_old(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Found> {
+        if self.phase != Phase::Pull || !self.moving.is_up_to_date(&request.key) {
+            return None;
+        }
+        fetch(old, request, cx).await.ok()
+    }
+
+    /// Looks for the key at its new owner. While copies are made, what is not there is claimed.
+    async fn look(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Place {
+        let place = match self.phase {
+            Phase::Pull => claim(&self.new, request, LEASE, cx).await,
+            _ => match look(&self.new, request, cx).await {
+                Ok(place) => place.unwrap_or(Place::Unclaimable),
+                Err(failed) => Place::Failed(failed),
+            },
+        };
+        if matches!(place, Place::Failed(_)) {
+            // It may carry the claim out yet.
+            self.moving.expect_claims();
+        }
+        place
+    }
+
+    /// A plain get.
+    async fn get(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let counters = &self.moving.counters;
+        let (claim, failed) = match self.look(&request, &cx).await {
+            Place::Item(item) => {
+                counters.new.fetch_add(1, Relaxed);
+                return Reply::hit(&request, &item);
+            }
+            Place::Ours(claim) => (Some(claim), None),
+            Place::Theirs(_) | Place::Unclaimable => (None, None),
+            Place::Failed(failed) => (None, Some(failed)),
+        };
+        let found = self.read_old(&old, &request, &cx).await;
+        let value = found.as_ref().and_then(|found| found.value(None));
+        if let Some(end) = claim.and_then(|claim| claim.end(&request, value.as_ref(), &cx)) {
+            cx.detach(&self.ends_claim, &Rc::new(end));
+        }
+        if let Some(found) = found {
+            counters.old.fetch_add(1, Relaxed);
+            return Reply::hit(&request, &found.item);
+        }
+        counters.nobody.fetch_add(1, Relaxed);
+        failed.unwrap_or_else(|| Reply::nothing(&request))
+    }
+
+    /// Has the old owner forget the key; `Err` is its answer if that may not be so and matters.
+    async fn empty_old(
+        &self,
+        old: &Handle,
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Result<Reply, Reply> {
+        let Some(delete) = request.delete() else {
+            return Ok(Reply::nothing(request));
+        };
+        let reply = cx.ask(old, &Rc::new(delete)).await;
+        // While it is read, it has to know.
+        if reply.failed() && (self.phase == Phase::Fence || !self.moving.miss(&request.key)) {
+            return Err(reply);
+        }
+        Ok(reply)
+    }
+
+    /// A set or a delete.
+    async fn write(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let Ok(was) = self.empty_old(&old, &request, &cx).await else {
+            // Not the failure itself: of a delete that misses its server the rest is made good later, and it counts as done. This
+            // one has not been tried at the new owner.
+            return Reply::server_error("the server that had the key does not answer: try again");
+        };
+        if request.op == Op::Set && self.phase == Phase::Fence {
+            let Some(delete) = request.delete() else {
+                return Reply::nothing(&request);
+            };
+            let gone = cx.ask(&self.new, &Rc::new(delete)).await;
+            return match gone.failed() {
+                true => gone,
+                // As if it had been evicted at once: in this phase it would be lost to one owner or the other.
+                false => Reply::said(Kind::Stored, protocol::encode::response::STORED),
+            };
+        }
+        let reply = cx.ask(&self.new, &request).await;
+        if request.expect == ReplyFormat::Delete && reply.is_miss() && was.is_hit() {
+            return Reply::said(Kind::Deleted, protocol::encode::response::DELETED);
+        }
+        reply
+    }
+
+    /// What depends on the item that there is: it is brought to the new owner first, and that one decides.
+    async fn decide(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let deadline = cx.now().after(PATIENCE);
+        let ends_others = cx.now().after(CLAIM_PATIENCE);
+        while cx.now() < deadline {
+            match self.look(&request, &cx).await {
+                // Whether there is an item is not known, so nothing may depend on it.
+                Place::Failed(failed) => return failed,
+                // A condition may be that the claim is whose the request is.
+                Place::Theirs(_) if request.has_condition() => {
+                    return self.ask_new(&old, &request, &cx).await;
+                }
+                Place::Theirs(_) if cx.now() < ends_others => cx.sleep(CLAIM_LOOK).await,
+                Place::Theirs(lease) => match request.give_back(lease) {
+                    Some(end) => {
+                        cx.ask(&self.new, &Rc::new(end)).await;
+                    }
+                    None => break,
+                },
+                Place::Item(_) => return self.ask_new(&old, &request, &cx).await,
+                Place::Unclaimable => {
+                    if self.read_old(&old, &request, &cx).await.is_none() || request.makes_item() {
+                        return self.ask_new(&old, &request, &cx).await;
+                    }
+                    // It stays where it is. Nothing may be made there: the new owner may have something newer by then.
+                    return match request.op {
+                        Op::Add => Reply::nothing(&request),
+                        _ => cx.ask(&old, &request).await,
+                    };
+                }
+                Place::Ours(claim) => {
+                    let found = self.read_old(&old, &request, &cx).await;
+                    if let Some(value) = found.and_then(|found| found.value(None))
+                        && let Some(end) = claim.end(&request, Some(&value), &cx)
+                    {
+                        // Stored, or somebody was faster: either way there is something to look at now.
+                        cx.ask(&self.ends_claim, &Rc::new(end)).await;
+                        continue;
+                    }
+                    // Nobody has it, and as long as the claim is ours nobody else can know better.
+                    if let Some(add) = claim.add(&request) {
+                        let added = cx.ask(&self.ends_claim, &Rc::new(add)).await;
+                        if matches!(added.kind(), Kind::Exists | Kind::NotFound) {
+                            continue;
+                        }
+                        return added;
+                    }
+                    if let Some(end) = claim.end(&request, None, &cx) {
+                        cx.ask(&self.ends_claim, &Rc::new(end)).await;
+                    }
+                    return match request.makes_item() {
+                        true => cx.ask(&self.new, &request).await,
+                        false => Reply::nothing(&request),
+                    };
+                }
+            }
+        }
+        Reply::server_error("the key is being moved: try again")
+    }
+
+    /// The new owner decides; what the old one has is deleted before.
+    async fn ask_new(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        if !matches!(request.op, Op::Get | Op::Gets)
+            && let Err(failed) = self.empty_old(old, request, cx).await
+        {
+            return failed;
+        }
+        cx.ask(&self.new, request).await
+    }
+
+    /// What can be done in the next phase only.
+    async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let deadline = cx.now().after(PATIENCE);
+        while cx.now() < deadline {
+            cx.sleep(LOOK).await;
+            if let Some(next) = cx.in_next_phase(Arc::as_ptr(&self.moving) as usize, &self) {
+                return cx.ask(&next, &request).await;
+            }
+        }
+        Reply::server_error("servers are being changed: try again")
+    }
+}
+
+impl Route for TransitionRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        match self.old_owner(cx.request.hashed) {
+            None => Step::Forward(&self.new),
+            Some(_) if cx.request.expect == ReplyFormat::MetaDebug => Step::Forward(&self.new),
+            Some(old) if self.phase == Phase::Fence && matches!(cx.request.op, Op::Get | Op::Gets) => {
+                // After a change was given up it may have missed something.
+                if self.moving.is_up_to_date(cx.request.key) {
+                    Step::Forward(old)
+                } else {
+                    Step::Reply(cx.request.nothing())
+                }
+            }
+            Some(_) => Step::Task,
+        }
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        let Some(old) = self.old_owner(&request.hashed).cloned() else {
+            return ready_reply(Reply::nothing(&request));
+        };
+        match (request.op, request.expect) {
+            (Op::Get, ReplyFormat::Retrieval) => Box::pin(self.get(old, request, cx)),
+            (Op::Set, ReplyFormat::Store) => Box::pin(self.write(old, request, cx)),
+            (Op::Delete, _) if !request.has_condition() => Box::pin(self.write(old, request, cx)),
+            _ if self.phase == Phase::Fence => Box::pin(self.wait(request, cx)),
+            (Op::Set, _) => Box::pin(self.write(old, request, cx)),
+            _ => Box::pin(self.decide(old, request, cx)),
+        }
+    }
+
+    fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        let what = if self.old_owner(request.hashed).is_some() {
+            "the key moves: its new server, and the old one"
+        } else {
+            "the key stays"
+        };
+        Some(format!("servers change ({}): {what}", self.phase.name()).into())
+    }
+
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        let mut asked = vec![&self.new];
+        asked.extend(self.old_owner(request.hashed));
+        Some(asked)
+    }
+
+    fn chosen(&self, key: &[u8]) -> Option<usize> {
+        self.new.chosen(key)
+    }
+}

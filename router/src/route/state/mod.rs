@@ -1,0 +1,8 @@
+//! State of route handles that all workers share, and that outlives a reload of the configuration.
+
+pub(crate) mod last_values;
+pub(crate) mod lease_pairing;
+pub(crate) mod lease_settings;
+pub(crate) mod miss_guard;
+pub(crate) mod near_caches;
+pub(crate) mod write_versions;

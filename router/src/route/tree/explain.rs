@@ -1,0 +1,48 @@
+//! `router --explain OPERATION KEY`: which handles a request comes by, which servers it may reach, and why; without asking
+//! any of them.
+
+use std::rc::Rc;
+
+use invalidation::pending_deletes::{BacklogConfig, Invalidations};
+
+use super::Config;
+use crate::route::engine::task::WorkerContext;
+use crate::route::engine::{Builder, Explanation};
+use crate::wire::arena::Id;
+use crate::wire::request::{Op, OwnedRequest, RequestRef};
+
+/// The way of a request under `config`, for a person.
+pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, String> {
+    let names = Op::ALL.map(Op::name);
+    let op = Op::named(op).ok_or_else(|| config_file::error::unknown("operation", op, &names))?;
+    let plan = plan(config, op, key);
+    let mut told = plan.text().to_owned();
+    let servers: Vec<&str> = plan.servers().iter().map(|server| server.name.as_str()).collect();
+    told.push_str(&match servers.as_slice() {
+        [] => "no server\n".to_owned(),
+        [only] => format!("server: {only}\n"),
+        several => format!("servers, first choice first: {}\n", several.join(", ")),
+    });
+    Ok(told)
+}
+
+/// The way of a request under `config`.
+pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
+    // Handles are made without connections: nobody is asked.
+    let mut connect = |_: &_, _: usize| Id::nobody();
+    let mut builder = Builder {
+        connect: &mut connect,
+        invalidations: Invalidations::in_memory(BacklogConfig {
+            limit_bytes: 0,
+            replay_rate: 1,
+            quiet_period: std::time::Duration::ZERO,
+            lease: None,
+            marks: None,
+        }),
+        worker: Rc::new(WorkerContext::default()),
+        named: ahash::AHashMap::new(),
+    };
+    let root = builder.once(&config.root);
+    let request = Rc::new(OwnedRequest::sample(op, key.as_bytes()));
+    Explanation::of(&root, &RequestRef::from(&request))
+}

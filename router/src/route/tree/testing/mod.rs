@@ -1,0 +1,190 @@
+//! Servers that record what they are asked and say what they are told to: for tests of the route tree, carried out by the
+//! same [`walk`](crate::route::engine::walk) as in a worker, without a socket. Stories are checked in [`stories`].
+
+mod stage;
+mod stories;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use servers::server::{Address, Server};
+
+use super::Config;
+use crate::counters::{Registry, ServerCounters};
+use crate::net::ready::{Readiness, SocketWaker, Token};
+use crate::route::config::defaults::Defaults;
+use crate::route::engine::task::WorkerContext;
+use crate::route::engine::walk::{RequestTable, begin};
+use crate::route::engine::{Builder, Explanation, Handle};
+use crate::upstream::ServerConnection;
+use crate::upstream::connection::UpstreamConfig;
+use crate::wire::arena::Arena;
+use crate::wire::ids::{ReplyTo, ServerId};
+use crate::wire::request::{OwnedRequest, RequestRef};
+use stage::TestCall;
+
+/// A tree over servers that record.
+pub(crate) struct Recording {
+    root: Handle,
+    calls: RefCell<RequestTable>,
+    worker: Rc<WorkerContext>,
+    /// A hash of the next client's address.
+    from: Cell<u64>,
+    destinations: Vec<(ServerId, Arc<Server>)>,
+}
+
+impl Recording {
+    pub(crate) fn of(config: &str) -> Self {
+        Self::with(config, &Defaults::default())
+    }
+
+    /// The same, started with other flags.
+    pub(crate) fn with(config: &str, defaults: &Defaults) -> Self {
+        let source = config_file::parse(config).expect("JSON");
+        let config = Config::check(source, defaults, 1).expect("a good configuration");
+        let ready = Arc::new(Readiness::default());
+        let mut servers = Arena::new();
+        let mut destinations: Vec<(ServerId, Arc<Server>)> = Vec::new();
+        let limits = UpstreamConfig {
+            timeouts_until_tko: 3,
+            max_inflight: 10,
+            tls: servers::tls::Tls::default(),
+        };
+        let mut connect = |destination: &Arc<Server>, lane: usize| {
+            if let Some((id, _)) = destinations.iter().find(|(_, known)| known == destination) {
+                return *id;
+            }
+            let id = servers.insert_with(|id: ServerId| {
+                let waker = SocketWaker::new(Token::Server(id.index()), &ready);
+                ServerConnection::new(
+                    Arc::clone(destination),
+                    lane,
+                    Arc::new(ServerCounters::default()),
+                    Arc::default(),
+                    waker,
+                    &limits,
+                )
+            });
+            destinations.push((id, Arc::clone(destination)));
+            id
+        };
+        let calls = RequestTable::new(WorkerContext::new(
+            &Registry::default(),
+            Arc::default(),
+            Arc::default(),
+            1000,
+        ));
+        let worker = Rc::clone(&calls.worker);
+        let mut builder = Builder {
+            connect: &mut connect,
+            invalidations: invalidation::pending_deletes::Invalidations::for_tests(),
+            worker: Rc::clone(&worker),
+            named: ahash::AHashMap::new(),
+        };
+        let root = builder.once(&config.root);
+        drop(builder);
+        Self {
+            root,
+            calls: RefCell::new(calls),
+            worker,
+            from: Cell::new(0),
+            destinations,
+        }
+    }
+
+    fn name(&self, id: ServerId) -> &str {
+        let found = self.destinations.iter().find(|(known, _)| *known == id);
+        found.map_or("?", |(_, destination)| &destination.name)
+    }
+
+    fn name_at(&self, address: &Address) -> &str {
+        let mut found = self.destinations.iter().map(|(_, destination)| destination);
+        found
+            .find(|destination| destination.address == *address)
+            .map_or("?", |destination| &destination.name)
+    }
+
+    fn request(&self, line: &str) -> Rc<OwnedRequest> {
+        Rc::new(OwnedRequest {
+            from: self.from.get(),
+            ..OwnedRequest::spelled(line)
+        })
+    }
+
+    /// What becomes of a request before anybody has replied: the server that is asked, with `?` if a handle waits for its
+    /// reply and `+` if others are asked beside it; a task; or the answer.
+    pub(crate) fn goes(&self, line: &str) -> String {
+        let mut stage = TestCall::new(self, &[]);
+        let request = self.request(line);
+        begin(
+            &mut stage,
+            &self.root,
+            &RequestRef::from(&request),
+            ReplyTo::Probe,
+            false,
+        );
+        stage.first()
+    }
+
+    /// Carries a request out. `says` gives each server's replies in turn (`timeout` for none; `~` ends a line; the last
+    /// goes on). Tells who was asked what, in order, the answer when it is there, and what went on afterwards.
+    pub(crate) fn play(&self, line: &str, says: &[(&str, &[&str])]) -> String {
+        self.play_all(&[line], says)
+    }
+
+    /// The same for two at once.
+    pub(crate) fn play_both(&self, one: &str, other: &str, says: &[(&str, &[&str])]) -> String {
+        self.play_all(&[one, other], says)
+    }
+
+    /// The same for several at once, begun in this order.
+    pub(crate) fn play_all(&self, lines: &[&str], says: &[(&str, &[&str])]) -> String {
+        let mut stage = TestCall::new(self, says);
+        for line in lines {
+            let request = self.request(line);
+            // As it comes from a client: in bytes that are soon another's.
+            let begun = request.read(|single| {
+                let request = RequestRef::new(&single, &request.key, request.from);
+                begin(&mut stage, &self.root, &request, ReplyTo::Probe, false);
+            });
+            begun.expect("a request for one key");
+        }
+        for _ in 0..200 {
+            if !stage.turn() {
+                break;
+            }
+        }
+        let told = stage.told.join("\n");
+        assert!(told.contains("=> "), "no answer to {lines:?}: {told}");
+        told
+    }
+
+    /// How a request would go, indented.
+    pub(crate) fn plan(&self, line: &str) -> String {
+        let request = self.request(line);
+        Explanation::of(&self.root, &RequestRef::from(&request))
+            .text()
+            .to_owned()
+    }
+
+    /// Takes note of a request for `key`, as the worker does.
+    pub(crate) fn seen(&self, key: &[u8]) {
+        self.worker.hot_keys.seen(key);
+    }
+
+    /// Says from where the next requests come.
+    pub(crate) fn from(&self, client: u64) {
+        self.from.set(client);
+    }
+}
+
+/// Pools of one server each, one of the two together, and three replicas.
+pub(crate) const POOLS: &str = r#""pools": {"A": {"servers": ["a=h:1"]}, "B": {"servers": ["b=h:2"]},
+                                     "AB": {"servers": ["a=h:1", "b=h:2"], "hash": "rendezvous"},
+                                     "R": {"servers": ["x=h:3", "y=h:4", "z=h:5"]}}"#;
+
+/// `route` over [`POOLS`].
+pub(crate) fn tree(route: &str) -> Recording {
+    Recording::of(&format!("{{{POOLS}, \"route\": {route}}}"))
+}

@@ -1,0 +1,223 @@
+//! Carrying requests out: what is sent is answered in turn, by what the servers are told to say.
+
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+
+use protocol::{Response, responses};
+use servers::server::FailureReply;
+
+use super::Recording;
+use crate::route::engine::task::PendingWrite;
+use crate::route::engine::walk::{ReplyTarget, RequestSink, RequestTable, deliver, run_tasks};
+use crate::wire::failure::UpstreamError;
+use crate::wire::ids::{ClientId, ReplyTo, ServerId, TaskId};
+use crate::wire::reply::{Kind, Reply, ReplyRef};
+use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
+
+/// Requests being carried out. Those of clients go to a `Probe`, everything else to a call, a task or nobody.
+pub(super) struct TestCall<'t> {
+    tree: &'t Recording,
+    calls: std::cell::RefMut<'t, RequestTable>,
+    says: &'t [(&'t str, &'t [&'t str])],
+    turns: HashMap<String, usize>,
+    sent: VecDeque<Sent>,
+    pending_writes: Vec<PendingWrite>,
+    tasks: usize,
+    pub(super) told: Vec<String>,
+}
+
+struct Sent {
+    server: String,
+    wire: String,
+    to: ReplyTo,
+    expect: ReplyFormat,
+    op: crate::wire::request::Op,
+}
+
+impl RequestSink for TestCall<'_> {
+    fn calls(&mut self) -> &mut RequestTable {
+        &mut self.calls
+    }
+
+    fn admits(
+        &mut self,
+        server: ServerId,
+        request: &RequestRef<'_>,
+    ) -> Result<(), (UpstreamError, FailureReply)> {
+        let name = self.tree.name(server);
+        let said = self.says.iter().find(|(known, _)| *known == name);
+        let down = match said.map(|(_, says)| *says) {
+            Some(["tko"]) => UpstreamError::Tko,
+            Some(["pending"]) => UpstreamError::Enqueued,
+            // Of another key, say: it takes what does not depend on the item.
+            Some(["pending", ..]) if !request.op.ignores_item() => UpstreamError::Enqueued,
+            _ => return Ok(()),
+        };
+        self.told.push(format!("{name}: down"));
+        Err((down, FailureReply::Miss))
+    }
+
+    fn send(
+        &mut self,
+        server: ServerId,
+        request: &RequestRef<'_>,
+        to: ReplyTo,
+        _quiet: bool,
+    ) -> Result<(), (UpstreamError, FailureReply)> {
+        if !matches!(to, ReplyTo::Call(_)) {
+            self.admits(server, request)?;
+        }
+        let mut wire = bytes::BytesMut::new();
+        request.encode(&mut wire);
+        self.sent.push_back(Sent {
+            server: self.tree.name(server).to_owned(),
+            wire: String::from_utf8_lossy(&wire).replace("\r\n", "~"),
+            to,
+            expect: request.expect,
+            op: request.op,
+        });
+        Ok(())
+    }
+
+    fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
+        if matches!(target.to, ReplyTo::Probe) {
+            self.told.push(format!("=> {}", tell(reply)));
+        }
+    }
+
+    fn enqueue(&mut self, pending_writes: PendingWrite) {
+        self.pending_writes.push(pending_writes);
+    }
+
+    /// All requests of a test are one client's.
+    fn client(&self, _to: ReplyTo) -> Option<ClientId> {
+        Some(ClientId::nobody())
+    }
+
+    fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {
+        self.tasks += 1;
+    }
+}
+
+impl<'t> TestCall<'t> {
+    pub(super) fn new(tree: &'t Recording, says: &'t [(&'t str, &'t [&'t str])]) -> Self {
+        tree.worker.counters.dev_null.set(0);
+        Self {
+            tree,
+            calls: tree.calls.borrow_mut(),
+            says,
+            turns: HashMap::new(),
+            sent: VecDeque::new(),
+            pending_writes: Vec::new(),
+            tasks: 0,
+            told: Vec::new(),
+        }
+    }
+
+    /// See [`Recording::goes`].
+    pub(super) fn first(&self) -> String {
+        if self.tasks > 0 {
+            return "task".to_owned();
+        }
+        if self.tree.worker.counters.dev_null.get() > 0 {
+            return "nothing".to_owned();
+        }
+        if let Some(answer) = self.told.iter().find_map(|told| told.strip_prefix("=> ")) {
+            return answer.to_owned();
+        }
+        let Some(sent) = self.sent.front() else {
+            return "nobody".to_owned();
+        };
+        let waits = if matches!(sent.to, ReplyTo::Call(_)) {
+            "?"
+        } else {
+            ""
+        };
+        let beside = if self.sent.len() > 1 { "+" } else { "" };
+        format!("{}{waits}{beside}", sent.server)
+    }
+
+    /// Has tasks go on and answers what was sent; false if there is nothing more to do.
+    pub(super) fn turn(&mut self) -> bool {
+        run_tasks(self);
+        let mut busy = false;
+        for pending_writes in std::mem::take(&mut self.pending_writes) {
+            busy = true;
+            let key = String::from_utf8_lossy(&pending_writes.key).into_owned();
+            let server = self.tree.name_at(&pending_writes.replica.address);
+            self.told.push(format!("{server} is owed {key}"));
+            let kept = Reply::said(Kind::Ok, protocol::encode::response::OK);
+            self.calls
+                .reply_to_task(pending_writes.task, pending_writes.place, kept);
+        }
+        for _ in 0..self.sent.len() {
+            let Some(sent) = self.sent.pop_front() else { break };
+            busy = true;
+            let said = reply(self.says(&sent), sent.expect);
+            let target = ReplyTarget {
+                to: sent.to,
+                op: sent.op,
+                expect: sent.expect,
+                quiet: false,
+                note: &[],
+            };
+            deliver(self, &target, said.as_ref());
+        }
+        busy |= !self.calls.is_idle();
+        if !busy && let Some(at) = self.tree.worker.next_timer() {
+            busy = true;
+            self.tree.worker.now.set(at);
+            self.tree.worker.on_time();
+            self.told.push("(time passes)".to_owned());
+        }
+        busy && self.told.len() < 100
+    }
+
+    fn says(&mut self, sent: &Sent) -> &'t str {
+        let (name, wire) = (&sent.server, &sent.wire);
+        self.told.push(format!("{name}: {wire}"));
+        let turn = self.turns.entry(name.clone()).or_insert(0);
+        let (_, lines) = self
+            .says
+            .iter()
+            .find(|(server, _)| server == name)
+            .unwrap_or_else(|| panic!("{name} was asked {wire} and has nothing to say"));
+        let lines = lines.strip_prefix(&["pending"]).unwrap_or(lines);
+        let said = lines.get(*turn).or(lines.last()).expect("a reply");
+        *turn += 1;
+        said
+    }
+}
+
+fn reply(said: &str, expect: ReplyFormat) -> Reply {
+    let gets = FailureReply::Miss;
+    for error in [UpstreamError::Timeout, UpstreamError::Tko] {
+        if said == error.name() {
+            return Reply::Failed { error, gets };
+        }
+    }
+    // For routes that choose at random whom to ask what.
+    let said = match (said, expect) {
+        ("store or delete", ReplyFormat::Store) => "STORED~",
+        ("store or delete", _) => "DELETED~",
+        (said, _) => said,
+    };
+    let bytes = said.replace('~', "\r\n");
+    let response = responses(bytes.as_bytes()).next().expect("a reply");
+    let kind = match (&response, expect) {
+        (Response::Value { .. }, ReplyFormat::Retrieval) => Kind::Hit,
+        (Response::End, ReplyFormat::Retrieval) => Kind::Miss,
+        (response, expect) => Kind::of(response, expect).expect("a reply to the request"),
+    };
+    Reply::Said {
+        kind,
+        bytes: bytes.into(),
+    }
+}
+
+fn tell(reply: ReplyRef<'_>) -> String {
+    match reply {
+        ReplyRef::Said { bytes, .. } => String::from_utf8_lossy(bytes).replace("\r\n", "~"),
+        ReplyRef::Failed { error, .. } => error.name().to_owned(),
+    }
+}

@@ -1,0 +1,5 @@
+//! Commands that print an answer and end, without serving clients.
+
+pub(crate) mod config_diff;
+pub(crate) mod schema;
+pub(crate) mod verify_placement;
