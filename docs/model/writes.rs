@@ -1,4 +1,4 @@
-//! Writes to a replicated pool: one key of which several memcached servers hold copies, as `router/src/route/replicated` writes it.
+//! Writes to a replicated pool: one key of which several memcached servers hold copies, as `router/src/route/handles/replicated` writes it.
 //!
 //! Commands to different servers overlap in every order and take any time, and a server may evict the key at any moment. Gets need no
 //! operations of their own: at every moment somebody may read any server. A design is

@@ -12,22 +12,45 @@ const LEVELS: [(LevelFilter, &[&str]); 6] = [
     (LevelFilter::TRACE, &["trace", "all"]),
 ];
 
-/// Modules that had another name: the old one, and the one now.
-const FORMER_MODULES: [(&str, &str); 6] = [
+/// Modules that had another path in an earlier release: the old path, and the present one.
+const FORMER_MODULES: &[(&str, &str)] = &[
     ("router::reload", "router::control"),
     ("router::membership", "router::control::cluster_loop"),
-    ("router::announcing", "router::stale_server_marks"),
+    ("router::announcing", "invalidation::notices"),
     ("router::transfer", "router::old_values"),
-    ("router::invalidation", "router::pending_deletes"),
-    ("router::source", "router::config_file"),
+    ("router::invalidation", "invalidation::pending_deletes"),
+    ("router::source", "config_file"),
+    ("router::config_file", "config_file"),
+    ("router::coordination", "coordination"),
+    ("router::discovery", "discovery"),
+    ("router::pending_deletes", "invalidation::pending_deletes"),
+    ("router::stale_server_marks", "invalidation::notices"),
+    ("router::tls", "servers::tls"),
+    ("router::health", "servers::health"),
+    ("router::upstream::limited", "servers::limited"),
+    ("router::upstream::key_list", "servers::key_list"),
+    ("router::database", "database_log"),
+    ("router::background", "router::startup::background"),
+    ("router::running", "router::startup::running"),
+    ("router::takeover", "router::startup::takeover"),
+    ("router::copy_keys", "router::control::copy_keys"),
+    ("router::config_history", "router::server_lists::config_history"),
+    (
+        "router::route::failover::gutter_writes",
+        "router::route::engine::gutter_writes",
+    ),
+    ("router::route::config", "router::route::tree"),
 ];
 
-fn present_name(module: &str) -> String {
-    let renamed = |(old, now): &(&str, &str)| Some(format!("{now}{}", module.strip_prefix(old)?));
-    FORMER_MODULES
+/// The module paths that a filter for `module` covers: itself, and all that moved out of it or out of a parent.
+fn present_paths(module: &str) -> impl Iterator<Item = String> {
+    let moved = FORMER_MODULES
         .iter()
-        .find_map(renamed)
-        .unwrap_or_else(|| module.to_owned())
+        .filter_map(move |(old, now)| match module.strip_prefix(old) {
+            Some(rest) => Some(format!("{now}{rest}")),
+            None => old.starts_with(module).then(|| (*now).to_owned()),
+        });
+    moved.chain([module.to_owned()])
 }
 
 /// Reads `LEVEL` or `MODULE=LEVEL,…,LEVEL`. Nothing is `info`.
@@ -38,10 +61,15 @@ pub(crate) fn levels(text: &str) -> Result<Targets, String> {
     let (mut default, mut modules) = (LevelFilter::INFO, Vec::new());
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         match word.split_once('=') {
-            Some((module, named)) => modules.push((present_name(module.trim()), level(named)?)),
+            Some((module, named)) => modules.push((module.trim(), level(named)?)),
             None => default = level(word)?,
         }
     }
+    // Of two filters for one path, the later one counts. Put the more specific one last.
+    modules.sort_by_key(|(module, _)| module.len());
+    let modules = modules
+        .into_iter()
+        .flat_map(|(module, level)| present_paths(module).map(move |path| (path, level)));
     Ok(Targets::new().with_targets(modules).with_default(default))
 }
 
@@ -74,17 +102,49 @@ mod tests {
             assert_eq!(levels(text), Ok(Targets::new().with_default(level)), "{text:?}");
         }
         let by_module = Targets::new()
-            .with_target("router::upstream", LevelFilter::DEBUG)
+            .with_target("router::worker", LevelFilter::DEBUG)
             .with_default(LevelFilter::WARN);
-        assert_eq!(levels("router::upstream=debug, warning"), Ok(by_module));
+        assert_eq!(levels("router::worker=debug, warning"), Ok(by_module));
     }
 
     #[test]
     fn a_module_is_found_by_its_former_name() {
-        assert_eq!(
-            levels("router::reload=debug,router::invalidation::replayer=trace"),
-            levels("router::control=debug,router::pending_deletes::replayer=trace")
-        );
+        for (filter, module, is_logged) in [
+            ("router::reload=debug", "router::control::plan", true),
+            (
+                "router::invalidation::replayer=debug",
+                "invalidation::pending_deletes::replayer",
+                true,
+            ),
+            (
+                "router::invalidation::replayer=debug",
+                "invalidation::pending_deletes::writer",
+                false,
+            ),
+            ("router::database=debug", "router::database::deletes", true),
+            ("router::database=debug", "database_log::postgres", true),
+            ("router::database::mysql=debug", "database_log::postgres", false),
+            ("router::upstream=debug", "servers::limited", true),
+            ("router=debug", "coordination::etcd", true),
+            (
+                "router::coordination=warn,router=debug",
+                "coordination::etcd",
+                false,
+            ),
+            (
+                "router::coordination::etcd=debug,router=warn",
+                "coordination::etcd",
+                true,
+            ),
+            ("discovery=debug", "discovery::dns", true),
+        ] {
+            let levels = levels(filter).expect(filter);
+            assert_eq!(
+                levels.would_enable(module, &tracing::Level::DEBUG),
+                is_logged,
+                "{filter}: {module}"
+            );
+        }
     }
 
     #[test]
