@@ -211,15 +211,7 @@ pub fn halves(recordings: &[Recording]) -> Option<[f64; 2]> {
 
 /// A key without its percent-encoding.
 fn unescaped(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut key = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        // Two digits are ASCII: what follows them begins a character.
-        let (digits, rest) = part.split_at_checked(2).unwrap_or((part, ""));
-        key.extend(u8::from_str_radix(digits, 16));
-        key.extend_from_slice(rest.as_bytes());
-    }
-    key
+    percent_encoding::percent_decode_str(text).collect()
 }
 
 /// Microseconds of `SECONDS.MICROSECONDS`; the latter is a number of its own, without zeros before it.

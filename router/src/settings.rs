@@ -29,6 +29,7 @@ use crate::net::timer::TimerThread;
 use crate::old_values::OldValues;
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
+use crate::route::config::live_state::LiveState;
 use crate::route::config::timeouts::LocalityTimeouts;
 use crate::route::engine::gutter_writes::GutterWrites;
 use crate::route::pool::transition::MovingCounters;
@@ -127,11 +128,6 @@ fn defaults(options: &Options, tls: &Tls) -> Defaults {
         timeouts_until_tko: options.timeouts_until_tko,
         host_id: host_id(),
         connections: options.connections_per_server,
-        names: Arc::default(),
-        ejected: Arc::default(),
-        is_cut_off: options.coordinator.is_some(),
-        transitions: Arc::default(),
-        secure: tls.clone(),
         tls: ServerTls {
             name: options.tls_server_name.clone(),
             verify: if options.tls_insecure_skip_verify {
@@ -152,23 +148,30 @@ fn defaults(options: &Options, tls: &Tls) -> Defaults {
             cross_cluster: options.cross_cluster_timeout,
             cross_region: options.cross_region_timeout,
         },
-        leases: Arc::default(),
-        guards: Guards::new(
-            options.protect_database,
-            Some(options.serve_stale).filter(|time| !time.is_zero()),
-        ),
-        near_caches: Arc::default(),
-        round_trips: RoundTrips::default(),
         get_errors: options.get_errors.into(),
         set_errors: options.set_errors,
         lenient: options.lenient_config,
         only_gets: options.allow_only_gets,
         log_requests: options.enable_logging_route,
-        positions: options.database.as_ref().map(|_| Arc::default()),
         big_values: (options.big_value_split_threshold > 0).then(|| BigValues {
             threshold: options.big_value_split_threshold.max(THRESHOLD_MIN),
             batch: options.big_value_batch_size.max(1),
         }),
+        live: LiveState {
+            names: Arc::default(),
+            ejected: Arc::default(),
+            is_cut_off: options.coordinator.is_some(),
+            transitions: Arc::default(),
+            secure: tls.clone(),
+            leases: Arc::default(),
+            guards: Guards::new(
+                options.protect_database,
+                Some(options.serve_stale).filter(|time| !time.is_zero()),
+            ),
+            near_caches: Arc::default(),
+            round_trips: RoundTrips::default(),
+            positions: options.database.as_ref().map(|_| Arc::default()),
+        },
     }
 }
 

@@ -1,10 +1,10 @@
 //! Small files in the --state folder that say where the router goes on after a restart.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
+use atomic_file::Survives;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -21,9 +21,11 @@ pub(crate) fn read<T: DeserializeOwned>(folder: &Path, file: &str) -> Option<T> 
 /// The old file stays until the new one is complete.
 fn write(folder: &Path, file: &str, saved: &impl Serialize) -> io::Result<()> {
     fs::create_dir_all(folder)?;
-    let new = folder.join(format!("{file}.new"));
-    fs::write(&new, serde_json::to_vec(saved)?)?;
-    fs::rename(new, folder.join(file))
+    atomic_file::replace(
+        &folder.join(file),
+        &serde_json::to_vec(saved)?,
+        Survives::ProcessCrash,
+    )
 }
 
 /// Writes the file from time to time, when what it says has changed.

@@ -1,9 +1,10 @@
 //! A history in a file, over a restart.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
+
+use atomic_file::Survives;
 
 use crate::History;
 
@@ -34,17 +35,5 @@ pub fn load(folder: &Path) -> io::Result<Option<History>> {
 /// # Errors
 /// The file cannot be written.
 pub fn save(folder: &Path, history: &History) -> io::Result<()> {
-    let new = folder.join(format!("{NAME}.new"));
-    // A link that somebody left there must not be followed.
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?;
-    file.write_all(&history.to_bytes())?;
-    fs::rename(new, folder.join(NAME))
+    atomic_file::replace(&folder.join(NAME), &history.to_bytes(), Survives::ProcessCrash)
 }

@@ -152,7 +152,7 @@ mod tests {
 
     const PAGE: usize = 64 << 10;
 
-    fn open(path: &std::path::Path) -> io::Result<MappedFile> {
+    fn open(path: &Path) -> io::Result<MappedFile> {
         let file = File::options()
             .read(true)
             .write(true)

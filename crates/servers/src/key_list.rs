@@ -115,19 +115,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
 /// The key of `key=a%20b exp=-1 …`.
 pub fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
     let written = line.strip_prefix(b"key=")?.split(|byte| *byte == b' ').next()?;
-    let mut key = Vec::with_capacity(written.len());
-    let mut rest = written;
-    while let Some((first, after)) = rest.split_first() {
-        rest = after;
-        if *first != b'%' {
-            key.push(*first);
-            continue;
-        }
-        let (digits, after) = rest.split_at_checked(2)?;
-        key.push(u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?);
-        rest = after;
-    }
-    Some(key)
+    Some(percent_encoding::percent_decode(written).collect())
 }
 
 /// How many items the server has.

@@ -53,6 +53,7 @@ use crate::old_values::{OldValues, Renames, Safety};
 use crate::route::config::check::ConfigError;
 use crate::route::config::defaults::Defaults;
 use crate::route::config::definition::Definition;
+use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::settings::Shared;
 use crate::worker::WorkerHandle;
@@ -280,9 +281,12 @@ impl ControlPlane {
         change: Option<&Change>,
     ) -> Result<Config, ConfigError> {
         let defaults = Defaults {
-            ejected: Arc::clone(ejected),
-            is_cut_off: self.is_cut_off.load(Relaxed),
-            transitions: Arc::new(change.map(Change::transitions).unwrap_or_default()),
+            live: LiveState {
+                ejected: Arc::clone(ejected),
+                is_cut_off: self.is_cut_off.load(Relaxed),
+                transitions: Arc::new(change.map(Change::transitions).unwrap_or_default()),
+                ..self.shared.settings.defaults.live.clone()
+            },
             ..self.shared.settings.defaults.clone()
         };
         let epoch = self.shared.config.load().epoch + 1;

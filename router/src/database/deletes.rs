@@ -10,8 +10,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf as _, BytesMut};
 use changes::Template;
-use percent_encoding::percent_decode;
 use servers::clock;
+use servers::key_list::listed_key;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -179,11 +179,9 @@ pub(super) async fn keys_like(open: &Connect, forms: &[Template], keys: &mut Vec
         if text == b"END" {
             return Ok(());
         }
-        let Some(key) = text.strip_prefix(b"key=") else {
+        let Some(key) = listed_key(text) else {
             return Err(io::Error::other(String::from_utf8_lossy(text).into_owned()));
         };
-        let key: Vec<u8> =
-            percent_decode(key.split(|byte| *byte == b' ').next().unwrap_or_default()).collect();
         if forms.iter().any(|form| form.may_make(&key)) {
             keys.push(key);
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use atomic_file::Survives;
 use changes::{MissedChanges, Table};
 use database_log::batch::{Batch, Stage};
 use parking_lot::Mutex;
@@ -89,9 +90,7 @@ impl Missed {
                 };
             }
             file.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let new = file.with_extension("new");
-            fs::write(&new, serde_json::to_vec(&tables)?)?;
-            fs::rename(new, file)
+            atomic_file::replace(file, &serde_json::to_vec(&tables)?, Survives::ProcessCrash)
         };
         if let Err(error) = written() {
             error!(%error, "cannot write to the --state folder");

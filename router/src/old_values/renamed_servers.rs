@@ -80,6 +80,7 @@ mod tests {
 
     use super::Renames;
     use crate::route::config::defaults::Defaults;
+    use crate::route::config::live_state::LiveState;
     use crate::route::tree::Config;
 
     /// One pool of `servers`; the names in it stand for these addresses.
@@ -90,7 +91,10 @@ mod tests {
             table.learn(Query::Host((*name).to_owned()), found);
         }
         let defaults = Defaults {
-            names: Arc::new(table),
+            live: LiveState {
+                names: Arc::new(table),
+                ..LiveState::default()
+            },
             ..Defaults::default()
         };
         let servers: Vec<&str> = servers.split(' ').collect();

@@ -1,11 +1,10 @@
 //! The configurations that a router has gone by of late, in a file: one that starts with other servers learns from it what
 //! these may have missed.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use atomic_file::Survives;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -106,13 +105,7 @@ impl ConfigHistory {
     }
 
     fn write(&self, stored: &Stored) -> io::Result<()> {
-        let new = self.path.with_extension("new");
-        let mut open = OpenOptions::new();
-        open.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = open.open(&new)?;
-        file.write_all(&serde_json::to_vec(stored)?)?;
-        file.sync_all()?;
-        fs::rename(new, &self.path)
+        atomic_file::replace(&self.path, &serde_json::to_vec(stored)?, Survives::PowerFailure)
     }
 }
 

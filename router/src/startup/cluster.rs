@@ -34,7 +34,7 @@ pub(super) fn resolver(
             seeds: options.join.clone(),
             key: cluster_key(options)?,
             port: options.port,
-            round_trips: settings.defaults.round_trips.clone(),
+            round_trips: settings.defaults.live.round_trips.clone(),
         },
         tls: settings.tls.clone(),
     }))

@@ -34,6 +34,7 @@ use crate::database::Database;
 use crate::net::timer::TimerThread;
 use crate::old_values::{OldValues, OwnKeys};
 use crate::route::config::defaults::Defaults;
+use crate::route::config::live_state::LiveState;
 use crate::route::engine::gutter_writes::GutterWrites;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
@@ -46,7 +47,10 @@ pub(crate) use error::StartError;
 fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), StartError> {
     let config = shared.config.load_full();
     let defaults = Defaults {
-        names: shared.names.table(),
+        live: LiveState {
+            names: shared.names.table(),
+            ..shared.settings.defaults.live.clone()
+        },
         ..shared.settings.defaults.clone()
     };
     let before = |saved: serde_json::Value| Config::check(saved, &defaults, 0).ok();
@@ -62,7 +66,10 @@ fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), Start
     let change = before_last.and_then(|old| Change::left_behind(old, &config, &shared.change.moving));
     if let Some(change) = &change {
         let defaults = Defaults {
-            transitions: Arc::new(change.transitions()),
+            live: LiveState {
+                transitions: Arc::new(change.transitions()),
+                ..shared.settings.defaults.live.clone()
+            },
             ..shared.settings.defaults.clone()
         };
         let config = Config::check_with_names(&config.definition, &defaults, &shared.names, 1)?;
@@ -87,7 +94,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     let threads = workers::count(&options);
     let nodes = embedded_nodes(&options)?;
     let settings = Arc::new(Settings::new(&options, threads, options.load_tls()?));
-    let database = Database::new(&options, settings.defaults.positions.clone())?;
+    let database = Database::new(&options, settings.defaults.live.positions.clone())?;
     let users = users(&options)?;
     let etcd = cluster::etcd(&options, &settings.tls)?;
     let names = cluster::resolver(&options, &settings, etcd.clone())?;

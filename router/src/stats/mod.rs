@@ -132,7 +132,7 @@ fn fleet(stats: &mut Stats, shared: &Shared) {
     let counted: Vec<&ConnectionCounters> = destinations.iter().flat_map(|(_, counted)| counted).collect();
     let over = |of: fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
     let inflight = over(ServerCounters::inflight);
-    let (leases_kept, leases_redirected) = shared.settings.defaults.leases.counts();
+    let (leases_kept, leases_redirected) = shared.settings.defaults.live.leases.counts();
     tell! { stats;
         "config_age" = clock::unix().as_secs().saturating_sub(status.last_success_unix);
         "config_last_attempt" = status.last_attempt_unix;

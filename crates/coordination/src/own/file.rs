@@ -1,11 +1,10 @@
 //! The file that a store is kept in: replaced as a whole, so that whatever ends the router leaves the old one or the new
 //! one; and a checksum in its first line, in case the disk thinks otherwise.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use atomic_file::Survives;
 use tracing::warn;
 
 use super::table::Table;
@@ -49,15 +48,8 @@ impl File {
 
     pub(super) fn write(&self, table: &Table) -> io::Result<()> {
         let body = serde_json::to_string(table)?;
-        let new = self.0.with_extension("new");
-        let mut open = OpenOptions::new();
-        open.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = open.open(&new)?;
-        file.write_all(format!("{}\n{body}", header(&body)).as_bytes())?;
-        file.sync_all()?;
-        fs::rename(new, &self.0)?;
-        // The new name is on the disk once its folder is.
-        fs::File::open(self.0.parent().unwrap_or(Path::new(".")))?.sync_all()
+        let text = format!("{}\n{body}", header(&body));
+        atomic_file::replace(&self.0, text.as_bytes(), Survives::PowerFailure)
     }
 }
 

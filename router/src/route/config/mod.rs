@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod defaults;
 pub(crate) mod definition;
 pub(crate) mod handle_table;
+pub(crate) mod live_state;
 mod place;
 pub(crate) mod pool_settings;
 pub(crate) mod read;

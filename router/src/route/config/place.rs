@@ -113,6 +113,7 @@ impl<'v> Checker<'v> {
         // Those that are out are connected to all the same: a probe has to bring them back.
         let out = self
             .defaults
+            .live
             .ejected
             .get(&pool.name)
             .filter(|_| pool.eject.is_some());
@@ -138,7 +139,7 @@ impl<'v> Checker<'v> {
             pool.blueprints(),
             probed,
         );
-        Ok(match self.defaults.transitions.get(&pool.name) {
+        Ok(match self.defaults.live.transitions.get(&pool.name) {
             Some((phase, moving)) => transition::blueprint(placed, ring, *phase, moving),
             None => placed,
         })

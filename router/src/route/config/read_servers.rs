@@ -157,7 +157,7 @@ impl<'v> Checker<'v> {
                     Source::Addresses { host, .. } => Some(host.clone()),
                     _ => None,
                 };
-                let members = self.defaults.names.members(&source).iter();
+                let members = self.defaults.live.names.members(&source).iter();
                 let members = members.filter(|member| !member.is_leaving);
                 let found = members.map(|member| ServerEntry {
                     name: member.name.clone(),
@@ -189,6 +189,7 @@ impl<'v> Checker<'v> {
                     self.want_address(host);
                     // Ports have been read before.
                     self.defaults
+                        .live
                         .names
                         .addresses(host, port.parse().unwrap_or_default())
                 }
@@ -209,7 +210,7 @@ impl<'v> Checker<'v> {
                 let why = "TLS to servers needs CA certificates that verify them: add --tls-ca FILE, or \"tls_ca\" in the pool";
                 return Err(ConfigError::here(why));
             }
-            let prepared = self.defaults.secure.prepare(&tls.files);
+            let prepared = self.defaults.live.secure.prepare(&tls.files);
             prepared.map_err(ConfigError::here)?;
         }
         Ok(Server {
@@ -249,7 +250,7 @@ impl<'v> Checker<'v> {
         tls.files.key = given.tls_key.or(tls.files.key);
         if let Some(key) = named {
             // What is wrong with the files is told where they are named.
-            let prepared = self.defaults.secure.prepare(&tls.files);
+            let prepared = self.defaults.live.secure.prepare(&tls.files);
             prepared.map_err(|why| self.error_in(key, why.to_string()))?;
         }
         Ok((wanted.then(|| tls.clone()), tls))

@@ -78,7 +78,7 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         },
         max_bytes,
     });
-    checker.defaults().near_caches.add(&store);
+    checker.defaults().live.near_caches.add(&store);
     Ok(Blueprint::new(move |builder| {
         Rc::new(NearCacheRoute {
             target: builder.once(&settings.target),

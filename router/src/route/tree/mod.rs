@@ -80,7 +80,7 @@ impl Config {
         let definition = definition.into();
         let mut checker = Checker::new(&definition, defaults, &TABLE, epoch)?;
         let root = checker.within("", |checker| read_root(definition.written(), checker))?;
-        let root = match defaults.is_cut_off {
+        let root = match defaults.live.is_cut_off {
             true => cut_off::blueprint(root),
             false => root,
         };
@@ -137,9 +137,9 @@ impl Config {
         let deadline = clock::now() + NAMES_PATIENCE;
         let mut rounds = 0..NAMES_ROUNDS;
         loop {
-            defaults.names = names.table();
+            defaults.live.names = names.table();
             let config = Self::check(definition.clone(), &defaults, epoch)?;
-            let known = |query| defaults.names.knows(query);
+            let known = |query| defaults.live.names.knows(query);
             if config.queries.iter().all(known) || rounds.next().is_none() {
                 return Ok(config);
             }
@@ -283,7 +283,7 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     };
     let defaults = checker.defaults();
     let mut route = root::blueprint(default, prefixed, defaults.unknown_prefix);
-    if let Some(limit) = defaults.guards.of_all_routes() {
+    if let Some(limit) = defaults.live.guards.of_all_routes() {
         route = lease::protect(route, limit, checker);
     }
     if let Some(terms) = defaults.big_values {
@@ -292,7 +292,7 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     if defaults.only_gets {
         route = operation::only_gets(&route);
     }
-    if let Some(positions) = &defaults.positions {
+    if let Some(positions) = &defaults.live.positions {
         route = read_after::blueprint(route, Arc::clone(positions));
     }
     if defaults.log_requests {

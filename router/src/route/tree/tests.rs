@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::Config;
 use crate::route::config::defaults::Defaults;
+use crate::route::config::live_state::LiveState;
 
 /// Reads and checks: the names of the pools, or the complaint.
 fn check(text: &str) -> Result<String, String> {
@@ -393,7 +394,10 @@ fn the_ring_without_an_ejected_server_moves_its_keys_and_no_others() {
     let out = |names: &[&str]| {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         let defaults = Defaults {
-            ejected: std::sync::Arc::new([("A".to_owned(), names)].into()),
+            live: LiveState {
+                ejected: std::sync::Arc::new([("A".to_owned(), names)].into()),
+                ..LiveState::default()
+            },
             ..Defaults::default()
         };
         Config::check(source(), &defaults, 2).expect("good")

@@ -81,7 +81,7 @@ impl Core {
         let now = UnixSeconds(clock::unix().as_secs());
         if let Some(Expiry::At(UnixSeconds(due))) = flush.delay.map(|delay| delay.expiry(now)) {
             let over = due.saturating_add(FLUSH_LATE_SECONDS).saturating_mul(1_000_000);
-            self.settings.defaults.guards.expect_flush(over);
+            self.settings.defaults.live.guards.expect_flush(over);
         }
         let merge = Merge::Flush(Arc::clone(&self.shared.flushes));
         self.ask_all(id, OwnedRequest::flush_all(flush), merge, to);

@@ -7,9 +7,11 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use ahash::AHashSet;
+use atomic_file::Survives;
 use tracing::{error, warn};
 
-use super::super::record::{self, Next, Record};
+use super::super::record;
+use super::super::record::{Next, Record};
 
 /// The file is written anew when it has grown to this, and to [`WASTE_MAX`] times the bytes of the keys in it.
 const REWRITE_MIN_BYTES: u64 = 1024 * 1024;
@@ -99,11 +101,7 @@ impl KeySet {
             }
             .write(&mut bytes);
         }
-        let new = self.path.with_extension("keys.new");
-        let mut file = File::create(&new)?;
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, &self.path)?;
+        atomic_file::replace(&self.path, &bytes, Survives::PowerFailure)?;
         self.file = OpenOptions::new().append(true).open(&self.path)?;
         self.length = bytes.len() as u64;
         self.live_bytes = (bytes.len() - header) as u64;

@@ -17,7 +17,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use atomic_file::Survives;
 pub use load::Recovered;
+
 use load::load_replica;
 pub use segments::Segments;
 
@@ -107,9 +109,7 @@ impl Spool {
 
     fn write_id(&self, path: &Path, unwritten: u64) -> Result<String, SpoolError> {
         let id = format!("{unwritten:016x}");
-        let new = self.folder.join("router-id.new");
-        fs::write(&new, &id).map_err(at(&new))?;
-        fs::rename(&new, path).map_err(at(path))?;
+        atomic_file::replace(path, id.as_bytes(), Survives::ProcessCrash).map_err(at(path))?;
         Ok(id)
     }
 

@@ -404,7 +404,7 @@ fn a_pool_may_be_read_nearby() {
     );
     let told = [("a:1", 30_000), ("b:1", 300), ("c:1", 600)];
     let told = told.map(|(at, micros)| (at.to_owned(), Some(Duration::from_micros(micros))));
-    defaults.round_trips.learn(told.into_iter());
+    defaults.live.round_trips.learn(told.into_iter());
     assert_eq!(
         asked(),
         names(&["here", "there"]),

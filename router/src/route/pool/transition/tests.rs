@@ -7,6 +7,7 @@ use cluster::transition::Phase;
 
 use super::Moving;
 use crate::route::config::defaults::Defaults;
+use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::route::tree::testing::Recording;
 
@@ -18,7 +19,10 @@ fn tree(phase: Phase) -> Recording {
     let old = Config::check(source, &Defaults::default(), 1).unwrap();
     let moving = Moving::new(&old.pools[0], &Arc::default()).unwrap();
     let defaults = Defaults {
-        transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, moving))])),
+        live: LiveState {
+            transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, moving))])),
+            ..LiveState::default()
+        },
         ..Defaults::default()
     };
     Recording::with(&config("b=h:2"), &defaults)

@@ -1,0 +1,82 @@
+//! Replaces a small file in one step. A reader finds the old contents or the new ones, never a part of either.
+//!
+//! ```
+//! use atomic_file::{Survives, replace};
+//!
+//! let folder = tempfile::tempdir()?;
+//! let path = folder.path().join("position");
+//! replace(&path, b"log.000002", Survives::PowerFailure)?;
+//! assert_eq!(std::fs::read(&path)?, b"log.000002");
+//! # Ok::<(), std::io::Error>(())
+//! ```
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+/// The worst event after which the new contents must still be there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Survives {
+    /// The call does not wait for the disk. After a power failure, the file may be old or empty.
+    ProcessCrash,
+    /// The call returns when the file and its name are on the disk.
+    PowerFailure,
+}
+
+/// Writes `contents` to `PATH.new` and renames that to `path`. Only the owner may read the file.
+///
+/// # Errors
+/// The folder does not exist, or the file cannot be written.
+pub fn replace(path: &Path, contents: &[u8], survives: Survives) -> io::Result<()> {
+    let new = path.with_added_extension("new");
+    // A leftover may be a link, which must not be followed.
+    match fs::remove_file(&new) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&new)?;
+    file.write_all(contents)?;
+    if survives == Survives::ProcessCrash {
+        return fs::rename(new, path);
+    }
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::{Survives, replace};
+
+    #[test]
+    fn a_leftover_link_is_not_followed() {
+        for survives in [Survives::ProcessCrash, Survives::PowerFailure] {
+            let folder = tempfile::tempdir().unwrap();
+            let [path, other] = ["state.json", "other"].map(|name| folder.path().join(name));
+            fs::write(&other, "untouched").unwrap();
+            std::os::unix::fs::symlink(&other, folder.path().join("state.json.new")).unwrap();
+            replace(&path, b"new", survives).unwrap();
+            assert_eq!(fs::read(&path).unwrap(), b"new");
+            assert_eq!(fs::read(&other).unwrap(), b"untouched");
+        }
+    }
+
+    #[test]
+    fn a_failed_write_leaves_the_old_contents() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state");
+        fs::write(&path, "old").unwrap();
+        fs::create_dir(folder.path().join("state.new")).unwrap();
+        assert!(replace(&path, b"new", Survives::PowerFailure).is_err());
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+    }
+}
