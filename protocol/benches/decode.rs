@@ -1,4 +1,5 @@
-//! Time per message. It informs; `instructions` gates.
+//! Measures the time per message. This is for information only: the `instructions` benchmark is the
+//! regression check.
 
 mod cases;
 

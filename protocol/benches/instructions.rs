@@ -1,7 +1,8 @@
-//! Instructions and allocations per message, counted by valgrind: figures that do not depend on the machine's mood.
+//! Counts instructions and allocations per message with valgrind, so the results do not depend on machine
+//! load.
 //!
-//! `cargo bench -p protocol --bench instructions [NAME]` runs itself under valgrind, once with many rounds and once with
-//! few, and divides the difference.
+//! `cargo bench -p protocol --bench instructions [NAME]` runs itself under valgrind twice, with many rounds
+//! and with few, and divides the difference by the number of extra messages.
 
 mod cases;
 
@@ -50,7 +51,7 @@ fn run(name: &str, rounds: u64) {
     }
 }
 
-/// The instructions of a whole process that runs the case so often.
+/// The total instruction count of a process that runs the case `rounds` times.
 fn instructions(name: &str, rounds: u64) -> Option<u64> {
     let tool = ["--tool=callgrind", "--callgrind-out-file=/dev/null"];
     valgrind(&tool, name, rounds)?
@@ -62,7 +63,7 @@ fn instructions(name: &str, rounds: u64) -> Option<u64> {
         .ok()
 }
 
-/// Its allocations.
+/// The total allocation count of a process that runs the case `rounds` times.
 fn allocations(name: &str, rounds: u64) -> Option<u64> {
     let report = valgrind(&["--tool=memcheck"], name, rounds)?;
     let allocations = report

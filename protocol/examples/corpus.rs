@@ -1,5 +1,5 @@
-//! Writes every input of `corpus/` into a folder of its own, for a fuzzer to start from:
-//! `cargo run -p protocol --example corpus -- DIR` makes `DIR/requests` and `DIR/replies`.
+//! Writes each input in `corpus/` to its own file, as seeds for a fuzzer.
+//! `cargo run -p protocol --example corpus -- DIR` creates `DIR/requests` and `DIR/replies`.
 
 use std::path::PathBuf;
 use std::{fs, io};

@@ -1,10 +1,10 @@
-//! What can be wrong with the bytes.
+//! Errors in requests and replies.
 
-/// What is wrong with some bytes (protocol.txt, "Error strings").
+/// An error in a request or a reply (protocol.txt, "Error strings").
 ///
-/// Each error of a request has a [reply line](ProtocolError::reply_line), in memcached 1.6.45's words. Whether the
-/// stream can go on is told by the step that carries the error: [`Step::Reject`](crate::Step::Reject) or
-/// [`Step::Close`](crate::Step::Close).
+/// Each request error has a [reply line](ProtocolError::reply_line) with the same text as in memcached
+/// 1.6.45. The step that carries the error says whether the connection can continue
+/// ([`Step::Reject`](crate::Step::Reject)) or not ([`Step::Close`](crate::Step::Close)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ProtocolError {
     /// No such command.
@@ -19,10 +19,10 @@ pub enum ProtocolError {
     /// A data block not ended by CR LF where its length said.
     #[error("bad data chunk")]
     BadDataChunk,
-    /// The exptime of touch, gat, gats or flush_all is no number.
+    /// The exptime of touch, gat, gats or flush_all is not a number.
     #[error("invalid exptime argument")]
     InvalidExptime,
-    /// The delta of incr or decr is no unsigned 64-bit number.
+    /// The delta of incr or decr is not an unsigned 64-bit number.
     #[error("invalid numeric delta argument")]
     InvalidDelta,
     /// A meta flag that the command cannot take.
@@ -31,19 +31,19 @@ pub enum ProtocolError {
     /// A meta flag given twice.
     #[error("duplicate meta flag")]
     DuplicateFlag,
-    /// Either of these in `ma`, which does not tell them apart.
+    /// An invalid or duplicate flag in `ma`, which reports both with the same error.
     #[error("invalid or duplicate meta flag")]
     InvalidOrDuplicateFlag,
     /// The argument of a meta flag is not the number it should be.
     #[error("bad token in command line")]
     BadToken,
-    /// The `J` of a meta command is no unsigned 64-bit number.
+    /// The `J` flag (initial value) of a meta command is not an unsigned 64-bit number.
     #[error("invalid numeric initial value")]
     InvalidInitial,
-    /// The `D` of a meta command is no unsigned 64-bit number.
+    /// The `D` flag (delta) of a meta command is not an unsigned 64-bit number.
     #[error("invalid numeric delta value")]
     InvalidMetaDelta,
-    /// A key marked as base64 that is not.
+    /// The key has the `b` flag but is not valid base64.
     #[error("key is not base64")]
     KeyDecoding,
     /// An opaque token longer than 32 bytes.
@@ -52,22 +52,22 @@ pub enum ProtocolError {
     /// More than 20 tokens on a meta line.
     #[error("too many meta flags")]
     TooManyFlags,
-    /// The `M` flag of `ms` names no mode.
+    /// The `M` flag of `ms` is not a valid mode.
     #[error("invalid mode for ms")]
     InvalidSetMode,
-    /// The `M` flag of `ma` names no mode.
+    /// The `M` flag of `ma` is not a valid mode.
     #[error("invalid mode for ma")]
     InvalidArithMode,
     /// A value longer than [`RequestLimits::value_len_bytes`](crate::RequestLimits::value_len_bytes).
     #[error("value over the size limit")]
     ValueTooLarge,
-    /// No LF within the line limit: there is no telling where the next command would start.
+    /// There is no LF within the line length limit, so the start of the next command cannot be found.
     #[error("line over the length limit")]
     LineTooLong,
     /// The first byte of a binary-protocol request (0x80). This decoder speaks text.
     #[error("binary protocol on a text connection")]
     BinaryProtocol,
-    /// `X ... HTTP/1.1`: somebody aims a browser at us.
+    /// A line like `X ... HTTP/1.1`: an HTTP client has connected to the memcached port.
     #[error("an http request on a memcached port")]
     HttpRequest,
     /// A reply whose line cannot be understood far enough to know where the reply ends.
@@ -76,7 +76,7 @@ pub enum ProtocolError {
     /// A reply whose data block is not ended by CR LF where its length said.
     #[error("malformed data block in a reply")]
     BadReplyBlock,
-    /// A reply that announces more bytes than the decoder will hold.
+    /// A reply that exceeds the decoder's size limit.
     #[error("reply over the size limit")]
     ReplyTooLarge,
 }

@@ -1,23 +1,22 @@
-//! The wire's `exptime`, and what it means once the time is known.
-//! The clock is the caller's: nothing here asks what time it is.
+//! The protocol's `exptime` field and its conversion to an expiry time. The caller supplies the current time.
 
 /// Seconds since 1970-01-01 UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixSeconds(pub u64);
 
-/// An expiry time as it stands on the wire, in seconds: zero, negative, relative or Unix time
-/// (protocol.txt, "Expiration times"). [`Exptime::expiry`] gives it its meaning.
+/// An `exptime` as sent in a request, in seconds: zero, negative, relative or Unix time (protocol.txt,
+/// "Expiration times"). [`Exptime::expiry`] interprets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Exptime(pub i64);
 
-/// When an item stops being visible.
+/// When an item expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Expiry {
-    /// It may stay until it is evicted.
+    /// The item never expires, but it can be evicted.
     Never,
-    /// It is gone before anybody can read it.
+    /// The item is already expired.
     Immediately,
-    /// It is gone once the clock shows this second.
+    /// The item expires at this Unix time.
     At(UnixSeconds),
 }
 
@@ -28,7 +27,7 @@ impl Exptime {
     /// Never expires.
     pub const NEVER: Self = Self(0);
 
-    /// Reads the number against `now`.
+    /// Converts the exptime to an expiry, given the current time `now`.
     #[inline]
     #[must_use]
     pub fn expiry(self, now: UnixSeconds) -> Expiry {

@@ -1,25 +1,24 @@
-//! A key, checked once: whoever holds a [`Key`] need not look at its length again.
-//! It knows nothing of hashing or routing.
+//! A validated key. Code that receives a [`Key`] need not check its length again.
 
 use std::fmt;
 
-/// The name of an item: 1 to 250 bytes (protocol.txt, "Keys").
+/// An item's key: 1 to 250 bytes (protocol.txt, "Keys").
 ///
-/// Binary-safe: a base64 meta key may decode to any bytes. [`Key::is_text`] says whether the bytes can stand
-/// as a bare token on a command line.
+/// A key may contain any bytes, because meta commands can send it in base64. [`Key::is_text`] says whether it
+/// can also be sent as plain text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key<'a>(&'a [u8]);
 
 /// Why some bytes are not a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// There was no byte at all.
+    /// The key is empty.
     #[error("a key needs at least one byte")]
     Empty,
     /// More than [`Key::MAX_LEN`] bytes.
     #[error("a key of {len} bytes is over the limit of {max}", max = Key::MAX_LEN)]
     TooLong {
-        /// How many bytes were offered.
+        /// The length of the rejected key, in bytes.
         len: usize,
     },
 }
@@ -28,10 +27,10 @@ impl<'a> Key<'a> {
     /// The longest key, in bytes (protocol.txt, "Keys"; `KEY_MAX_LENGTH`).
     pub const MAX_LEN: usize = 250;
 
-    /// Takes 1 to 250 bytes as a key.
+    /// Creates a key from 1 to 250 bytes.
     ///
     /// # Errors
-    /// [`KeyError`] when there are none or too many.
+    /// [`KeyError`] if `bytes` is empty or too long.
     #[inline]
     pub const fn new(bytes: &'a [u8]) -> Result<Self, KeyError> {
         match bytes.len() {
@@ -56,8 +55,8 @@ impl<'a> Key<'a> {
         self.0.len()
     }
 
-    /// Whether the key may be written as a bare token: no space and no LF in it, and no CR at its end (which the
-    /// reader would take for the line's end). Other keys travel as base64 in meta commands.
+    /// Whether the key can be sent as plain text. It must contain no space or LF, and must not end in CR,
+    /// which would be read as part of the line ending. Other keys must be sent as base64 in meta commands.
     #[must_use]
     pub fn is_text(self) -> bool {
         !self.0.iter().any(|byte| matches!(byte, b' ' | b'\n')) && self.0.last() != Some(&b'\r')
@@ -84,7 +83,7 @@ impl<'a> TryFrom<&'a [u8]> for Key<'a> {
     }
 }
 
-/// A key whose length a parser has already seen to be 1 to 250.
+/// Creates a key without validation. The caller must have checked that it has 1 to 250 bytes.
 #[inline]
 pub(crate) const fn checked(bytes: &[u8]) -> Key<'_> {
     debug_assert!(!bytes.is_empty() && bytes.len() <= Key::MAX_LEN);

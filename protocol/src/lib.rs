@@ -1,11 +1,13 @@
-//! The memcached protocols: text, classic and meta, as server and as client; and [`binary`], as server.
+//! The memcached text protocol (classic and meta commands) for servers and clients, and the [`binary`]
+//! protocol for servers.
 //!
-//! Bytes become messages in [`RequestDecoder`] and [`ResponseDecoder`], messages become bytes in [`encode`]. There is
-//! no socket, clock, counter or log here, and nothing is allocated: messages borrow from the input, encoders append to
-//! a `BytesMut` of the caller's.
+//! [`RequestDecoder`] and [`ResponseDecoder`] parse bytes into messages, and [`encode`] does the reverse. The
+//! crate has no I/O, clock, metrics or logging, and does not allocate: messages borrow from the input, and
+//! encoders append to the caller's `BytesMut`.
 //!
-//! A decoder is shown the bytes that have come and not been used yet. It answers with one [`Step`], the caller acts on
-//! it, drops the bytes it is done with, and asks again. However the bytes are cut, the messages are the same.
+//! The caller passes the unconsumed input to a decoder, which returns one [`Step`]. The caller handles the
+//! step, drops the consumed bytes and calls the decoder again. The result does not depend on how the input is
+//! split into reads.
 //!
 //! ```
 //! use bytes::{Buf, BytesMut};
@@ -45,9 +47,11 @@
 //! assert_eq!(&input[..], b"get");
 //! ```
 //!
-//! What is refused, with which words, and where reading goes on afterwards is memcached 1.6.45's; its bugs are not.
-//! `corpus/` holds every rule as a case. Where memcached leaves the outcome to how a line arrives (one of 2049 bytes or
-//! more), we decide: such a line closes the connection, unless it is a retrieval, which may be as long as
+//! The decoder matches memcached 1.6.45, apart from its bugs, in what it rejects, in the error text, and in
+//! where parsing resumes. `corpus/` has a test case for every rule.
+//!
+//! For lines of 2049 bytes or more, memcached's behaviour depends on how the line arrives. Here such a line
+//! always closes the connection, unless it is a retrieval, which may be as long as
 //! [`RequestLimits::get_line_len_bytes`].
 #![warn(missing_docs, clippy::indexing_slicing)]
 

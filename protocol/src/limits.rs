@@ -1,25 +1,27 @@
-//! What a decoder is willing to read. The defaults are memcached's.
+//! Size limits for requests. The defaults match memcached.
 
-/// The most tokens a classic line is cut into; a `get` goes on past them (`MCMC_PARSER_MAX_TOKENS`).
+/// The maximum number of tokens parsed from a classic command line (`MCMC_PARSER_MAX_TOKENS`). `get` is
+/// exempt.
 pub(crate) const TOKENS_MAX: usize = 23;
 /// The most tokens of a meta line, verb and key included (`MFLAG_MAX_OPT_LENGTH`).
 pub(crate) const META_TOKENS_MAX: usize = 20;
 /// The longest opaque token, its `O` included (`MFLAG_MAX_OPAQUE_LENGTH`).
 pub(crate) const OPAQUE_TOKEN_MAX: usize = 32;
-/// Leading blanks that may stand before a `get` that is longer than a line (`try_read_command_ascii`).
+/// The maximum number of leading spaces before a `get` that exceeds the normal line limit
+/// (`try_read_command_ascii`).
 pub(crate) const GET_LEADING_BLANKS_MAX: usize = 100;
-/// No data block can be announced longer than this: memcached adds 2 to it in an `i32`.
+/// The largest data length that a command may declare. memcached adds 2 to it in an `i32`.
 pub(crate) const BLOCK_LEN_MAX: usize = 2_147_483_645;
 
-/// The bounds of one [`RequestDecoder`](crate::RequestDecoder). `Default` gives memcached's.
+/// The size limits of a [`RequestDecoder`](crate::RequestDecoder). `Default` matches memcached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// The longest value taken, in bytes (`-I`). A longer one is thrown away as it arrives and answered with
+    /// The maximum value size, in bytes (`-I`). A larger value is discarded as it arrives, and the reply is
     /// `SERVER_ERROR object too large for cache`.
     pub value_len_bytes: usize,
-    /// How many bytes may wait for their LF, in bytes. More of them close the connection.
+    /// The maximum length of a command line before its LF, in bytes. A longer line closes the connection.
     pub line_len_bytes: usize,
-    /// The same for `get` and `gets`, whose keys have no number. memcached has no bound here; we do.
+    /// The line length limit for retrievals, which can have any number of keys. memcached has no such limit.
     pub get_line_len_bytes: usize,
 }
 
@@ -28,7 +30,7 @@ impl RequestLimits {
     pub const VALUE_LEN_BYTES: usize = 1024 * 1024;
     /// memcached's line limit: 2048 bytes.
     pub const LINE_LEN_BYTES: usize = 2048;
-    /// Our bound for a line of `get`: 8 MiB, some 33,000 keys of the longest kind.
+    /// The default line length limit for `get`: 8 MiB, or about 33,000 keys of maximum length.
     pub const GET_LINE_LEN_BYTES: usize = 8 * 1024 * 1024;
 }
 

@@ -1,5 +1,5 @@
-//! One variant per command, borrowing everything from the bytes it was read from.
-//! Nothing here knows how a command is spelled; that is `parse` and `encode`.
+//! The request types, one variant per command. They borrow from the input buffer. The wire syntax is in
+//! `parse` and `encode`.
 
 use bytes::Bytes;
 
@@ -27,11 +27,11 @@ pub enum Request<'a> {
     Version,
     /// `verbosity`.
     Verbosity(Verbosity),
-    /// `stats` and its arguments, without blanks around them; empty for the plain form.
+    /// `stats` with its trimmed arguments, which are empty for plain `stats`.
     Stats(&'a [u8]),
     /// `quit`: close once the replies before it are sent.
     Quit,
-    /// The commands for operators.
+    /// An admin command, such as `shutdown` or `lru_crawler`.
     Admin(Admin<'a>),
     /// `mg`.
     MetaGet(meta::Get<'a>),
@@ -41,7 +41,7 @@ pub enum Request<'a> {
     MetaDelete(meta::Delete<'a>),
     /// `ma`.
     MetaArith(meta::Arith<'a>),
-    /// `mn`: answers `MN`, and everything before it is sent at once.
+    /// `mn`: the server replies `MN` and immediately sends all earlier replies.
     MetaNoop,
     /// `me`.
     MetaDebug(meta::Debug<'a>),
@@ -78,22 +78,22 @@ impl Request<'_> {
 /// `get k*`, `gets k*`, `gat exptime k*`, `gats exptime k*` (protocol.txt, "Retrieval command").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Get<'a> {
-    /// `gets`, `gats`: each value is told with its cas unique.
+    /// Set for `gets` and `gats`: the reply includes each item's cas unique.
     pub with_cas: bool,
     /// `gat`, `gats`: each hit gets this expiry.
     pub touch: Option<Exptime>,
-    /// At least one key; a repeated key is answered as often.
+    /// One or more keys. A repeated key gets a reply for each occurrence.
     pub keys: Keys<'a>,
 }
 
 /// `<verb> k flags exptime n [unique] [noreply]` and n bytes (protocol.txt, "Storage commands").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Store<'a> {
-    /// Under which condition, and how, the data is stored.
+    /// Which storage command this is.
     pub verb: StoreVerb,
     /// The item's key.
     pub key: Key<'a>,
-    /// The client's opaque number. `append` and `prepend` ignore it.
+    /// The client flags. `append` and `prepend` ignore them.
     pub flags: u32,
     /// The item's expiry. `append` and `prepend` ignore it.
     pub exptime: Exptime,
@@ -103,18 +103,18 @@ pub struct Store<'a> {
     pub noreply: bool,
 }
 
-/// What a storage command asks for.
+/// The kind of storage command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StoreVerb {
-    /// Store.
+    /// Store the item unconditionally.
     Set,
     /// Store if there is no item.
     Add,
     /// Store if there is an item.
     Replace,
-    /// Put the data behind the item's value.
+    /// Append the data to the item's value.
     Append,
-    /// Put the data before the item's value.
+    /// Prepend the data to the item's value.
     Prepend,
     /// Store if the item still has this cas unique.
     Cas(u64),
@@ -132,17 +132,17 @@ pub struct Delete<'a> {
 /// `incr k delta [noreply]`, `decr k delta [noreply]` (protocol.txt, "Increment/Decrement").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arith<'a> {
-    /// Up or down.
+    /// Whether to increment or decrement.
     pub verb: ArithVerb,
     /// The item's key.
     pub key: Key<'a>,
-    /// By how much.
+    /// The amount to add or subtract.
     pub delta: u64,
     /// No reply wanted.
     pub noreply: bool,
 }
 
-/// Up or down.
+/// Increment or decrement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ArithVerb {
     /// `incr`: wraps at 2^64.
@@ -156,7 +156,7 @@ pub enum ArithVerb {
 pub struct Touch<'a> {
     /// The item's key.
     pub key: Key<'a>,
-    /// Its new expiry.
+    /// The item's new expiry.
     pub exptime: Exptime,
     /// No reply wanted.
     pub noreply: bool,
@@ -165,7 +165,7 @@ pub struct Touch<'a> {
 /// `flush_all [exptime] [noreply]` (protocol.txt, "flush_all").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlushAll {
-    /// When; `None` is now.
+    /// When the flush takes effect. `None` means immediately.
     pub delay: Option<Exptime>,
     /// No reply wanted.
     pub noreply: bool,
@@ -180,18 +180,19 @@ pub struct Verbosity {
     pub noreply: bool,
 }
 
-/// A command for operators. Its arguments are the server's to read, since their errors are.
+/// An admin command. The arguments are left unparsed, because the server decides which are valid and how to
+/// report errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admin<'a> {
-    /// Which command.
+    /// Which admin command this is.
     pub verb: AdminVerb,
-    /// What follows the verb: blanks around it and a final `noreply` are cut off.
+    /// The text after the command name, without surrounding spaces or a final `noreply`.
     pub args: &'a [u8],
     /// No reply wanted.
     pub noreply: bool,
 }
 
-/// Which command for operators.
+/// The name of an admin command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum AdminVerb {
     /// `cache_memlimit MB`.
@@ -210,27 +211,27 @@ pub enum AdminVerb {
     RefreshCerts,
     /// `extstore …`.
     Extstore,
-    /// `config get cluster`: ElastiCache's discovery, no command of memcached's.
+    /// `config get cluster`: ElastiCache's auto discovery, which memcached itself does not have.
     Config,
 }
 
 /// The keys of one retrieval, each 1 to 250 bytes without space or LF, at least one, in request order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Keys<'a> {
-    /// From the first byte of the first key to the last byte of the last; blanks between them.
+    /// The keys as they appear on the command line, separated by spaces.
     wire: &'a [u8],
-    /// How many.
+    /// The number of keys.
     count: usize,
 }
 
 impl<'a> Keys<'a> {
-    /// Keys already found in `wire`: `count` of them, valid, with blanks only between them.
+    /// Wraps already validated keys. `wire` must hold `count` keys, with no leading or trailing spaces.
     #[inline]
     pub(crate) const fn from_parts(wire: &'a [u8], count: usize) -> Self {
         Self { wire, count }
     }
 
-    /// One key. `None` when it cannot be a bare token ([`Key::is_text`]).
+    /// A list with a single key. `None` if the key cannot be sent as plain text ([`Key::is_text`]).
     #[must_use]
     pub fn one(key: Key<'a>) -> Option<Self> {
         key.is_text().then_some(Self {
@@ -271,7 +272,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// The first keys, at most `most` and at least one, and those behind them.
+    /// Splits off the first `most` keys, but at least one. Also returns the remaining keys, if any.
     #[must_use]
     pub fn split(self, most: usize) -> (Self, Option<Self>) {
         if most >= self.count {
@@ -297,7 +298,7 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// Keys that outlive the bytes they came in.
+/// An owned list of keys, which can outlive the input buffer.
 #[derive(Debug, Clone)]
 pub struct KeysBuf {
     wire: Bytes,
@@ -311,7 +312,7 @@ impl KeysBuf {
         Keys::from_parts(&self.wire, self.count)
     }
 
-    /// The first keys, at most `most` and at least one, and those behind them.
+    /// Splits off the first `most` keys, but at least one. Also returns the remaining keys, if any.
     #[must_use]
     pub fn split(self, most: usize) -> (Self, Option<Self>) {
         let (first, rest) = self.as_keys().split(most);
@@ -352,7 +353,7 @@ impl std::fmt::Debug for Keys<'_> {
 #[derive(Debug, Clone)]
 pub struct KeysIter<'a> {
     wire: &'a [u8],
-    /// Where the next key starts, or a blank before it.
+    /// The offset of the next key, or of a space before it.
     start: usize,
     blanks: Positions<'a, Blank>,
     /// How many keys are left.
@@ -369,7 +370,7 @@ impl<'a> Iterator for KeysIter<'a> {
             let end = self.blanks.next().unwrap_or(self.wire.len());
             let key = self.wire.get(self.start..end)?;
             self.start = end + 1;
-            // Two blanks have nothing between them.
+            // Skip the empty token between two consecutive spaces.
             if !key.is_empty() {
                 return Some(crate::key::checked(key));
             }

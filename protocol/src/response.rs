@@ -1,17 +1,18 @@
-//! One variant per thing a server says, borrowing from the bytes it was read from.
+//! The reply types, one variant per kind of reply. They borrow from the input buffer.
 
 use crate::meta;
 
-/// One reply, or one of the several that make up an answer (protocol.txt, all "the server replies").
+/// A single reply, or one part of a multi-part reply such as that of `get` or `stats` (protocol.txt, all "the
+/// server replies").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Response<'a> {
     /// `VALUE key flags n [cas]` and n bytes: one hit of a retrieval, which [`Response::End`] closes.
     Value {
-        /// The key as sent, any length a server cares to answer.
+        /// The key as the server sent it. Its length is not checked.
         key: &'a [u8],
-        /// The client's opaque number.
+        /// The client flags.
         flags: u32,
-        /// The cas unique, told by `gets` and `gats`.
+        /// The cas unique, present in replies to `gets` and `gats`.
         cas: Option<u64>,
         /// The value.
         data: &'a [u8],
@@ -38,16 +39,16 @@ pub enum Response<'a> {
     Version(&'a [u8]),
     /// `STAT name value`; [`Response::End`] closes them.
     Stat {
-        /// Its name, without blanks.
+        /// The name of the statistic, which contains no spaces.
         name: &'a [u8],
-        /// Its value, perhaps with blanks, perhaps empty.
+        /// The value of the statistic. It may be empty or contain spaces.
         value: &'a [u8],
     },
     /// `RESET`: the answer to `stats reset`.
     Reset,
     /// A reply to a meta command.
     Meta(meta::Response<'a>),
-    /// `ERROR`, perhaps with words behind it.
+    /// `ERROR`, optionally followed by a message.
     Error,
     /// `CLIENT_ERROR` and what follows it.
     ClientError(&'a [u8]),

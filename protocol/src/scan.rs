@@ -1,24 +1,25 @@
-//! Finding the ends of tokens in short lines, eight bytes at a step and without a call. It knows bytes, not commands.
+//! Finds token boundaries in short lines, eight bytes at a time and without function calls.
 
 use std::marker::PhantomData;
 
-/// Some of the 256 bytes.
+/// A class of byte values to search for.
 pub(crate) trait Class {
     /// Sets the top bit of every byte of the class, and no other bit.
     fn marks(word: u64) -> u64;
 
-    /// The same, but only the lowest bit set can be trusted. (Borrows run upwards.)
+    /// A cheaper `marks` in which only the lowest set bit is reliable, because subtraction borrows into the
+    /// higher bytes.
     fn first_mark(word: u64) -> u64;
 
     /// Whether a byte is of the class.
     fn has(byte: u8) -> bool;
 }
 
-/// SP.
+/// The byte class that contains only the space character.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Blank;
 
-/// SP and the control characters under it.
+/// The byte class of the space and all control characters below it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NoText;
 
@@ -63,19 +64,19 @@ const fn repeat(byte: u8) -> u64 {
     u64::from_le_bytes([byte; 8])
 }
 
-/// Where bytes of a class stand, in order.
+/// An iterator over the positions of the bytes that belong to a class.
 #[derive(Debug, Clone)]
 pub(crate) struct Positions<'a, C> {
-    /// What has not been loaded yet.
+    /// The input that has not been scanned yet.
     rest: &'a [u8],
     /// The position of the loaded word, plus eight.
     loaded: usize,
-    /// What is left to tell of the loaded word.
+    /// The matches in the current 8-byte word that have not been returned yet.
     marks: u64,
     class: PhantomData<C>,
 }
 
-/// Looks for bytes of a class.
+/// Iterates over the positions of the bytes of class `C`.
 #[inline]
 pub(crate) const fn positions<C: Class>(bytes: &[u8]) -> Positions<'_, C> {
     Positions {
@@ -131,7 +132,8 @@ pub(crate) fn token(bytes: &[u8]) -> (&[u8], &[u8]) {
         .unwrap_or((bytes, &[]))
 }
 
-/// The first of [`positions`], or the length: the same in fewer instructions.
+/// The first of [`positions`], or the input's length if there is none. This takes fewer instructions than the
+/// iterator.
 #[inline]
 fn first<C: Class>(bytes: &[u8]) -> usize {
     let mut rest = bytes;

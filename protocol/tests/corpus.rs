@@ -1,4 +1,4 @@
-//! Every case of `corpus/` becomes what it says there, however the bytes come.
+//! Checks that every case in `corpus/` gives its expected outcome, however the input is split.
 
 use protocol::testing::corpus::{Case, Outcome, cases};
 use protocol::testing::{Cut, Event, check_replies, check_requests, check_round_trip, replies, requests};
@@ -7,7 +7,7 @@ use protocol::{RequestLimits, ResponseDecoder};
 const REQUESTS: &str = include_str!("../corpus/requests.txt");
 const REPLIES: &str = include_str!("../corpus/replies.txt");
 
-/// The outcomes of a client's bytes; whether a rest is left over is told by what was consumed.
+/// Decodes requests from `input` and converts the results to corpus outcomes, including an incomplete tail.
 fn request_outcomes(input: &[u8]) -> Vec<Outcome> {
     let (events, left) = requests(input, RequestLimits::default(), Cut::Whole);
     let mut outcomes: Vec<Outcome> = events
@@ -80,7 +80,7 @@ fn replies_become_what_the_table_says() {
 }
 
 #[test]
-fn every_case_keeps_the_claims_of_both_sides() {
+fn every_case_satisfies_the_invariants_of_both_decoders() {
     for case in cases(REQUESTS).into_iter().chain(cases(REPLIES)) {
         check_requests(&case.input);
         check_replies(&case.input);

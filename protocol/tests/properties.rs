@@ -1,11 +1,11 @@
-//! The claims of `protocol::testing`, on bytes that resemble the protocol and on bytes that do not.
+//! Property tests that run the checks of `protocol::testing` on protocol-like and on random input.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use protocol::testing::corpus::cases;
 use protocol::testing::{check_frames, check_replies, check_requests, check_round_trip};
 
-/// The words of the protocol and what stands between them, so that random lines come close to good ones.
+/// Generates protocol keywords, separators and numbers, so that random lines are close to valid ones.
 fn piece(words: &'static [&'static str]) -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         8 => proptest::sample::select(words).prop_map(|word| word.as_bytes().to_vec()),
@@ -141,7 +141,7 @@ const REPLY_WORDS: &[&str] = &[
     "\r",
 ];
 
-/// A case of the corpus with a few of its bytes changed, left out or put in.
+/// Generates a corpus input with a few bytes changed, removed or inserted.
 fn mutated(table: &'static str) -> impl Strategy<Value = Vec<u8>> {
     let inputs: Vec<Vec<u8>> = cases(table)
         .into_iter()
@@ -162,7 +162,7 @@ fn mutated(table: &'static str) -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// A frame of the binary protocol whose lengths are mostly true and mostly those its opcode wants.
+/// Generates a binary protocol frame whose lengths are usually correct and plausible for an opcode.
 fn frame() -> impl Strategy<Value = Vec<u8>> {
     let opcode = prop_oneof![9 => 0_u8..0x28, 1 => any::<u8>()];
     let extras = prop_oneof![3 => Just(0_u8), 3 => Just(8), 1 => Just(4), 1 => Just(20), 1 => any::<u8>()];
@@ -191,17 +191,17 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn lines_like_requests_keep_every_claim(input in lines(REQUEST_WORDS)) {
+    fn request_like_lines_satisfy_the_invariants(input in lines(REQUEST_WORDS)) {
         check_requests(&input);
     }
 
     #[test]
-    fn lines_like_replies_keep_every_claim(input in lines(REPLY_WORDS)) {
+    fn reply_like_lines_satisfy_the_invariants(input in lines(REPLY_WORDS)) {
         check_replies(&input);
     }
 
     #[test]
-    fn mutated_cases_keep_every_claim(
+    fn mutated_cases_satisfy_the_invariants(
         request in mutated(include_str!("../corpus/requests.txt")),
         reply in mutated(include_str!("../corpus/replies.txt")),
     ) {
@@ -210,19 +210,19 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_keep_every_claim(input in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_satisfy_the_invariants(input in vec(any::<u8>(), 0..300)) {
         check_requests(&input);
         check_replies(&input);
         check_frames(&input);
     }
 
     #[test]
-    fn frames_keep_every_claim(frames in vec(frame(), 1..6)) {
+    fn binary_frames_satisfy_the_invariants(frames in vec(frame(), 1..6)) {
         check_frames(&frames.concat());
     }
 
     #[test]
-    fn messages_come_back_as_they_were(recipe in vec(any::<u8>(), 0..400)) {
+    fn messages_survive_encoding_and_decoding(recipe in vec(any::<u8>(), 0..400)) {
         check_round_trip(&recipe);
     }
 }

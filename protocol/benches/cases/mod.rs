@@ -1,11 +1,11 @@
-//! The messages that are measured, and what is done with them.
+//! The benchmark cases: sample messages, and the code that decodes or encodes them.
 
 use std::hint::black_box;
 
 use bytes::BytesMut;
 use protocol::{Request, RequestDecoder, RequestLimits, ResponseDecoder, ResponseStep, Step, encode};
 
-/// What is measured: some bytes holding `messages` messages (or keys), and the work done on them.
+/// A benchmark case: an input with `messages` messages (or keys), and the function that processes it.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) messages: u64,
@@ -18,7 +18,7 @@ pub(crate) fn all() -> Vec<Case> {
     let key = |index: usize| format!("user:profile:{index:011}");
     let value = "v".repeat(100);
     let keys = |count| (0..count).map(key).collect::<Vec<_>>().join(" ");
-    // A message is read sixteen times over, so that the decoder's making weighs little.
+    // Repeat each message sixteen times, so that creating the decoder adds little to the cost per message.
     let requests = |name, message: String| Case {
         name,
         messages: 16,
@@ -117,7 +117,7 @@ fn decode_multiget(input: &[u8], _out: &mut BytesMut) {
     }
 }
 
-/// A decoder past its first byte, as all but the first request of a connection find it.
+/// A decoder that has already read one request, so that the first-byte protocol check is not measured.
 fn started() -> RequestDecoder {
     let mut decoder = RequestDecoder::new(RequestLimits::default());
     black_box(decoder.next(b"mn\r\n"));

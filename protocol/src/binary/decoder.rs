@@ -1,4 +1,4 @@
-//! A client's bytes to requests.
+//! Decodes binary protocol requests.
 
 use super::request::{Arith, Command, Operation, Request, Store, Tag};
 use super::{HEADER_LEN, MAGIC, Status};
@@ -11,7 +11,7 @@ use crate::meta::SetMode;
 #[derive(Debug)]
 pub struct RequestDecoder {
     value_len_bytes: usize,
-    /// Bytes at the start of the input that are nobody's: the rest of a refused request.
+    /// How many bytes of a rejected request remain to be discarded.
     skip: usize,
 }
 
@@ -20,36 +20,37 @@ pub struct RequestDecoder {
 pub enum Step<'a> {
     /// A whole request.
     Request {
-        /// It borrows from the input.
+        /// The request, which borrows from the input.
         request: Request<'a>,
         /// `&input[..consumed]` are its exact bytes.
         consumed: usize,
     },
-    /// A request that cannot be carried out; those behind it can.
+    /// An invalid request. Reply with an error and continue with the next request.
     Reject {
-        /// What its reply is found again by.
+        /// The opcode and opaque value to echo in the reply.
         tag: Tag,
-        /// What to answer.
+        /// The status to reply with.
         status: Status,
-        /// The item that has to go, lest it outlive the value that was too large to replace it.
+        /// The key to delete after a set with an oversized value, so that the old value is not served any
+        /// more.
         outdated: Option<Key<'a>>,
-        /// How many bytes are done with.
+        /// The number of input bytes consumed.
         consumed: usize,
     },
-    /// A piece of a refused request.
+    /// Part of a rejected request's body was discarded.
     Skipped {
-        /// How many bytes are done with.
+        /// The number of input bytes consumed.
         consumed: usize,
     },
     /// The input ends inside a request.
     NeedMore {
-        /// At least this many bytes are missing; a hint for the next read. Never more than the longest value and what
-        /// stands before it.
+        /// The minimum number of missing bytes, as a hint for the next read. It never exceeds the value size
+        /// limit plus the extras and key.
         additional: usize,
     },
-    /// The stream cannot go on.
+    /// The connection must be closed.
     Close {
-        /// What to answer before; `None`: nothing, since this is no request.
+        /// The error reply to send before closing. `None` if the input is not a binary request at all.
         answer: Option<(Tag, Status)>,
     },
 }
@@ -58,10 +59,11 @@ pub enum Step<'a> {
 const BODY_LEN_MAX: usize = 1 << 30;
 /// The longest name of a login's mechanism (`MAX_SASL_MECH_LEN`).
 const MECHANISM_LEN_MAX: usize = 32;
-/// The longest piece of a login, in bytes. Clients are strangers until it is over; a user and a password are short.
+/// The maximum size of one SASL message, in bytes. It is small because the client is not yet authenticated
+/// and credentials are short.
 const LOGIN_LEN_MAX: usize = 4096;
 
-/// Whether a frame may have so many bytes of extras, key and value.
+/// Whether these lengths of extras, key and value are valid for the operation.
 #[inline]
 const fn fits(operation: Operation, extras: usize, key: usize, value: usize) -> bool {
     match operation {
@@ -71,7 +73,7 @@ const fn fits(operation: Operation, extras: usize, key: usize, value: usize) -> 
         Operation::Store(SetMode::Set | SetMode::Add | SetMode::Replace) => extras == 8 && key > 0,
         Operation::Arith(_) => extras == 20 && key > 0 && value == 0,
         Operation::FlushAll => matches!(extras, 0 | 4) && key == 0 && value == 0,
-        // memcached ignores a value; so do we, if it is a short one.
+        // Like memcached, ignore a value in a STAT request, but only if it is short.
         Operation::Stats => extras == 0 && value <= LOGIN_LEN_MAX,
         Operation::SaslAuth | Operation::SaslStep => extras == 0 && key > 0 && value <= LOGIN_LEN_MAX,
         Operation::Noop | Operation::Version | Operation::Quit | Operation::SaslList => {
@@ -81,7 +83,7 @@ const fn fits(operation: Operation, extras: usize, key: usize, value: usize) -> 
 }
 
 impl RequestDecoder {
-    /// A decoder at the start of a connection. Of the limits only that of values has a meaning here.
+    /// Creates a decoder for a new connection. Only the value size limit applies to the binary protocol.
     #[must_use]
     pub const fn new(limits: RequestLimits) -> Self {
         Self {
@@ -90,8 +92,8 @@ impl RequestDecoder {
         }
     }
 
-    /// Looks at `input`, which must start at the first byte not yet consumed. Everything it answers but
-    /// [`Step::NeedMore`] and [`Step::Close`] is done with at least one byte.
+    /// Decodes the next step from `input`, which must start at the first unconsumed byte. Every step except
+    /// [`Step::NeedMore`] and [`Step::Close`] consumes at least one byte.
     #[inline]
     pub fn next<'a>(&mut self, input: &'a [u8]) -> Step<'a> {
         if self.skip > 0 {
@@ -179,7 +181,7 @@ impl RequestDecoder {
         }
     }
 
-    /// Refuses a request whose body is passed over.
+    /// Rejects a request and arranges for its body to be discarded.
     #[cold]
     fn reject<'a>(&mut self, tag: Tag, status: Status, body_len: usize) -> Step<'a> {
         self.skip = body_len;
@@ -191,7 +193,7 @@ impl RequestDecoder {
         }
     }
 
-    /// Refuses a value over the limit, once its key is there.
+    /// Rejects a request with an oversized value, as soon as its key has arrived.
     #[cold]
     fn too_large<'a>(
         &mut self,
@@ -236,7 +238,7 @@ fn close<'a>(tag: Tag, status: Status) -> Step<'a> {
     }
 }
 
-/// Reads the body of a frame whose lengths [`fits`]. `None`: the name of a mechanism is too long.
+/// Parses the body of a frame that passed [`fits`]. Returns `None` if a SASL mechanism name is too long.
 #[inline(always)]
 fn command<'a>(operation: Operation, extras: &[u8], key: &'a [u8], value: &'a [u8]) -> Option<Command<'a>> {
     Some(match operation {
@@ -302,7 +304,7 @@ fn command<'a>(operation: Operation, extras: &[u8], key: &'a [u8], value: &'a [u
     })
 }
 
-/// Expiries are unsigned here: a client's −1 is the year 2106.
+/// Reads an exptime. It is unsigned in the binary protocol, so a client's −1 means the year 2106.
 #[inline]
 fn exptime_of(extras: &[u8]) -> Option<Exptime> {
     let (seconds, _) = extras.split_first_chunk()?;

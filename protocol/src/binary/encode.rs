@@ -1,4 +1,4 @@
-//! Replies to frames, appended to any buffer that grows.
+//! Encodes binary protocol replies into a growable buffer.
 
 use bytes::BufMut;
 
@@ -7,7 +7,7 @@ use super::{HEADER_LEN, Status, Tag};
 /// The first byte of every reply.
 const MAGIC: u8 = 0x81;
 
-/// Appends the header of a reply whose `key_len` and `value_len` bytes follow, with its `extras`.
+/// Appends a reply's header, extras and key. The caller must append the `value_len` bytes of the value.
 #[inline]
 fn begin(
     out: &mut impl BufMut,
@@ -35,20 +35,21 @@ fn begin(
     out.put_slice(key);
 }
 
-/// Appends a reply without a body: the change is made, and the item has this cas unique now (zero: there is none).
+/// Appends a success reply without a body. `cas` is the item's new cas unique, or zero if there is none.
 #[inline]
 pub fn done(out: &mut impl BufMut, tag: Tag, cas: u64) {
     begin(out, tag, Status::Ok, cas, b"", b"", 0);
 }
 
-/// Appends a reply that is not "done", with its words.
+/// Appends an error reply with the status's standard message.
 pub fn error(out: &mut impl BufMut, tag: Tag, status: Status) {
     let message = status.message();
     begin(out, tag, status, 0, b"", b"", message.len());
     out.put_slice(message);
 }
 
-/// Appends the answer to a read that found nothing: one that [wants the key](Tag::wants_key) gets that and no words.
+/// Appends the reply to a get that missed. If the opcode [wants the key](Tag::wants_key), the reply has the
+/// key instead of an error message.
 pub fn miss(out: &mut impl BufMut, tag: Tag, key: &[u8]) {
     if tag.wants_key() {
         begin(out, tag, Status::NotFound, 0, b"", key, 0);
@@ -57,27 +58,27 @@ pub fn miss(out: &mut impl BufMut, tag: Tag, key: &[u8]) {
     }
 }
 
-/// Appends the head of the answer to a read that found an item; its `value_len` bytes of value follow. The key is left
-/// out where it is not [wanted](Tag::wants_key).
+/// Appends the reply to a get that hit, up to the value. The caller must append the `value_len` bytes of the
+/// value. The key is included only if it is [wanted](Tag::wants_key).
 #[inline]
 pub fn value_header(out: &mut impl BufMut, tag: Tag, cas: u64, flags: u32, key: &[u8], value_len: usize) {
     let key = if tag.wants_key() { key } else { b"" };
     begin(out, tag, Status::Ok, cas, &flags.to_be_bytes(), key, value_len);
 }
 
-/// Appends the whole answer to a read that found an item.
+/// Appends the complete reply to a get that hit.
 pub fn value(out: &mut impl BufMut, tag: Tag, cas: u64, flags: u32, key: &[u8], value: &[u8]) {
     value_header(out, tag, cas, flags, key, value.len());
     out.put_slice(value);
 }
 
-/// Appends the number that an item has now.
+/// Appends the reply to an increment or decrement, with the item's new value.
 pub fn number(out: &mut impl BufMut, tag: Tag, cas: u64, number: u64) {
     begin(out, tag, Status::Ok, cas, b"", b"", 8);
     out.put_slice(&number.to_be_bytes());
 }
 
-/// Appends a version, or what a login is told.
+/// Appends a reply with a text body, such as the version or a SASL message.
 pub fn text(out: &mut impl BufMut, tag: Tag, status: Status, text: &[u8]) {
     begin(out, tag, status, 0, b"", b"", text.len());
     out.put_slice(text);

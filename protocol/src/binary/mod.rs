@@ -1,7 +1,7 @@
-//! The binary protocol, the server's side: a client's frames to requests, replies to frames.
+//! The server side of the binary protocol: decodes request frames and encodes reply frames.
 //!
-//! A frame is a header of 24 bytes, then extras, key and value, whose lengths it tells. A connection speaks either this
-//! or text for as long as it lives: [`MAGIC`] as its first byte says which.
+//! A frame is a 24-byte header followed by extras, key and value, whose lengths are in the header. A
+//! connection uses one protocol for its whole life. It is binary if its first byte is [`MAGIC`].
 //!
 //! ```
 //! use bytes::{Buf, BytesMut};
@@ -21,8 +21,8 @@
 //! assert!(output.ends_with(b"\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0\0\0hello"));
 //! ```
 //!
-//! What is refused, and how, is memcached 1.6.45's; of its bugs two are not: a frame of an unknown opcode, and a STAT
-//! with a value, are passed over by their length, once.
+//! Invalid requests are handled as in memcached 1.6.45, except for two of its bugs. Here, a frame with an
+//! unknown opcode and a STAT with a value are each skipped exactly once, by their declared length.
 
 mod decoder;
 pub mod encode;
@@ -37,11 +37,11 @@ pub const MAGIC: u8 = 0x80;
 /// The length of a header, in bytes.
 pub const HEADER_LEN: usize = 24;
 
-/// What a reply says of its request.
+/// The status code of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum Status {
-    /// Done.
+    /// Success.
     Ok = 0x00,
     /// There is no such item, or no such group of statistics.
     NotFound = 0x01,
@@ -49,13 +49,13 @@ pub enum Status {
     Exists = 0x02,
     /// The value is over the size limit.
     TooLarge = 0x03,
-    /// The frame has not the shape its opcode asks for.
+    /// The frame's extras, key or value do not match what its opcode requires.
     InvalidArguments = 0x04,
-    /// There was no item to add to.
+    /// There was no item to append or prepend to.
     NotStored = 0x05,
-    /// The value is no number.
+    /// The value to increment or decrement is not a number.
     NonNumeric = 0x06,
-    /// The client has not logged in, may not, or may not do this.
+    /// The login failed, or the client is not logged in or not authorized for this command.
     AuthFailure = 0x20,
     /// The login goes on with another step.
     AuthContinue = 0x21,
@@ -63,12 +63,13 @@ pub enum Status {
     UnknownCommand = 0x81,
     /// There is no memory for the item.
     OutOfMemory = 0x82,
-    /// Whoever has the item cannot be asked now. No reply of memcached's, but of the protocol's.
+    /// The server that holds the item is unavailable. The protocol defines this status, but memcached never
+    /// sends it.
     TemporaryFailure = 0x86,
 }
 
 impl Status {
-    /// What memcached writes into the body of such a reply.
+    /// The message that memcached sends in the body of a reply with this status.
     #[must_use]
     pub const fn message(self) -> &'static [u8] {
         match self {

@@ -1,4 +1,5 @@
-//! One variant per thing a client can ask for; which of the opcodes it used is told by its [`Tag`].
+//! The request types of the binary protocol. Related opcodes share a variant, and the [`Tag`] records the
+//! exact opcode.
 
 use crate::exptime::Exptime;
 use crate::key::Key;
@@ -8,24 +9,24 @@ use crate::request::ArithVerb;
 /// One request of a client, borrowing from the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// What its reply is found again by.
+    /// The opcode and opaque value to echo in the reply.
     pub tag: Tag,
-    /// The condition of a change: the item still has this cas unique. `None` is none; what only reads ignores it.
+    /// If set, the change applies only if the item still has this cas unique. Reads ignore it.
     pub cas: Option<u64>,
-    /// What is asked for.
+    /// The command and its arguments.
     pub command: Command<'a>,
 }
 
 /// The part of a request that its reply repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Tag {
-    /// The opcode as sent: a quiet one is answered under its own number.
+    /// The opcode as sent. The reply to a quiet command echoes the quiet opcode.
     pub opcode: u8,
-    /// The client's own, of no meaning to a server.
+    /// The opaque value, which the server echoes without interpreting it.
     pub opaque: [u8; 4],
 }
 
-/// What a request asks for.
+/// A binary protocol command with its arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command<'a> {
     /// GET, GETK.
@@ -33,18 +34,18 @@ pub enum Command<'a> {
         /// The item's key.
         key: Key<'a>,
     },
-    /// GAT, GATK: the same, and the item gets this expiry.
+    /// GAT, GATK: get the item and set its expiry.
     GetAndTouch {
         /// The item's key.
         key: Key<'a>,
-        /// Its new expiry.
+        /// The item's new expiry.
         exptime: Exptime,
     },
-    /// TOUCH: answered with the flags alone.
+    /// TOUCH: set the item's expiry. The reply contains only the item's flags.
     Touch {
         /// The item's key.
         key: Key<'a>,
-        /// Its new expiry.
+        /// The item's new expiry.
         exptime: Exptime,
     },
     /// SET, ADD, REPLACE, APPEND, PREPEND. With a cas unique the first three are all the same compare-and-swap.
@@ -58,7 +59,7 @@ pub enum Command<'a> {
     Arith(Arith<'a>),
     /// FLUSH.
     FlushAll {
-        /// When; zero is now.
+        /// When the flush takes effect. Zero means immediately.
         delay: Exptime,
     },
     /// NOOP: its reply says that everything before it is done.
@@ -67,25 +68,25 @@ pub enum Command<'a> {
     Version,
     /// STAT.
     Stats {
-        /// Which group; empty for the general one.
+        /// The group of statistics. Empty for the general statistics.
         group: &'a [u8],
     },
     /// QUIT: close once the replies before it are sent.
     Quit,
-    /// SASL LIST: which mechanisms there are.
+    /// SASL LIST: list the supported mechanisms.
     SaslList,
     /// SASL AUTH: begins a login.
     SaslAuth {
-        /// The mechanism's name, in any case.
+        /// The mechanism's name, in upper or lower case.
         mechanism: &'a [u8],
-        /// What the client says first; empty when it waits for the server.
+        /// The client's initial response. Empty if the client waits for a challenge.
         data: &'a [u8],
     },
-    /// SASL STEP: goes on with one.
+    /// SASL STEP: continues a login.
     SaslStep {
-        /// The same name again.
+        /// The mechanism's name, repeated from SASL AUTH.
         mechanism: &'a [u8],
-        /// The client's answer.
+        /// The client's response to the challenge.
         data: &'a [u8],
     },
 }
@@ -93,32 +94,33 @@ pub enum Command<'a> {
 /// A value to store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Store<'a> {
-    /// Under which condition, and how.
+    /// Which storage command this is.
     pub mode: SetMode,
     /// The item's key.
     pub key: Key<'a>,
-    /// The client's opaque number; zero for APPEND and PREPEND, which leave the item's.
+    /// The client flags. Zero for APPEND and PREPEND, which keep the item's flags.
     pub flags: u32,
-    /// The item's expiry; never negative. Zero for APPEND and PREPEND, which leave the item's.
+    /// The item's expiry, never negative. Zero for APPEND and PREPEND, which keep the item's expiry.
     pub exptime: Exptime,
     /// The value, any bytes.
     pub data: &'a [u8],
 }
 
-/// A number to change.
+/// The arguments of INCREMENT and DECREMENT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arith<'a> {
-    /// Up or down.
+    /// Whether to increment or decrement.
     pub verb: ArithVerb,
     /// The item's key.
     pub key: Key<'a>,
-    /// By how much.
+    /// The amount to add or subtract.
     pub delta: u64,
-    /// What a missing item is made with, the delta not applied: number and expiry. `None`: it stays missing.
+    /// The initial value and expiry for creating a missing item. The delta is not applied to it. With `None`,
+    /// no item is created.
     pub initial: Option<(u64, Exptime)>,
 }
 
-/// What an opcode stands for, whether it is the quiet one or not.
+/// The operation of an opcode. The quiet and normal opcodes map to the same operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Operation {
     /// GET, GETK.
@@ -152,7 +154,7 @@ pub enum Operation {
 }
 
 impl<'a> Command<'a> {
-    /// The key, of a request that is about one.
+    /// The command's key, if it has one.
     #[inline]
     #[must_use]
     pub const fn key(&self) -> Option<Key<'a>> {
@@ -176,7 +178,7 @@ impl<'a> Command<'a> {
 }
 
 impl Operation {
-    /// `None`: memcached does not know it, or not any more.
+    /// Maps an opcode to its operation. `None` for opcodes that current memcached does not support.
     #[inline]
     #[must_use]
     pub const fn from_opcode(opcode: u8) -> Option<Self> {
@@ -206,14 +208,15 @@ impl Operation {
 }
 
 impl Tag {
-    /// Whether success is not answered, nor, to a read, a miss.
+    /// Whether this is a quiet opcode. Quiet reads get no reply on a miss, and other quiet commands get none
+    /// on success.
     #[inline]
     #[must_use]
     pub const fn is_quiet(self) -> bool {
         matches!(self.opcode, 0x09 | 0x0d | 0x11..=0x1a | 0x1e | 0x24)
     }
 
-    /// Whether a client may ask this that has yet to log in: how to, and the version.
+    /// Whether the command is allowed before login. Only VERSION and the SASL commands are.
     #[must_use]
     pub const fn is_for_strangers(self) -> bool {
         matches!(
@@ -222,7 +225,7 @@ impl Tag {
         )
     }
 
-    /// Whether the reply repeats the key, found or not: GETK, GATK and their quiet twins.
+    /// Whether the reply includes the key, on a hit or a miss: GETK, GATK and their quiet variants.
     #[inline]
     #[must_use]
     pub const fn wants_key(self) -> bool {

@@ -1,4 +1,4 @@
-//! Bytes in, messages out, in whatever pieces the bytes come.
+//! Incremental decoders for text protocol requests and replies. The input may arrive in pieces of any size.
 
 mod request;
 mod response;
@@ -9,14 +9,14 @@ pub use response::{ResponseDecoder, ResponseStep, responses};
 /// A line at the start of some input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Line<'a> {
-    /// Without its end.
+    /// The line without its line ending.
     text: &'a [u8],
-    /// With its end.
+    /// The length of the line, including its line ending.
     wire_len: usize,
 }
 
-/// Cuts the line that starts `input` at its LF. The first `searched` bytes have none. CR LF and a bare LF both end
-/// a line.
+/// Finds the first line in `input`, which ends in CR LF or a bare LF. The first `searched` bytes are known to
+/// contain no LF.
 #[inline]
 fn line(input: &[u8], searched: usize) -> Option<Line<'_>> {
     let lf = searched + memchr::memchr(b'\n', input.get(searched..)?)?;
@@ -27,14 +27,14 @@ fn line(input: &[u8], searched: usize) -> Option<Line<'_>> {
     })
 }
 
-/// A data block of `len` bytes that starts at `start`, and CR LF.
+/// The result of looking for a data block and its closing CR LF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Block<'a> {
-    /// It is all there.
+    /// The block is complete.
     Whole { data: &'a [u8], end: usize },
     /// CR LF is not where the length says.
     Bad { end: usize },
-    /// So many bytes are missing.
+    /// The block is incomplete by this many bytes.
     Missing(usize),
 }
 

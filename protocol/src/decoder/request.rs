@@ -1,4 +1,4 @@
-//! A client's bytes to requests.
+//! Decodes text protocol requests.
 
 use super::{Block, block, line};
 use crate::error::ProtocolError;
@@ -24,13 +24,14 @@ pub struct RequestDecoder {
 
 #[derive(Debug, Clone, Copy)]
 enum State {
-    /// Before the first byte of the connection, where the binary protocol would show itself.
+    /// Before the connection's first byte, which is checked for the binary protocol's magic byte.
     Start,
     /// At the start of a line whose first `searched` bytes hold no LF.
     Line { searched: usize },
-    /// A good command line of `line_len` bytes waits for its `block_len` bytes of data.
+    /// A valid command line of `line_len` bytes has been read, and its `block_len` bytes of data are
+    /// incomplete.
     Block { line_len: usize, block_len: usize },
-    /// `left` bytes of data are nobody's; then the error is told.
+    /// Discarding the last `left` bytes of a rejected command's data. The error is reported afterwards.
     Swallow {
         left: usize,
         error: ProtocolError,
@@ -39,7 +40,7 @@ enum State {
 }
 
 impl State {
-    /// At the start of a line nobody has looked at.
+    /// The state at the start of a new line.
     const LINE: Self = Self::Line { searched: 0 };
 }
 
@@ -48,51 +49,51 @@ impl State {
 pub enum Step<'a> {
     /// A whole request.
     Request {
-        /// It borrows from the input.
+        /// The request, which borrows from the input.
         request: Request<'a>,
         /// `&input[..consumed]` are its exact bytes.
         consumed: usize,
     },
-    /// Bytes that are no request and have to be answered.
+    /// An invalid request, which gets an error reply.
     Reject {
-        /// What is wrong, and so the reply.
+        /// The error, which determines the reply line.
         error: ProtocolError,
-        /// Whether it is sent: `false` when `noreply` hides it.
+        /// Whether to send the error reply. It is `false` if the request had `noreply`.
         reply: bool,
-        /// How many bytes are done with.
+        /// The number of input bytes consumed.
         consumed: usize,
     },
-    /// `set` or `ms` announced a value over the limit: whatever is stored under the key has to go, lest it outlive
-    /// the value that should have replaced it. The [`Step::Reject`] follows once the data block has passed.
+    /// A `set` or `ms` declared a value over the size limit. The caller must delete the key, so that the old
+    /// value is not served any more. A [`Step::Reject`] follows once the data block has been discarded.
     Oversized {
         /// The key, as sent.
         key: MetaKey<'a>,
-        /// How many bytes are done with: the command line.
+        /// The number of input bytes consumed, which is the length of the command line.
         consumed: usize,
     },
-    /// Part of a storage command that nobody will see: its line or a piece of its data block. The [`Step::Reject`]
-    /// comes with the last piece.
+    /// Part of a rejected storage command was discarded: its line or a piece of its data block. The last
+    /// piece yields a [`Step::Reject`].
     Skipped {
-        /// How many bytes are done with.
+        /// The number of input bytes consumed.
         consumed: usize,
     },
     /// The input ends inside a request.
     NeedMore {
-        /// At least this many bytes are missing; a hint for the next read. Never more than the longest value and its
-        /// line end, or 16 KiB.
+        /// The minimum number of missing bytes, as a hint for the next read. It never exceeds the value size
+        /// limit plus 2, or 16 KiB if that is larger.
         additional: usize,
     },
-    /// The stream cannot go on.
+    /// The connection must be closed.
     Close {
-        /// Why; `None` when it is nobody's mistake.
+        /// The protocol error that caused the close, if any.
         error: Option<ProtocolError>,
     },
 }
 
-/// The largest hint given while data is thrown away: there is no use in reading it in one piece.
+/// The largest read hint while a data block is being discarded. Discarded data need not be buffered whole.
 const SWALLOW_HINT_BYTES: usize = 16 * 1024;
 
-/// A line this short, end included, is no command (`process_request`).
+/// The minimum length of a command line, including its line ending (memcached's `process_request`).
 const LINE_LEN_MIN: usize = 4;
 
 /// The first byte of every request of the binary protocol.
@@ -108,21 +109,21 @@ impl RequestDecoder {
         }
     }
 
-    /// The bounds it was made with.
+    /// The decoder's size limits.
     #[must_use]
     pub const fn limits(&self) -> RequestLimits {
         self.limits
     }
 
-    /// Looks at `input`, which must start at the first byte not yet consumed. Everything it answers but
-    /// [`Step::NeedMore`] and [`Step::Close`] is done with at least one byte.
+    /// Decodes the next step from `input`, which must start at the first unconsumed byte. Every step except
+    /// [`Step::NeedMore`] and [`Step::Close`] consumes at least one byte.
     #[inline]
     pub fn next<'a>(&mut self, input: &'a [u8]) -> Step<'a> {
         if !matches!(self.state, State::Line { searched: 0 }) {
             return self.resume(input);
         }
-        // The frequent lines are read on the spot, each straight into the step it becomes: a message that passes
-        // through many hands is copied by each.
+        // Fast path for frequent commands. Each arm builds its `Step` directly, because passing a request
+        // through several functions would copy it each time.
         let done = |rest: &[u8]| input.len() - rest.len();
         match hot::verb(input) {
             Verb::Get(args) => {
@@ -220,19 +221,19 @@ impl RequestDecoder {
         self.line(input, 0)
     }
 
-    /// The same with every line read by the grammar: what [`RequestDecoder::next`] is held against.
+    /// Decodes without the fast path. Tests compare [`RequestDecoder::next`] against this.
     pub(crate) fn next_by_grammar<'a>(&mut self, input: &'a [u8]) -> Step<'a> {
         self.resume(input)
     }
 
-    /// Whether a line of this length, end included, is within the limit: as many bytes may wait for their LF as the
-    /// limit says; the LF may be the next.
+    /// Whether a line of `wire_len` bytes, including its line ending, is within the limit. The limit does not
+    /// count the final LF.
     #[inline]
     const fn is_line(&self, wire_len: usize) -> bool {
         wire_len <= self.limits.line_len_bytes.saturating_add(1)
     }
 
-    /// The same for get and gets.
+    /// Whether a `get` or `gets` line of this length is within the limit.
     #[inline]
     const fn is_get_line(&self, wire_len: usize) -> bool {
         self.is_line(wire_len) || wire_len <= self.limits.get_line_len_bytes.saturating_add(1)
@@ -250,8 +251,8 @@ impl RequestDecoder {
                 Some(_) => self.line(input, 0),
             },
             State::Line { searched } => self.line(input, searched),
-            // When the data is all there, the line is read once more: what was read of it the first time borrowed
-            // from bytes that may have moved.
+            // Once the data is complete, parse the command line again. The first result borrowed from a
+            // buffer that may have moved since.
             State::Block { line_len, block_len } => {
                 match (line_len + block_len + 2).saturating_sub(input.len()) {
                     0 => self.line(input, line_len - 1),
@@ -262,7 +263,7 @@ impl RequestDecoder {
         }
     }
 
-    /// Reads any line by the grammar; its first `searched` bytes hold no LF.
+    /// Parses any command line with the full grammar. The first `searched` bytes are known to contain no LF.
     #[inline(never)]
     fn line<'a>(&mut self, input: &'a [u8], searched: usize) -> Step<'a> {
         let Some(line) = line(input, searched) else {
@@ -310,7 +311,7 @@ impl RequestDecoder {
         }
     }
 
-    /// A command line has been read and its data may be there.
+    /// Completes a storage request with its data block, or waits for the rest of the block.
     fn with_block<'a>(
         &mut self,
         input: &'a [u8],
@@ -361,7 +362,7 @@ impl RequestDecoder {
         }
     }
 
-    /// There is no LF yet, and perhaps there has been none for too long.
+    /// Handles input without an LF: waits for more, or closes the connection if the line is already too long.
     #[cold]
     #[inline(never)]
     fn no_line<'a>(&mut self, input: &'a [u8]) -> Step<'a> {
@@ -376,7 +377,7 @@ impl RequestDecoder {
         Step::NeedMore { additional: 1 }
     }
 
-    /// How many bytes of this line may wait for their LF.
+    /// The length limit for the line at the start of `input`. Retrievals have a higher limit.
     fn line_len_max(&self, input: &[u8]) -> usize {
         let blanks = input
             .iter()
@@ -395,11 +396,11 @@ impl RequestDecoder {
     }
 }
 
-/// The request that `bytes` are, which stand in nobody's stream: what was [encoded](crate::encode::request) and kept.
-/// `None` if they are none, or not one alone.
+/// Parses a single stored request that was [encoded](crate::encode::request) earlier. Returns `None` unless
+/// `bytes` is exactly one valid request.
 #[must_use]
 pub fn request(bytes: &[u8]) -> Option<Request<'_>> {
-    // It is there: nothing has to be bounded any more.
+    // The request is already in memory, so no size limit is needed.
     let limits = RequestLimits {
         value_len_bytes: bytes.len(),
         line_len_bytes: bytes.len(),
@@ -415,7 +416,7 @@ pub fn request(bytes: &[u8]) -> Option<Request<'_>> {
     }
 }
 
-/// Puts the data where it belongs.
+/// Attaches the data block to a storage request.
 #[inline]
 fn with_data<'a>(request: Request<'a>, data: &'a [u8]) -> Request<'a> {
     match request {

@@ -1,4 +1,4 @@
-//! A server's bytes to replies.
+//! Decodes text protocol replies.
 
 use super::{Block, Line, block, line};
 use crate::error::ProtocolError;
@@ -27,7 +27,7 @@ enum State {
 pub enum ResponseStep<'a> {
     /// A whole reply line with its data block.
     Response {
-        /// It borrows from the input.
+        /// The reply, which borrows from the input.
         response: Response<'a>,
         /// `&input[..consumed]` are its exact bytes.
         consumed: usize,
@@ -37,7 +37,7 @@ pub enum ResponseStep<'a> {
         /// At least this many bytes are missing; a hint for the next read.
         additional: usize,
     },
-    /// Nobody can tell where the next reply starts: the connection is of no more use.
+    /// The start of the next reply cannot be found, so the connection must be closed.
     Broken(ProtocolError),
 }
 
@@ -46,7 +46,7 @@ pub enum ResponseStep<'a> {
 const LINE_LEN_BYTES: usize = 64 * 1024;
 
 impl ResponseDecoder {
-    /// The longest data block it will wait for unless told otherwise: memcached's largest `-I`, 1 GiB.
+    /// The default size limit for a data block: 1 GiB, which is memcached's largest `-I`.
     pub const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 
     /// A decoder at the start of a connection, which takes values up to `reply_len_bytes`.
@@ -58,14 +58,14 @@ impl ResponseDecoder {
         }
     }
 
-    /// The longest data block it will wait for.
+    /// The size limit for a data block, in bytes.
     #[must_use]
     pub const fn reply_len_bytes(&self) -> usize {
         self.reply_len_bytes
     }
 
-    /// Looks at `input`, which must start at the first byte not yet consumed. A response is done with at least one
-    /// byte.
+    /// Decodes the next reply from `input`, which must start at the first unconsumed byte. A reply consumes
+    /// at least one byte.
     #[inline]
     pub fn next<'a>(&mut self, input: &'a [u8]) -> ResponseStep<'a> {
         if !matches!(self.state, State::Line { searched: 0 }) {
@@ -108,7 +108,8 @@ impl ResponseDecoder {
         self.line(input, 0)
     }
 
-    /// The data of a block, and where it ends; `None` if anything about it is unusual.
+    /// Fast path: returns a data block and its end offset. Returns `None` if the block is incomplete,
+    /// malformed or too large.
     #[inline]
     fn hot_block<'a>(&self, input: &'a [u8], line_len: usize, block_len: usize) -> Option<(&'a [u8], usize)> {
         if line_len > LINE_LEN_BYTES || block_len > self.reply_len_bytes {
@@ -120,7 +121,7 @@ impl ResponseDecoder {
         }
     }
 
-    /// The same with every line read in full: what [`ResponseDecoder::next`] is held against.
+    /// Decodes without the fast path. Tests compare [`ResponseDecoder::next`] against this.
     pub(crate) fn next_in_full<'a>(&mut self, input: &'a [u8]) -> ResponseStep<'a> {
         self.resume(input)
     }
@@ -195,7 +196,7 @@ impl ResponseDecoder {
     }
 }
 
-/// What `bytes`, which are whole replies, are made of.
+/// Iterates over the responses in `bytes`, which must hold only complete replies.
 pub fn responses(mut bytes: &[u8]) -> impl Iterator<Item = Response<'_>> {
     std::iter::from_fn(move || {
         let ResponseStep::Response { response, consumed } = ResponseDecoder::default().next(bytes) else {

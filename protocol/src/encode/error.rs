@@ -1,11 +1,11 @@
-//! The reply line that each error earns.
+//! The reply line for each protocol error.
 
 use super::response as lines;
 use crate::error::ProtocolError;
 
 impl ProtocolError {
-    /// The line a server answers, with its CR LF. The errors of replies, which nobody answers, read as
-    /// `SERVER_ERROR` lines that a proxy may pass to its client.
+    /// The reply line for this error, including CR LF. Errors in a server's reply map to `SERVER_ERROR` lines
+    /// that a proxy can send to its client.
     #[inline]
     #[must_use]
     pub const fn reply(self) -> &'static [u8] {
@@ -34,7 +34,7 @@ impl ProtocolError {
         }
     }
 
-    /// The line a server answers, without its CR LF.
+    /// The reply line for this error, without CR LF.
     #[inline]
     #[must_use]
     pub fn reply_line(self) -> &'static [u8] {

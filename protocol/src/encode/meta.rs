@@ -55,7 +55,7 @@ fn begin(out: &mut BytesMut, verb: &[u8], key: MetaKey<'_>) {
     flag_base64(out, key);
 }
 
-/// A key that is base64 says so on every line it stands on.
+/// Appends the `b` flag if the key is base64. Every line with such a key needs it.
 #[inline]
 fn flag_base64(out: &mut BytesMut, key: MetaKey<'_>) {
     if key.is_base64() {
@@ -63,27 +63,28 @@ fn flag_base64(out: &mut BytesMut, key: MetaKey<'_>) {
     }
 }
 
-/// Appends `mg`. The flags are spelled as in `get.flags`, which holds all there is to say.
+/// Appends `mg`. The flags are copied from `get.flags`, and the parsed flag fields are ignored.
 pub fn get(out: &mut BytesMut, get: &Get<'_>) {
     line(out, b"mg ", get.key, get.flags);
 }
 
-/// Appends `md`. The flags are spelled as in `delete.flags`, which holds all there is to say.
+/// Appends `md`. The flags are copied from `delete.flags`, and the parsed flag fields are ignored.
 pub fn delete(out: &mut BytesMut, delete: &Delete<'_>) {
     line(out, b"md ", delete.key, delete.flags);
 }
 
-/// Appends `ma`. The flags are spelled as in `arith.flags`, which holds all there is to say.
+/// Appends `ma`. The flags are copied from `arith.flags`, and the parsed flag fields are ignored.
 pub fn arith(out: &mut BytesMut, arith: &Arith<'_>) {
     line(out, b"ma ", arith.key, arith.flags);
 }
 
-/// Appends `me`. The flags are spelled as in `debug.flags`, which holds all there is to say.
+/// Appends `me`. The flags are copied from `debug.flags`.
 pub fn debug(out: &mut BytesMut, debug: &Debug<'_>) {
     line(out, b"me ", debug.key, debug.flags);
 }
 
-/// Appends `ms` with its data block. The flags are spelled as in `set.flags`, which holds all there is to say.
+/// Appends `ms` with its data block. The flags are copied from `set.flags`, and the parsed flag fields are
+/// ignored.
 pub fn set(out: &mut BytesMut, set: &Set<'_>) {
     out.put_slice(b"ms ");
     out.put_slice(set.key.wire());
@@ -107,7 +108,7 @@ fn push_flags(out: &mut BytesMut, flags: &[u8]) {
     }
 }
 
-/// Begins a reply: the two letters.
+/// Begins a meta reply with its two-letter code.
 #[inline]
 pub fn begin_reply(out: &mut BytesMut, code: Code) {
     out.put_slice(code.as_bytes());

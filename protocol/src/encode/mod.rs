@@ -1,4 +1,4 @@
-//! Messages to bytes, appended to a `BytesMut` and never through a `String`.
+//! Encodes messages directly into a `BytesMut`, without intermediate strings.
 
 mod error;
 pub mod meta;

@@ -1,4 +1,4 @@
-//! What a client writes.
+//! Encodes text protocol requests.
 
 use bytes::{BufMut, BytesMut};
 
@@ -16,7 +16,7 @@ pub const QUIT: &[u8] = b"quit\r\n";
 /// `mn`
 pub const META_NOOP: &[u8] = b"mn\r\n";
 
-/// Appends any request, in its plainest spelling.
+/// Appends any request in its canonical form.
 pub fn request(out: &mut BytesMut, request: &Request<'_>) {
     match request {
         Request::Get(request) => get(out, request.with_cas, request.touch, request.keys),
@@ -39,8 +39,8 @@ pub fn request(out: &mut BytesMut, request: &Request<'_>) {
     }
 }
 
-/// Appends a retrieval of `keys`: `get`, `gets` (with cas), `gat`, `gats` (with an exptime). Keys that are no bare
-/// token ([`Key::is_text`]) must not come here, and there must be one: nothing is appended for none.
+/// Appends a retrieval of `keys`: `get`, `gets` (with cas), or `gat` and `gats` (with an exptime). All keys
+/// must be plain text ([`Key::is_text`]). If there are no keys, nothing is appended.
 #[inline]
 pub fn get<'k>(
     out: &mut BytesMut,
@@ -56,8 +56,8 @@ pub fn get<'k>(
     out.put_slice(CRLF);
 }
 
-/// Begins a retrieval: the verb and, for `gat` and `gats`, the exptime. [`push_key`] adds keys and [`CRLF`] ends it:
-/// the form for a proxy that deals the keys of one request out to several servers.
+/// Begins a retrieval with the command name and, for `gat` and `gats`, the exptime. Add keys with
+/// [`push_key`] and finish with [`CRLF`]. A proxy uses this to split a multiget across servers.
 #[inline]
 pub fn begin_get(out: &mut BytesMut, with_cas: bool, touch: Option<Exptime>) {
     match (with_cas, touch) {
@@ -102,8 +102,8 @@ pub fn store(out: &mut BytesMut, store: &Store<'_>) {
     out.put_slice(CRLF);
 }
 
-/// What a storage command may have besides key and data: the longest verb, four numbers of at most 20 characters,
-/// blanks, `noreply`, two line ends.
+/// The maximum size of a storage command apart from its key and data: the longest verb, four numbers of up to
+/// 20 characters, spaces, `noreply` and two line endings.
 const STORE_OVERHEAD: usize = 7 + 5 * 21 + 8 + 2 * CRLF.len();
 
 /// Appends `delete`.
@@ -111,7 +111,8 @@ const STORE_OVERHEAD: usize = 7 + 5 * 21 + 8 + 2 * CRLF.len();
 pub fn delete(out: &mut BytesMut, delete: &Delete<'_>) {
     out.put_slice(b"delete");
     push_key(out, delete.key);
-    // As the last token, such a key would ask for no reply; the 0 of old clients keeps it from that place.
+    // A key named `noreply` at the end of the line would be read as the option. Append the legacy `0`
+    // argument to prevent that.
     if delete.key.as_bytes() == b"noreply" && !delete.noreply {
         out.put_slice(b" 0");
     }
@@ -162,7 +163,7 @@ pub fn stats(out: &mut BytesMut, args: &[u8]) {
     end(out, false);
 }
 
-/// Appends a command for operators.
+/// Appends an admin command.
 pub fn admin(out: &mut BytesMut, admin: &Admin<'_>) {
     out.put_slice(match admin.verb {
         AdminVerb::CacheMemlimit => b"cache_memlimit".as_slice(),

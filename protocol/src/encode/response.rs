@@ -1,4 +1,4 @@
-//! What a server writes. The constants are whole lines, CR LF included.
+//! Encodes text protocol replies. The constants are whole lines, including CR LF.
 
 use bytes::{BufMut, BytesMut};
 
@@ -51,8 +51,8 @@ lines! {
     TOO_MANY_CONNECTIONS = "ERROR Too many open connections";
 }
 
-/// Appends `VALUE key flags len [cas]` and the line's end. The value and [`CRLF`] follow it; room for them is made
-/// here, so that one reservation serves the whole block.
+/// Appends the line `VALUE key flags len [cas]`. The caller must append the value and [`CRLF`]. Space for
+/// them is reserved here, so the whole block needs only one reservation.
 #[inline(always)]
 pub fn value_header(out: &mut BytesMut, key: &[u8], flags: u32, len: usize, cas: Option<u64>) {
     let mut tail = Backwards::LINE_END;
@@ -67,18 +67,19 @@ pub fn value_header(out: &mut BytesMut, key: &[u8], flags: u32, len: usize, cas:
     out.put_slice(tail.as_bytes());
 }
 
-/// The end of a VALUE line, written from its last byte to its first: each piece that is appended to a `BytesMut` asks
-/// for room and calls a copy, which for a few digits costs more than making them.
+/// A stack buffer for the numbers at the end of a VALUE line, filled from back to front. Each append to a
+/// `BytesMut` checks capacity and calls memcpy, which costs more than formatting a few digits.
 struct Backwards {
     bytes: [u8; Self::LEN],
     start: usize,
 }
 
 impl Backwards {
-    /// Room for three numbers of 20 digits with their blanks and a line end would be 65 bytes; flags have 10 digits.
+    /// 64 bytes are enough. Three 20-digit numbers with spaces and CR LF would need 65, but the flags have at
+    /// most 10 digits.
     const LEN: usize = 64;
 
-    /// Nothing yet but the line's end.
+    /// The initial buffer, which holds only CR LF.
     const LINE_END: Self = {
         let mut bytes = [0; Self::LEN];
         bytes[Self::LEN - 2] = b'\r';
@@ -96,7 +97,7 @@ impl Backwards {
         self.bytes[self.start] = byte;
     }
 
-    /// A blank and a number, two digits at a step.
+    /// Prepends a space and a decimal number, formatting two digits at a time.
     #[inline]
     fn push_number(&mut self, number: u64) {
         let mut left = number;
@@ -146,8 +147,8 @@ const fn pairs() -> [[u8; 2]; 100] {
     pairs
 }
 
-/// What a VALUE block may have besides key and value: the word, three numbers of at most 20 digits, blanks, two line
-/// ends.
+/// The maximum size of a VALUE block apart from its key and value: `VALUE`, three numbers of up to 20 digits,
+/// spaces and two line endings.
 const VALUE_OVERHEAD: usize = 6 + 3 * 21 + 2 * CRLF.len();
 
 /// Appends a whole VALUE block.

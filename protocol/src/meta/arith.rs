@@ -1,4 +1,4 @@
-//! `ma`.
+//! The meta arithmetic command, `ma`.
 
 use super::{Flags, MetaKey};
 use crate::exptime::Exptime;
@@ -8,19 +8,19 @@ use crate::exptime::Exptime;
 pub struct Arith<'a> {
     /// The item's key.
     pub key: MetaKey<'a>,
-    /// All flags in request order, which is the order of the answers.
+    /// All flags in request order. The reply returns its flags in the same order.
     pub flags: Flags<'a>,
-    /// `M`: up or down.
+    /// `M`: whether to increment or decrement.
     pub mode: ArithMode,
-    /// `D`: by how much; 1 if not given.
+    /// `D`: the amount to add or subtract. The default is 1.
     pub delta: u64,
-    /// `J`: the number of an item made by `N`; 0 if not given.
+    /// `J`: the initial value of an item that `N` creates. The default is 0.
     pub initial: u64,
     /// `N`: on a miss an item with this expiry is made.
     pub vivify: Option<Exptime>,
     /// `C`: only if the item still has this cas unique.
     pub cas_compare: Option<u64>,
-    /// `E`: the cas unique the item shall have.
+    /// `E`: the cas unique to assign to the item.
     pub cas_override: Option<u64>,
     /// `T`: the item's new expiry.
     pub exptime: Option<Exptime>,

@@ -1,4 +1,4 @@
-//! `me`.
+//! The meta debug command, `me`.
 
 use super::{Flags, MetaKey};
 
@@ -7,6 +7,6 @@ use super::{Flags, MetaKey};
 pub struct Debug<'a> {
     /// The item's key.
     pub key: MetaKey<'a>,
-    /// All flags; only `b` has a meaning, which the key already carries.
+    /// All flags. Only `b` has an effect, and `key` already records it.
     pub flags: Flags<'a>,
 }

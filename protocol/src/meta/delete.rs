@@ -1,4 +1,4 @@
-//! `md`.
+//! The meta delete command, `md`.
 
 use super::{Flags, MetaKey};
 use crate::exptime::Exptime;
@@ -8,18 +8,18 @@ use crate::exptime::Exptime;
 pub struct Delete<'a> {
     /// The item's key.
     pub key: MetaKey<'a>,
-    /// All flags in request order, which is the order of the answers.
+    /// All flags in request order. The reply returns its flags in the same order.
     pub flags: Flags<'a>,
     /// `C`: only if the item still has this cas unique.
     pub cas_compare: Option<u64>,
-    /// `E`: the cas unique of an item that stays (`I`, `x`).
+    /// `E`: the new cas unique, if the item is kept (`I` or `x`).
     pub cas_override: Option<u64>,
-    /// `T`: the expiry of an item that stays.
+    /// `T`: the new expiry, if the item is kept.
     pub exptime: Option<Exptime>,
-    /// `F`: the client flags of an item that stays emptied (`x`).
+    /// `F`: the new client flags, if the item is kept without its value (`x`).
     pub client_flags: Option<u32>,
     /// `I`: keep the item, marked stale.
     pub invalidate: bool,
-    /// `x`: keep the item, emptied.
+    /// `x`: remove the value but keep the item.
     pub remove_value: bool,
 }

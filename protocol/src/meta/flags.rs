@@ -2,13 +2,13 @@
 
 use crate::scan;
 
-/// The flags of a meta command, checked: known letters, none twice, at most 18; their numbers are numbers.
-/// Order is the client's, and so the order of the reply.
+/// The validated flags of a meta command: at most 18 known letters, with no duplicates and with valid numeric
+/// arguments. They keep the client's order, which the reply must follow.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Flags<'a> {
-    /// From the first byte of the first flag to the last byte of the last; blanks between them.
+    /// The flags as they appear on the command line, separated by spaces.
     wire: &'a [u8],
-    /// One bit per letter, `A` lowest.
+    /// A bitmap of the flags that are present, with one bit per letter, starting at `A`.
     present: u64,
 }
 
@@ -17,7 +17,7 @@ pub struct Flags<'a> {
 pub struct Flag<'a> {
     /// The letter.
     pub letter: u8,
-    /// What follows it, often nothing.
+    /// The flag's argument, which is often empty.
     pub arg: &'a [u8],
 }
 
@@ -28,7 +28,7 @@ impl<'a> Flags<'a> {
         Self { wire, present }
     }
 
-    /// The bit of a letter; none for bytes that are no letter.
+    /// The bitmap bit for a flag letter, or 0 for a byte outside `A` to `z`.
     #[inline]
     pub(crate) const fn bit(letter: u8) -> u64 {
         match letter {
@@ -44,7 +44,7 @@ impl<'a> Flags<'a> {
         self.present & Self::bit(letter) != 0
     }
 
-    /// `q`: hide the answer that says nothing new: EN of `mg`, HD of the others.
+    /// Whether `q` (quiet mode) is set. It suppresses EN for `mg`, and HD for the other commands.
     #[inline]
     #[must_use]
     pub const fn quiet(self) -> bool {
@@ -105,7 +105,8 @@ impl std::fmt::Debug for Flag<'_> {
     }
 }
 
-/// Tokens of one letter and an argument, as they stand on a meta line: those of [`Flags`] or of a reply.
+/// An iterator over the flags of a meta request ([`Flags`]) or a meta reply. Each flag is a letter and an
+/// argument.
 #[derive(Debug, Clone)]
 pub struct FlagsIter<'a> {
     rest: &'a [u8],

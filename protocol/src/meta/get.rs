@@ -1,4 +1,4 @@
-//! `mg`.
+//! The meta get command, `mg`.
 
 use super::{Flags, MetaKey};
 use crate::exptime::Exptime;
@@ -8,7 +8,7 @@ use crate::exptime::Exptime;
 pub struct Get<'a> {
     /// The item's key.
     pub key: MetaKey<'a>,
-    /// All flags in request order, which is the order of the answers.
+    /// All flags in request order. The reply returns its flags in the same order.
     pub flags: Flags<'a>,
     /// `T`: on a hit the item gets this expiry.
     pub touch: Option<Exptime>,

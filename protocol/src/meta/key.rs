@@ -13,7 +13,7 @@ pub struct MetaKey<'a> {
     base64: bool,
 }
 
-/// Room for a decoded base64 key.
+/// A buffer for decoding a base64 key.
 #[derive(Debug, Clone)]
 pub struct KeyScratch([u8; Self::LEN]);
 
@@ -21,7 +21,7 @@ impl KeyScratch {
     /// 248 characters of base64, the most that fit a key of 250 bytes, make 186 bytes.
     const LEN: usize = 192;
 
-    /// Room for one key.
+    /// Creates a buffer for one key.
     #[inline]
     #[must_use]
     pub const fn new() -> Self {
@@ -35,15 +35,15 @@ impl Default for KeyScratch {
     }
 }
 
-/// Room for the base64 form of a key.
+/// A buffer for encoding a key as base64.
 #[derive(Debug, Clone)]
 pub struct Base64Scratch([u8; Self::LEN]);
 
 impl Base64Scratch {
-    /// As much as a key on the wire may have, rounded up to whole groups of four.
+    /// The maximum key length on the wire, rounded up to a multiple of four.
     const LEN: usize = 252;
 
-    /// Room for one key.
+    /// Creates a buffer for one key.
     #[inline]
     #[must_use]
     pub const fn new() -> Self {
@@ -58,11 +58,11 @@ impl Default for Base64Scratch {
 }
 
 impl<'a> MetaKey<'a> {
-    /// The form in which any key can be sent: bare if it may be, else as base64, which `scratch` then holds.
+    /// Prepares a key for sending: as plain text if possible, otherwise encoded as base64 in `scratch`.
     ///
     /// # Errors
-    /// [`KeyError::TooLong`] when it has to be base64 and that would have more than 250 bytes: keys of more than 186
-    /// bytes cannot be sent so.
+    /// [`KeyError::TooLong`] if the key needs base64 and is longer than 186 bytes, because its encoding would
+    /// exceed 250 bytes.
     pub fn sendable(key: Key<'a>, scratch: &'a mut Base64Scratch) -> Result<Self, KeyError> {
         if key.is_text() {
             return Ok(Self {
@@ -83,7 +83,7 @@ impl<'a> MetaKey<'a> {
         Ok(Self { wire, base64: true })
     }
 
-    /// A key that stands for itself. `None` when it cannot be a bare token ([`Key::is_text`]).
+    /// A key sent as plain text. `None` if the key needs base64 ([`Key::is_text`]).
     #[must_use]
     pub fn text(key: Key<'a>) -> Option<Self> {
         key.is_text().then_some(Self {
@@ -111,7 +111,7 @@ impl<'a> MetaKey<'a> {
         Self { wire, base64 }
     }
 
-    /// The key as it stood on the line, and as the flag `k` answers it.
+    /// The key as it was sent, which is also the form that the `k` flag returns.
     #[inline]
     #[must_use]
     pub const fn wire(self) -> &'a [u8] {
@@ -125,7 +125,7 @@ impl<'a> MetaKey<'a> {
         self.base64
     }
 
-    /// The key itself; `scratch` holds it if it had to be decoded.
+    /// The decoded key. A base64 key is decoded into `scratch`.
     #[inline]
     pub fn decode<'b>(&self, scratch: &'b mut KeyScratch) -> Key<'b>
     where
@@ -200,7 +200,7 @@ mod tests {
             ("Zm8=", Some("fo")),
             ("Zg==", Some("f")),
             ("Z!m-9v", Some("foo")),
-            // A group with padding is the last.
+            // Decoding stops after the first group with padding.
             ("Zg==Zm9v", Some("f")),
             ("====", None),
             ("Z===", None),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_sent_comes_back() {
+    fn a_key_survives_encoding_and_decoding() {
         for len in 1..=Key::MAX_LEN {
             for byte in [b'k', b' ', b'\n', b'\r', 0, 0xff] {
                 let bytes = vec![byte; len];

@@ -1,4 +1,4 @@
-//! What the meta commands mg ms md ma mn me share (protocol.txt, "Meta Commands").
+//! The types of the meta commands `mg`, `ms`, `md`, `ma`, `mn` and `me` (protocol.txt, "Meta Commands").
 
 mod arith;
 mod debug;

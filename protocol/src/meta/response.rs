@@ -5,11 +5,12 @@ use super::{Flag, FlagsIter};
 /// A reply to a meta command: `code [n] flag*` and, for `VA`, n bytes (protocol.txt, "Meta Commands").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Response<'a> {
-    /// The two letters.
+    /// The two-letter reply code.
     pub code: Code,
     /// The data block, which only `VA` has.
     pub data: Option<&'a [u8]>,
-    /// The flags as they stand on the line, without blanks around them. For `ME` the key and what is told of it.
+    /// The reply's flags as sent, without surrounding spaces. For `ME`, this is the key and the item's
+    /// metadata.
     pub flags: &'a [u8],
 }
 
@@ -35,7 +36,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// The two letters.
+    /// The code's two letters on the wire.
     #[inline]
     #[must_use]
     pub const fn as_bytes(self) -> &'static [u8; 2] {

@@ -1,4 +1,4 @@
-//! `ms`.
+//! The meta set command, `ms`.
 
 use super::{Flags, MetaKey};
 use crate::exptime::Exptime;
@@ -8,19 +8,19 @@ use crate::exptime::Exptime;
 pub struct Set<'a> {
     /// The item's key.
     pub key: MetaKey<'a>,
-    /// All flags in request order, which is the order of the answers.
+    /// All flags in request order. The reply returns its flags in the same order.
     pub flags: Flags<'a>,
     /// The value, any bytes.
     pub data: &'a [u8],
-    /// `F`: the client's opaque number; 0 if not given.
+    /// `F`: the client flags. The default is 0.
     pub client_flags: u32,
     /// `T`: the item's expiry; never if not given.
     pub exptime: Exptime,
-    /// `M`: under which condition, and how, the data is stored.
+    /// `M`: the storage mode, such as set, add or append.
     pub mode: SetMode,
     /// `C`: only if the item still has this cas unique.
     pub cas_compare: Option<u64>,
-    /// `E`: the cas unique the item shall have.
+    /// `E`: the cas unique to assign to the item.
     pub cas_override: Option<u64>,
     /// `N`: append and prepend make the item, with this expiry, if there is none.
     pub vivify: Option<Exptime>,
@@ -36,7 +36,7 @@ pub enum SetMode {
     Set,
     /// `E`: store if there is no item.
     Add,
-    /// `A`: put the data behind the item's value.
+    /// `A`: append the data to the item's value.
     Append,
     /// `P`: put the data before the item's value.
     Prepend,

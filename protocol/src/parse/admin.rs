@@ -1,4 +1,4 @@
-//! The commands for operators, and whatever is no command at all.
+//! Parses admin commands and handles unknown commands.
 
 use super::Command;
 use super::arith::accept_or_reject;
@@ -10,8 +10,8 @@ use crate::limits::TOKENS_MAX;
 use crate::request::{Admin, AdminVerb, FlushAll, Request, Verbosity};
 use crate::scan;
 
-/// A line that starts with none of the words for clients. Unlike those, these words may have blanks before them,
-/// as in memcached.
+/// Parses a line that is not one of the regular client commands. As in memcached, only admin commands may
+/// have leading spaces.
 pub(super) fn command(line: &[u8]) -> Command<'_> {
     let line = trim(line);
     let noreply = noreply(line, 0);
@@ -35,7 +35,7 @@ pub(super) fn command(line: &[u8]) -> Command<'_> {
     }
 }
 
-/// `watch [class …]`, which knows no noreply.
+/// Parses `watch [class …]`, which does not support `noreply`.
 pub(super) fn watch(args: &[u8]) -> Command<'_> {
     Command::Request(Request::Admin(Admin {
         verb: AdminVerb::Watch,
@@ -44,7 +44,8 @@ pub(super) fn watch(args: &[u8]) -> Command<'_> {
     }))
 }
 
-/// A browser's first line. Nobody who sends one waits for `ERROR`.
+/// Whether the line looks like an HTTP request line. An HTTP client would not understand `ERROR`, so the
+/// connection is closed.
 fn is_http(args: &[u8]) -> bool {
     tokens(args)
         .take(TOKENS_MAX - 1)

@@ -1,4 +1,4 @@
-//! The one-key commands without data: delete incr decr touch.
+//! Parses the single-key commands without a data block: `delete`, `incr`, `decr` and `touch`.
 
 use nom::Parser;
 use nom::sequence::pair;
@@ -11,8 +11,8 @@ use crate::exptime::Exptime;
 use crate::key::Key;
 use crate::request::{Arith, ArithVerb, Delete, Request, Touch};
 
-/// `delete k [0] [noreply]`. memcached 1.6.45 ignores whatever else stands there; 1.6.18 refused it, and so do we:
-/// an exptime that is not zero once meant "delete later", and libmemcached's own checks want the refusal.
+/// Parses `delete k [0] [noreply]`. Other arguments are rejected as in memcached 1.6.18, although 1.6.45
+/// ignores them. A non-zero time once meant a delayed delete, and libmemcached's tests expect the error.
 pub(super) fn delete(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     let (rest, key) = token(args).map_err(error_of)?;
     let noreply = noreply(args, 1);
@@ -61,7 +61,8 @@ pub(super) fn touch(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     })
 }
 
-/// Two tokens have to be there; what is wrong with them, `noreply` hides.
+/// Parses a key and a number. A missing token is always reported, but `noreply` suppresses the error for an
+/// invalid one.
 fn key_and_number<'a>(
     args: &'a [u8],
     request: impl FnOnce(Key<'a>, &'a [u8], bool) -> Result<Request<'a>, ProtocolError>,

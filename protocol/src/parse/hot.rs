@@ -1,11 +1,10 @@
-//! The most frequent lines, read by hand, for the grammar takes three to ten times the instructions
-//! (`cargo bench -p protocol --bench instructions`).
+//! A hand-written fast path for the most frequent commands. The full grammar takes three to ten times as many
+//! instructions (`cargo bench -p protocol --bench instructions`).
 //!
-//! These functions read on from the verb and do not know where the line ends, nor whether it does: looking for the LF
-//! first would be a second pass. Only the usual spelling is read here: CR LF, one blank between tokens and none around
-//! them, no control character in a key, plain decimals, nothing out of bounds. Whatever else stands there, or does not
-//! stand there yet, is left to the grammar, so that every refusal is written down once. `testing::check_requests`
-//! holds the two equal.
+//! These functions parse in a single pass, without first searching for the LF. They accept only the usual
+//! form: CR LF, single spaces between tokens, no control characters in keys, plain decimals, and values
+//! within limits. Any other or incomplete input falls back to the grammar, so error handling exists in one
+//! place. `testing::check_requests` checks that the two agree.
 
 use super::meta::Options;
 use super::usual::{Read, number, word};
@@ -25,9 +24,9 @@ pub(crate) enum Verb<'a> {
     MetaGet(&'a [u8]),
     MetaSet(&'a [u8]),
     MetaDelete(&'a [u8]),
-    /// The whole line.
+    /// A complete `mn` line.
     MetaNoop,
-    /// Not one of these.
+    /// Any other command, which goes to the full grammar.
     Seldom,
 }
 
@@ -39,10 +38,10 @@ const META_NOOP: u32 = word(*b"mn\r\n");
 const META_GET: u32 = word(*b"mg \0");
 const META_SET: u32 = word(*b"ms \0");
 const META_DELETE: u32 = word(*b"md \0");
-/// Three of the four bytes.
+/// A mask for the first three bytes of a four-byte word.
 const THREE: u32 = word([0xff, 0xff, 0xff, 0]);
 
-/// Looks at the verb.
+/// Identifies a frequent command from the first bytes of `input`.
 #[inline]
 pub(crate) fn verb(input: &[u8]) -> Verb<'_> {
     let Some((head, rest)) = input.split_first_chunk::<4>() else {
@@ -68,7 +67,7 @@ pub(crate) fn verb(input: &[u8]) -> Verb<'_> {
     }
 }
 
-/// `k*` of get and gets, and the line's end.
+/// Parses the keys of `get` or `gets`, and the line ending.
 #[inline]
 pub(crate) fn keys(args: &[u8]) -> Read<'_, Keys<'_>> {
     let mut start = 0;
@@ -87,7 +86,7 @@ pub(crate) fn keys(args: &[u8]) -> Read<'_, Keys<'_>> {
     None
 }
 
-/// `k flags exptime n [noreply]` of set, and n.
+/// Parses the arguments of `set`: `k flags exptime n [noreply]`. Also returns the data length `n`.
 #[inline]
 pub(crate) fn set(args: &[u8], value_len_bytes: usize) -> Read<'_, (Store<'_>, usize)> {
     let (key, rest) = key(args)?;
@@ -114,19 +113,19 @@ pub(crate) fn set(args: &[u8], value_len_bytes: usize) -> Read<'_, (Store<'_>, u
     ))
 }
 
-/// `k [noreply]` of delete.
+/// Parses the arguments of `delete`: `k [noreply]`.
 #[inline]
 pub(crate) fn delete(args: &[u8]) -> Read<'_, Delete<'_>> {
     let (key, rest) = key(args)?;
     let (noreply, rest) = end(rest)?;
-    // The last token is a wish, even if it is the key.
+    // A final `noreply` counts as the option even when it is also the key. Leave that case to the grammar.
     if key.as_bytes() == b"noreply" {
         return None;
     }
     Some((Delete { key, noreply }, rest))
 }
 
-/// `key flag*` of mg.
+/// Parses the arguments of `mg`: `key flag*`.
 #[inline]
 pub(crate) fn meta_get(args: &[u8]) -> Read<'_, meta::Get<'_>> {
     let (key, rest) = key(args)?;
@@ -134,7 +133,7 @@ pub(crate) fn meta_get(args: &[u8]) -> Read<'_, meta::Get<'_>> {
     Some((options.get(), rest))
 }
 
-/// `key n flag*` of ms, and n.
+/// Parses the arguments of `ms`: `key n flag*`. Also returns the data length `n`.
 #[inline]
 pub(crate) fn meta_set(args: &[u8], value_len_bytes: usize) -> Read<'_, (meta::Set<'_>, usize)> {
     let (key, rest) = key(args)?;
@@ -144,7 +143,7 @@ pub(crate) fn meta_set(args: &[u8], value_len_bytes: usize) -> Read<'_, (meta::S
     Some(((options.set()?, block_len), rest))
 }
 
-/// `key flag*` of md.
+/// Parses the arguments of `md`: `key flag*`.
 #[inline]
 pub(crate) fn meta_delete(args: &[u8]) -> Read<'_, meta::Delete<'_>> {
     let (key, rest) = key(args)?;
@@ -152,14 +151,14 @@ pub(crate) fn meta_delete(args: &[u8]) -> Read<'_, meta::Delete<'_>> {
     Some((options.delete(), rest))
 }
 
-/// One key.
+/// Parses one key.
 #[inline]
 fn key(input: &[u8]) -> Read<'_, Key<'_>> {
     let (key, rest) = input.split_at_checked(scan::text_len(input))?;
     Some((Key::new(key).ok()?, rest))
 }
 
-/// The line's end, perhaps after `noreply`.
+/// Parses an optional `noreply` and the line ending.
 #[inline]
 fn end(input: &[u8]) -> Read<'_, bool> {
     match input {

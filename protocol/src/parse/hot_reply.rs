@@ -1,5 +1,5 @@
-//! The most frequent replies, read by hand in one pass, as `hot.rs` does for requests and with the same limits: what is
-//! unusual is left to `reply.rs`. `testing::check_replies` holds the two equal.
+//! A single-pass fast path for the most frequent replies, like `hot.rs` for requests. Unusual input falls
+//! back to `reply.rs`. `testing::check_replies` checks that the two agree.
 
 use super::token::trim;
 use super::usual::{Read, number, plain_number, word};
@@ -10,13 +10,13 @@ use crate::scan;
 /// A frequent reply.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Hot<'a> {
-    /// All of it, and its length.
+    /// A complete one-line reply and its length in bytes.
     Line(Response<'a>, usize),
     /// `VALUE ` and what follows it.
     Value(&'a [u8]),
     /// `VA ` and what follows it.
     MetaValue(&'a [u8]),
-    /// Not one of these.
+    /// Any other reply, which goes to the full parser.
     Seldom,
 }
 
@@ -29,7 +29,7 @@ const STORED: u32 = word(*b"STOR");
 const DELETED: u32 = word(*b"DELE");
 const NOT_FOUND: u32 = word(*b"NOT_");
 
-/// Looks at the first bytes.
+/// Identifies a frequent reply from the first bytes of `input`.
 #[inline]
 pub(crate) fn reply(input: &[u8]) -> Hot<'_> {
     const fn meta(code: Code) -> Response<'static> {
@@ -61,7 +61,7 @@ pub(crate) fn reply(input: &[u8]) -> Hot<'_> {
 /// Key, flags, length and cas unique.
 type Value<'a> = (&'a [u8], u32, usize, Option<u64>);
 
-/// `key flags n [cas]` of VALUE, and the line's end.
+/// Parses the rest of a VALUE line: `key flags n [cas]` and the line ending.
 #[inline]
 pub(crate) fn value(rest: &[u8]) -> Read<'_, Value<'_>> {
     let (key, rest) = rest.split_at_checked(scan::text_len(rest))?;
@@ -91,7 +91,7 @@ pub(crate) fn value(rest: &[u8]) -> Read<'_, Value<'_>> {
     ))
 }
 
-/// `n flag*` of VA, and the line's end: its length and the flags.
+/// Parses the rest of a VA line: `n flag*` and the line ending. Returns the data length and the flags.
 #[inline]
 pub(crate) fn meta_value(rest: &[u8]) -> Read<'_, (usize, &[u8])> {
     let (len, rest) = plain_number::<10>(rest)?;

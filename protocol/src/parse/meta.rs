@@ -1,5 +1,5 @@
-//! mg ms md ma me (protocol.txt, "Meta Commands"). The order in which mistakes are found is memcached's, for a line
-//! may hold several and the client is told one.
+//! Parses `mg`, `ms`, `md`, `ma` and `me` (protocol.txt, "Meta Commands"). Checks run in the same order as in
+//! memcached, so that a line with several errors gets the same error reply.
 
 use nom::Parser;
 use nom::combinator::rest;
@@ -26,7 +26,8 @@ pub(super) fn get(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     Ok(Command::Request(Request::MetaGet(options.get())))
 }
 
-/// `ms key n flag*`. Once n is known, whatever else is wrong costs the client its data block.
+/// Parses `ms key n flag*`. If an error is found after the length `n` and the flags' first bytes are checked,
+/// the data block is discarded.
 pub(super) fn set(args: &[u8], value_len_bytes: usize) -> Result<Command<'_>, ProtocolError> {
     let (_, (key, block_len, flags)) = (token, block_len, rest).parse(args).map_err(error_of)?;
     check_letters(flags, 3)?;
@@ -63,7 +64,7 @@ pub(super) fn delete(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     Ok(Command::Request(Request::MetaDelete(options.delete())))
 }
 
-/// `ma key flag*`. It does not tell one bad flag from another.
+/// Parses `ma key flag*`. All flag parsing errors get the same reply.
 pub(super) fn arith(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     let (key, flags) = key_and_flags(args)?;
     let options = Options::read(key, flags, 2).map_err(|_which| ProtocolError::InvalidOrDuplicateFlag)?;
@@ -97,8 +98,8 @@ fn key_and_flags(args: &[u8]) -> Result<(&[u8], &[u8]), ProtocolError> {
     Ok((key, flags))
 }
 
-/// A flag starts with something like a letter (`A` to `z`) or a digit; any other byte spoils the whole line. The
-/// digits are refused a little later, with other words.
+/// Checks that each flag starts with a byte from `A` to `z` or a digit. Any other byte is a bad command line.
+/// Digits are rejected later, with a different error.
 fn check_letters(flags: &[u8], before: usize) -> Result<(), ProtocolError> {
     let mut letters = tokens(flags)
         .take(TOKENS_MAX - before)
@@ -129,7 +130,7 @@ const fn arith_mode(mode: Option<u8>) -> Option<ArithMode> {
     }
 }
 
-/// The letters that stand alone, `b` excepted.
+/// A bitmap of the flags that take no argument, except `b`.
 const USUAL_PLAIN: u64 = {
     let mut letters = 0;
     let mut plain: &[u8] = b"cfhklqstuvxI";
@@ -140,14 +141,14 @@ const USUAL_PLAIN: u64 = {
     letters
 };
 
-/// More flags than that are not usual.
+/// Lines with this many flags or more skip the fast path.
 const USUAL_FLAGS_MAX: usize = 16;
 
-/// All that the flags of any meta command can say.
+/// The parsed flags of any meta command.
 pub(super) struct Options<'a> {
     key: MetaKey<'a>,
     flags: Flags<'a>,
-    /// The first byte after `M`; a blank, which is no mode, if there is none.
+    /// The mode letter after `M`. An `M` without a letter is stored as a space, which is an invalid mode.
     mode: Option<u8>,
     exptime: Option<Exptime>,
     vivify: Option<Exptime>,
@@ -177,8 +178,8 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Reads flags in their usual spelling, each after one blank, and the line's end, and gives the bytes behind it;
-    /// `None` leaves them to [`Options::read`].
+    /// Fast path: parses flags separated by single spaces, and the line ending. Also returns the remaining
+    /// input. On `None`, fall back to [`Options::read`].
     #[inline(always)]
     pub(super) fn read_usual(key: Key<'a>, flags: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut options = Self::none(MetaKey::checked(key.as_bytes(), false));
@@ -204,7 +205,7 @@ impl<'a> Options<'a> {
         Some((options, after))
     }
 
-    /// Reads the argument of one flag; what is left starts with the blank before the next or with the line's end.
+    /// Parses one flag's argument. Returns the remaining input, which starts with a space or the line ending.
     #[inline(always)]
     fn take_usual(&mut self, letter: u8, after: &'a [u8]) -> Option<&'a [u8]> {
         match letter {
@@ -244,7 +245,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// As the flags of `mg`.
+    /// Builds an `mg` request from these flags.
     #[inline]
     pub(super) const fn get(&self) -> Get<'a> {
         Get {
@@ -258,7 +259,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// As the flags of `ms`; `None` if the mode is none of its.
+    /// Builds an `ms` request from these flags. `None` if the mode is invalid for `ms`.
     #[inline]
     pub(super) fn set(&self) -> Option<Set<'a>> {
         Some(Set {
@@ -275,7 +276,7 @@ impl<'a> Options<'a> {
         })
     }
 
-    /// As the flags of `md`.
+    /// Builds an `md` request from these flags.
     #[inline]
     pub(super) const fn delete(&self) -> Delete<'a> {
         Delete {
@@ -290,7 +291,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// As the flags of `ma`; `None` if the mode is none of its.
+    /// Builds an `ma` request from these flags. `None` if the mode is invalid for `ma`.
     fn arith(&self) -> Option<Arith<'a>> {
         Some(Arith {
             key: self.key,
@@ -305,8 +306,9 @@ impl<'a> Options<'a> {
         })
     }
 
-    /// Reads the flags in their order; `before` tokens stand before them. An unknown or repeated letter ends the
-    /// reading, a bad argument does not: of several the last is told.
+    /// Parses the flags in order. `before` is the number of tokens that precede them on the line. An unknown
+    /// or repeated flag fails immediately. After a bad argument parsing continues, and the last such error is
+    /// reported.
     fn read(key: &'a [u8], flags: &'a [u8], before: usize) -> Result<Self, ProtocolError> {
         Key::new(key).map_err(|_too_long| ProtocolError::BadCommandLine)?;
         if tokens(flags).nth(META_TOKENS_MAX - before).is_some() {
@@ -314,7 +316,7 @@ impl<'a> Options<'a> {
         }
         let mut options = Self::none(MetaKey::checked(key, false));
         let mut present = 0;
-        // What a bad F leaves to be told, if nothing else is wrong.
+        // The error to report if only the `F` flag is invalid.
         let mut message = ProtocolError::BadCommandLine;
         let mut is_bad = false;
         for (letter, arg) in tokens(flags).filter_map(<[u8]>::split_first) {
@@ -327,7 +329,7 @@ impl<'a> Options<'a> {
                 is_bad = true;
                 match error {
                     ProtocolError::InvalidFlag => return Err(error),
-                    // A bad F has no words of its own.
+                    // An invalid `F` flag has no specific message, so keep the current one.
                     ProtocolError::BadCommandLine => {}
                     other => message = other,
                 }
@@ -367,8 +369,8 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// An opaque may have 31 bytes behind its letter. (memcached's `ma` sees this only when it writes the reply, with the
-    /// number already changed; here nothing happens.)
+    /// Checks that the opaque token has at most 31 bytes after the `O`. memcached's `ma` checks this only
+    /// after changing the item. Here the request is rejected first.
     fn check_opaque(&self) -> Result<(), ProtocolError> {
         match self.flags.opaque() {
             Some(opaque) if opaque.len() + 1 > OPAQUE_TOKEN_MAX => Err(ProtocolError::OpaqueTooLong),
@@ -378,10 +380,10 @@ impl<'a> Options<'a> {
 }
 
 impl<'a> Flags<'a> {
-    /// Reads flags as they stand on a line, separated by blanks.
+    /// Parses space-separated meta flags.
     ///
     /// # Errors
-    /// What a server would say of them.
+    /// The error that a server would reply with for these flags.
     pub fn parse(wire: &'a [u8]) -> Result<Self, ProtocolError> {
         check_letters(wire, 2)?;
         let options = Options::read(b"key0", wire, 2)?;

@@ -1,7 +1,8 @@
-//! One command line, already cut at its LF, to what it asks for.
+//! Parses one complete command line into a request.
 //!
-//! The grammar is nom's, in the files beside this one; `hot.rs` reads the most frequent lines by hand and is held
-//! equal to it by `testing::check_requests`. Nothing here waits for bytes: that is the decoder's.
+//! The full grammar uses nom and is in the submodules. `hot.rs` is a hand-written fast path for the most
+//! frequent lines, and `testing::check_requests` checks that the two agree. Waiting for more input is the
+//! decoder's job.
 
 mod admin;
 mod arith;
@@ -19,29 +20,29 @@ use crate::error::ProtocolError;
 use crate::meta::MetaKey;
 use crate::request::Request;
 
-/// What a command line turned out to be.
+/// The result of parsing a command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Command<'a> {
     /// A whole request.
     Request(Request<'a>),
     /// A request whose `block_len` bytes of data, and the CR LF behind them, come next.
     Block { request: Request<'a>, block_len: usize },
-    /// No request; what follows is read as the next line.
+    /// An invalid request. Parsing continues with the next line.
     Reject { error: ProtocolError, reply: bool },
-    /// No request, but it is known how many bytes of data have to be thrown away. An `oversized` value displaces
-    /// what is stored under the key.
+    /// An invalid request whose `block_len` bytes of data must be discarded. `oversized` is the key to delete
+    /// if the value was too large.
     RejectBlock {
         error: ProtocolError,
         reply: bool,
         block_len: usize,
         oversized: Option<MetaKey<'a>>,
     },
-    /// Nothing more is to be read from this client.
+    /// The connection must be closed.
     Close(ProtocolError),
 }
 
 impl Command<'_> {
-    /// A rejection that is always told.
+    /// A rejection whose error is sent even if the request has `noreply`.
     const fn reject(error: ProtocolError) -> Self {
         Self::Reject { error, reply: true }
     }

@@ -1,13 +1,15 @@
-//! The numbers of a command line. memcached reads some strictly (mcmc.c, `mcmc_tokto*`) and, for old clients'
-//! sake, flags and exptime of the storage commands as C does; so do we. Two accidents are left out: that C stops at any
-//! white space, so that `7\tx` is 7, and that a lone `-` is a strict 0.
+//! Parses the numbers on a command line as memcached does. Most are parsed strictly (mcmc.c, `mcmc_tokto*`).
+//! For old clients, the flags and exptime of storage commands are parsed leniently, as by C's `strtol`.
+//!
+//! Two of memcached's quirks are not copied: C stops at any white space, so `7\tx` is 7, and its strict
+//! parser reads a lone `-` as 0.
 
 /// The most characters of a strict 32-bit number, leading zeros and sign included (`MCMC_TOKTO32_MAX`).
 const LEN_MAX_32: usize = 11;
 /// The most characters of a strict 64-bit number (`MCMC_TOKTO64_MAX`).
 const LEN_MAX_64: usize = 22;
 
-/// Digits only, at least one, no overflow.
+/// Parses one or more decimal digits. Returns `None` for any other byte or on overflow.
 #[inline]
 pub(crate) fn digits(token: &[u8]) -> Option<u64> {
     if token.is_empty() {

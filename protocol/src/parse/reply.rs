@@ -1,5 +1,5 @@
-//! One reply line, already cut at its LF, to what it says. Replies come from a server we chose, so there is little to
-//! refuse: only lines with a data block have to make sense, for their length tells where the next reply starts.
+//! Parses one complete reply line. Servers are trusted, so parsing is lenient. Only lines that announce a
+//! data block must be valid, because their length determines where the next reply starts.
 
 use super::number::{digits, strict_u32};
 use super::token::trim;
@@ -7,7 +7,7 @@ use crate::meta;
 use crate::response::Response;
 use crate::scan;
 
-/// What a reply line turned out to be.
+/// The result of parsing a reply line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reply<'a> {
     /// A whole reply.
@@ -17,7 +17,7 @@ pub(crate) enum Reply<'a> {
         response: Response<'a>,
         block_len: usize,
     },
-    /// It should have a data block, and its length cannot be read.
+    /// A VALUE or VA line that cannot be parsed, so the length of its data block is unknown.
     Malformed,
 }
 
@@ -69,7 +69,7 @@ fn meta_value(rest: &[u8]) -> Option<Reply<'_>> {
     })
 }
 
-/// A length in bytes, at most 4 GiB: whoever waits for it decides how much is too much.
+/// Parses a data length of up to 4 GiB. The decoder applies the actual size limit.
 fn block_len(token: &[u8]) -> Option<usize> {
     usize::try_from(strict_u32(token)?).ok()
 }
@@ -112,7 +112,7 @@ fn without_block(line: &[u8]) -> Response<'_> {
         }
         b"ERROR" => Response::Error,
         b"CLIENT_ERROR" => Response::ClientError(rest),
-        // With a colon once: "SERVER_ERROR: shutdown not enabled".
+        // One memcached reply has a colon: "SERVER_ERROR: shutdown not enabled".
         b"SERVER_ERROR" | b"SERVER_ERROR:" => Response::ServerError(rest),
         _ => match digits(scan::trim_end(line)) {
             Some(number) => Response::Number(number),
@@ -121,7 +121,7 @@ fn without_block(line: &[u8]) -> Response<'_> {
     }
 }
 
-/// Puts the data where it belongs.
+/// Attaches the data block to a VALUE or VA reply.
 pub(crate) fn with_data<'a>(response: Response<'a>, data: &'a [u8]) -> Response<'a> {
     match response {
         Response::Value { key, flags, cas, .. } => Response::Value {

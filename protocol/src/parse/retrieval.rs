@@ -22,7 +22,8 @@ pub(super) fn get(args: &[u8], with_cas: bool) -> Result<Command<'_>, ProtocolEr
     })))
 }
 
-/// `gat exptime k*`, `gats exptime k*`. A missing key is told before a bad exptime, a bad key after it.
+/// Parses `gat exptime k*` and `gats exptime k*`. Errors are checked in this order: missing key, invalid
+/// exptime, invalid key.
 pub(super) fn gat(args: &[u8], with_cas: bool) -> Result<Command<'_>, ProtocolError> {
     let (rest, (exptime, _)) = pair(token, peek(token)).parse(args).map_err(error_of)?;
     let exptime = strict_i32(exptime).ok_or(ProtocolError::InvalidExptime)?;
@@ -35,7 +36,7 @@ pub(super) fn gat(args: &[u8], with_cas: bool) -> Result<Command<'_>, ProtocolEr
     })))
 }
 
-/// At least one key and nothing else; no blanks around them.
+/// Parses one or more keys. The input must have no leading or trailing spaces.
 fn keys(input: &[u8]) -> Parsed<'_, Keys<'_>> {
     let count = fold_many1(key, || 0, |count: usize, _| count + 1);
     map(consumed(all_consuming(count)), |(wire, count)| {

@@ -13,7 +13,7 @@ use crate::limits::BLOCK_LEN_MAX;
 use crate::meta::MetaKey;
 use crate::request::{Request, Store, StoreVerb};
 
-/// Which of the commands; `cas` has yet to read its number.
+/// The kind of storage command, before the cas unique of `cas` is parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Set,
@@ -24,8 +24,8 @@ pub(super) enum Kind {
     Cas,
 }
 
-/// The tokens of a storage line. Only the length has been read: once it is known, whatever else is wrong costs the
-/// client its data block and not the connection its place in the stream.
+/// The tokens of a storage command, with only the data length parsed. With the length known, any other error
+/// can discard the data block and keep the connection in sync.
 struct Line<'a> {
     key: &'a [u8],
     flags: &'a [u8],
@@ -73,7 +73,7 @@ fn line(args: &[u8]) -> Parsed<'_, Line<'_>> {
     ))
 }
 
-/// The length of a data block, in bytes. Its sign is read, and refused.
+/// Parses the length of a data block, in bytes. A negative length is rejected.
 pub(super) fn block_len(input: &[u8]) -> Parsed<'_, usize> {
     map_opt(token, |token| {
         let len = usize::try_from(strict_i32(token)?).ok()?;

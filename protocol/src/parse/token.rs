@@ -1,5 +1,5 @@
-//! The leaves of the grammar: blanks and the tokens between them. Only SP separates; TAB, CR, NUL and bytes over
-//! 0x7f are ordinary (protocol.txt has nothing on it; memcached's tokenizer decides).
+//! Splits a command line into tokens. As in memcached's tokenizer, only a space separates tokens. TAB, CR,
+//! NUL and bytes above 0x7f are ordinary characters. protocol.txt does not specify this.
 
 use nom::Parser;
 use nom::combinator::map_res;
@@ -10,11 +10,11 @@ use crate::key::{Key, KeyError};
 use crate::limits::TOKENS_MAX;
 use crate::scan;
 
-/// What a parser of this grammar answers.
+/// The result type of the nom parsers.
 pub(super) type Parsed<'a, T> = nom::IResult<&'a [u8], T, ProtocolError>;
 
 impl<'a> ParseError<&'a [u8]> for ProtocolError {
-    /// Whatever is missing or in the wrong place is a bad command line, unless the parser knows better.
+    /// Any generic nom error becomes "bad command line format".
     fn from_error_kind(_input: &'a [u8], _kind: ErrorKind) -> Self {
         Self::BadCommandLine
     }
@@ -36,11 +36,11 @@ impl<'a> FromExternalError<&'a [u8], Self> for ProtocolError {
     }
 }
 
-/// The error of a parser that has already said all there is to say.
+/// Extracts the protocol error from a nom error.
 pub(super) fn error_of(error: nom::Err<ProtocolError>) -> ProtocolError {
     match error {
         nom::Err::Error(error) | nom::Err::Failure(error) => error,
-        // The parsers are complete ones; a line is never too short for them to tell.
+        // This cannot happen, because the parsers are nom's `complete` variants.
         nom::Err::Incomplete(_) => ProtocolError::BadCommandLine,
     }
 }
@@ -72,12 +72,12 @@ pub(super) fn tokens(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Whether the last token asks for no reply. A line is cut into 23 tokens and the rest of it ignored; `before` of
-/// them stand before `args`.
+/// Whether the last token is `noreply`. Only the first 23 tokens of a line count, and `before` of them
+/// precede `args`.
 pub(super) fn noreply(args: &[u8], before: usize) -> bool {
     let count_max = TOKENS_MAX - before;
     let args = scan::trim_end(args);
-    // With a blank between every two, so few bytes cannot be more tokens than are looked at.
+    // Fast path: input this short cannot exceed the token limit, so just check its end.
     if args.len() < 2 * count_max {
         return matches!(args.strip_suffix(b"noreply"), Some([] | [.., b' ']));
     }

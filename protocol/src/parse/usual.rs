@@ -1,7 +1,7 @@
-//! The pieces that the hand-written readers of requests, meta flags and replies share. They read only the usual
-//! spelling, and return `None` for everything else.
+//! Helpers shared by the fast-path parsers for requests, meta flags and replies. They accept only the usual
+//! syntax and return `None` for anything else.
 
-/// Something read, and the bytes behind it.
+/// A parsed value and the remaining input.
 pub(super) type Read<'a, T> = Option<(T, &'a [u8])>;
 
 /// The first four bytes of a line as one number, to tell lines apart in few comparisons.
@@ -18,8 +18,8 @@ pub(super) fn number(input: &[u8]) -> Read<'_, u64> {
     }
 }
 
-/// A number of at least one digit and no more than `MAX`, which is at most 19: so many cannot overflow. A blank or
-/// the line's end has to follow.
+/// Parses a number of 1 to `MAX` digits that is followed by a space or CR. `MAX` must be at most 19, so the
+/// number cannot overflow.
 #[inline(always)]
 pub(super) fn plain_number<const MAX: usize>(digits: &[u8]) -> Read<'_, u64> {
     let mut rest = digits;

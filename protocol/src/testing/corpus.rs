@@ -1,37 +1,37 @@
 //! Reads the tables of `corpus/`: see the README there.
 
-/// An input and what has to come of it.
+/// A corpus test case: an input and its expected outcomes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Case {
-    /// The rule it stands for.
+    /// The description of the rule that the case tests.
     pub rule: String,
-    /// The line it starts at.
+    /// The case's line number in the corpus file.
     pub line: usize,
-    /// The bytes.
+    /// The input bytes.
     pub input: Vec<u8>,
-    /// What comes of them.
+    /// The expected results of decoding the input.
     pub outcomes: Vec<Outcome>,
 }
 
-/// One thing that comes of an input.
+/// One expected result of decoding an input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// A message, plainly spelled.
+    /// A valid message, in canonical form.
     Message(Vec<u8>),
-    /// A refusal; the line, and whether it is told.
+    /// A rejected request: the error line, and whether it is sent to the client.
     Refusal { line: Vec<u8>, told: bool },
-    /// The key whose item goes with a value over the limit.
+    /// The key to delete because its new value is too large.
     Oversized(Vec<u8>),
-    /// The end, and why.
+    /// The connection is closed for this reason.
     End(String),
-    /// The rest of the input is no whole message.
+    /// The input ends with an incomplete message.
     Rest,
 }
 
-/// Reads a table.
+/// Parses the cases in a corpus file.
 ///
 /// # Panics
-/// If it is not one.
+/// If the file is malformed.
 #[must_use]
 pub fn cases(table: &str) -> Vec<Case> {
     let mut rule = String::new();
@@ -89,7 +89,7 @@ pub fn cases(table: &str) -> Vec<Case> {
     cases
 }
 
-/// `\r \n \t \0 \\ \x80` and `{k*250}`.
+/// Expands the escapes `\r \n \t \0 \\ \x80` and repetitions such as `{k*250}`.
 fn unescape(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text;

@@ -1,10 +1,11 @@
-//! What holds for the bytes of a client that speaks the binary protocol.
+//! Invariant checks for the binary protocol's request decoder.
 
 use super::Cut;
 use crate::binary::{RequestDecoder, Step};
 use crate::limits::RequestLimits;
 
-/// What a decoder found, spelled out, and whether the input ends inside a request. Skipped pieces are left out.
+/// Decodes `input` and returns a description of each step except skipped data. Also returns whether the input
+/// ends inside a request.
 fn frames(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<String>, bool) {
     let mut decoder = RequestDecoder::new(limits);
     let (mut found, mut start, mut awaited) = (Vec::new(), 0, 0);
@@ -56,10 +57,10 @@ fn frames(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<String>, bool) 
     (found, start < input.len())
 }
 
-/// Any bytes: no panic, and every cut gives the same requests and refusals.
+/// Checks that the decoder does not panic on `input`, and gives the same results however the input is split.
 ///
 /// # Panics
-/// If one of these does not hold.
+/// If a check fails.
 pub fn check_frames(input: &[u8]) {
     let small = RequestLimits {
         value_len_bytes: 10,

@@ -1,5 +1,5 @@
-//! The claims that tests and fuzz targets hold the decoders and encoders to, on any bytes. No part of the API: it may
-//! change with any commit. Each function panics when a claim is broken.
+//! Invariant checks for the decoders and encoders, used by tests and fuzz targets on arbitrary input. Each
+//! function panics if an invariant is violated. This module is not part of the stable API.
 
 pub mod corpus;
 mod frames;
@@ -12,14 +12,14 @@ pub use replies::{Replies, check_replies, replies};
 pub use requests::{Event, check_requests, requests};
 pub use round_trip::check_round_trip;
 
-/// How the input is cut into pieces: the `at`th piece ends so many bytes after the one before.
+/// How a test splits the input into pieces before feeding it to a decoder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// Not at all.
+    /// Feed the input in one piece.
     Whole,
-    /// Into single bytes.
+    /// Feed the input one byte at a time.
     Bytes,
-    /// Into pieces of 1 to 64 bytes, drawn from this seed.
+    /// Feed the input in pieces of 1 to 64 bytes, chosen randomly with this seed.
     Random(u64),
 }
 
@@ -41,7 +41,8 @@ impl Cut {
                 Self::Whole => len,
                 Self::Bytes => 1,
                 Self::Random(_) => {
-                    // An LCG (Knuth's MMIX constants): good enough to cut with, and the same everywhere.
+                    // A linear congruential generator (Knuth's MMIX constants). It is random enough here, and
+                    // the same on every platform.
                     state = state
                         .wrapping_mul(6_364_136_223_846_793_005)
                         .wrapping_add(1_442_695_040_888_963_407);

@@ -1,4 +1,4 @@
-//! What holds for a server's bytes.
+//! Invariant checks for the reply decoder.
 
 use bytes::BytesMut;
 
@@ -8,20 +8,20 @@ use crate::encode;
 use crate::error::ProtocolError;
 use crate::response::Response;
 
-/// What a server's bytes become: each reply spelled plainly; the error that ended them, if any; whether the input ends
-/// inside a reply.
+/// The result of decoding replies: each reply in canonical form, the fatal error if any, and whether the
+/// input ends inside a reply.
 pub type Replies = (Vec<Vec<u8>>, Option<ProtocolError>, bool);
 
-/// The replies in `input`, cut into pieces.
+/// Decodes the replies in `input`, split into pieces according to `cut`.
 ///
 /// # Panics
-/// If a step breaks its promise.
+/// If a decoder step violates its contract.
 #[must_use]
 pub fn replies(input: &[u8], reply_len_bytes: usize, cut: Cut) -> Replies {
     decode(input, reply_len_bytes, cut, ResponseDecoder::next)
 }
 
-/// How a decoder looks at its input.
+/// The decoding method under test, with or without the fast path.
 type Next = for<'a> fn(&mut ResponseDecoder, &'a [u8]) -> ResponseStep<'a>;
 
 fn decode(input: &[u8], reply_len_bytes: usize, cut: Cut, next: Next) -> Replies {
@@ -62,10 +62,11 @@ fn plain(response: &Response<'_>) -> Vec<u8> {
     out.to_vec()
 }
 
-/// Any bytes: no panic; every cut gives the same replies; a reply spelled plainly is the same reply.
+/// Checks that the reply decoder does not panic on `input`, gives the same replies however the input is
+/// split, and decodes each re-encoded reply unchanged.
 ///
 /// # Panics
-/// If one of these does not hold.
+/// If a check fails.
 pub fn check_replies(input: &[u8]) {
     for limit in [ResponseDecoder::REPLY_LEN_BYTES, 40] {
         let whole = replies(input, limit, Cut::Whole);

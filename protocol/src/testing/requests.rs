@@ -1,4 +1,4 @@
-//! What holds for a client's bytes.
+//! Invariant checks for the text protocol's request decoder.
 
 use bytes::BytesMut;
 
@@ -8,15 +8,15 @@ use crate::encode;
 use crate::error::ProtocolError;
 use crate::limits::RequestLimits;
 
-/// Something that a decoder found, on its own legs. Skipped pieces are left out: how many there are depends on how
-/// the bytes came.
+/// An owned copy of a decoder step. Skipped data is omitted, because the number of such steps depends on how
+/// the input was split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A request: spelled plainly, and as it came.
+    /// A request, in canonical form and as received.
     Request { plain: Vec<u8>, wire: Vec<u8> },
-    /// A refusal; what it says, whether it is said.
+    /// A rejected request: the error, and whether it is sent to the client.
     Reject { error: ProtocolError, reply: bool },
-    /// A value over the limit, and the key whose item goes with it.
+    /// An oversized value, with the key that must be deleted.
     Oversized { key: Vec<u8> },
     /// The end of the connection.
     Close { error: Option<ProtocolError> },
@@ -29,17 +29,17 @@ const SMALL: RequestLimits = RequestLimits {
     get_line_len_bytes: 200,
 };
 
-/// Decodes `input`, cut into pieces, and holds every step to what it promises. Also tells whether the input ends inside
-/// a message.
+/// Decodes `input`, split according to `cut`, and checks each step's contract. Also returns whether the input
+/// ends inside a message.
 ///
 /// # Panics
-/// If a step breaks its promise.
+/// If a decoder step violates its contract.
 #[must_use]
 pub fn requests(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<Event>, bool) {
     events(input, limits, cut, RequestDecoder::next)
 }
 
-/// How a decoder looks at its input.
+/// The decoding method under test, with or without the fast path.
 type Next = for<'a> fn(&mut RequestDecoder, &'a [u8]) -> Step<'a>;
 
 fn events(input: &[u8], limits: RequestLimits, cut: Cut, next: Next) -> (Vec<Event>, bool) {
@@ -104,11 +104,12 @@ fn events(input: &[u8], limits: RequestLimits, cut: Cut, next: Next) -> (Vec<Eve
     (events, is_inside || start < input.len())
 }
 
-/// Any bytes: no panic; every cut gives the same events; a request spelled plainly is the same request; the hand
-/// scanner agrees with the grammar.
+/// Checks that the request decoder does not panic on `input` and gives the same events however the input is
+/// split. Also checks that each re-encoded request decodes unchanged, and that the fast path agrees with the
+/// grammar.
 ///
 /// # Panics
-/// If one of these does not hold.
+/// If a check fails.
 pub fn check_requests(input: &[u8]) {
     for limits in [RequestLimits::default(), SMALL] {
         let whole = requests(input, limits, Cut::Whole);

@@ -1,4 +1,4 @@
-//! Messages made from any bytes come back as they were.
+//! Checks that generated messages survive encoding and decoding unchanged.
 
 use bytes::BytesMut;
 
@@ -14,7 +14,7 @@ use crate::request::{
 };
 use crate::response::Response;
 
-/// Bytes to make messages of. Where they end, zeros follow.
+/// A source of arbitrary bytes for generating messages. It yields zeros when it is exhausted.
 struct Source<'a>(&'a [u8]);
 
 impl<'a> Source<'a> {
@@ -62,7 +62,7 @@ impl<'a> Source<'a> {
         self.bytes(len)
     }
 
-    /// Some bytes that can be a token, else a plain one.
+    /// Generates a token of up to `max` bytes. Falls back to `noreply` if the bytes are not a valid token.
     fn token(&mut self, max: usize) -> &'a [u8] {
         let len = usize::from(self.byte()) % max + 1;
         match Key::new(self.bytes(len)) {
@@ -76,11 +76,11 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Any bytes, read as a recipe for a request and a reply: encoding and decoding give the same message back and
-/// consume every byte.
+/// Generates a request and a reply from the arbitrary bytes in `recipe`. Checks that encoding and decoding
+/// returns the same message and consumes every byte.
 ///
 /// # Panics
-/// If they do not.
+/// If the check fails.
 pub fn check_round_trip(recipe: &[u8]) {
     let mut source = Source(recipe);
     check_request(&mut source);
@@ -149,7 +149,8 @@ fn check_meta(source: &mut Source<'_>, wire_flags: &[u8]) {
     } else {
         MetaKey::text(source.key()).expect("a token is a bare key")
     };
-    // What the flags say is read by the decoder; here only their spelling is compared.
+    // Build the line from raw flags and let the decoder parse them, so this checks only that their text
+    // survives.
     let mut out = BytesMut::new();
     let data = source.data();
     match source.byte() % 4 {
@@ -238,7 +239,7 @@ fn wire_keys(source: &mut Source<'_>) -> (Vec<u8>, usize) {
     let count = usize::from(source.byte() % 30) + 1;
     let keys: Vec<&[u8]> = (0..count).map(|_| source.key().as_bytes()).collect();
     let mut wire = keys.join(&b' ');
-    // A line that is not a get may only be so long; nor is a key at its end a number.
+    // Keep the line below the length limit, and remove any space or CR that truncating leaves at the end.
     wire.truncate(1900);
     while wire.last() == Some(&b' ') || wire.last() == Some(&b'\r') {
         wire.pop();
