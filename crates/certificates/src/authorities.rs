@@ -1,4 +1,4 @@
-//! Who vouches for others.
+//! CA certificates that are used to verify peers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::certificate::Certificate;
 use crate::ecdsa_p521::ALGORITHMS;
 use crate::{Error, certificates};
 
-/// The certificates of a file: those that they signed are believed, and they themselves.
+/// The CA certificates from one file. They are trusted, and so is every certificate that they signed.
 #[derive(Debug, Clone)]
 pub struct Authorities {
     listed: Arc<[CertificateDer<'static>]>,
@@ -19,18 +19,18 @@ pub struct Authorities {
 }
 
 impl Authorities {
-    /// Reads the file.
+    /// Loads CA certificates from a PEM file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The file cannot be read, or has no usable CA certificate.
     pub fn load(file: &Path) -> Result<Self, Error> {
         Self::of(file, certificates(file)?)
     }
 
-    /// The last certificate of our own chain, for when nobody is named.
+    /// Uses the last certificate of our own chain as the CA. This is for setups that configure no CA file.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The file cannot be read, or has no usable CA certificate.
     pub fn behind(chain_file: &Path) -> Result<Self, Error> {
         let last = certificates(chain_file)?.pop();
         Self::of(chain_file, last.into_iter().collect())
@@ -49,8 +49,9 @@ impl Authorities {
         })
     }
 
-    /// Whether a certificate that webpki does not take is good all the same: one that is listed here as it stands, such as
-    /// a server's own that `openssl req -x509` made, or one of version 1 that one of these signed.
+    /// Whether a certificate is trusted although webpki may reject it. This applies to a certificate that is
+    /// itself in the CA file, such as a self-signed one from `openssl req -x509`, and to a version 1
+    /// certificate signed by one of the CAs.
     pub(crate) fn know(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, CertificateError> {
         let certificate = read(shown)?;
         let is_known = self.listed.contains(shown) || (certificate.is_version_1 && self.signed(&certificate));
@@ -84,7 +85,7 @@ pub(crate) fn read<'c>(certificate: &'c CertificateDer<'_>) -> Result<Certificat
     Certificate::read(certificate).map_err(|_position| CertificateError::BadEncoding)
 }
 
-/// Whether the owner of `key` has signed `text`, by whatever algorithm is good enough.
+/// Whether `signature` is a valid signature of `text` by `key`, with any supported algorithm.
 fn is_signed(key: &SubjectPublicKeyInfoDer<'_>, text: &[u8], signature: &[u8]) -> bool {
     let Ok(key) = RawPublicKeyEntity::try_from(key) else {
         return false;

@@ -1,5 +1,5 @@
-//! A certificate as it stands (RFC 5280, section 4.1): whether it keeps to that standard is for webpki to say, which reads no
-//! certificates of version 1.
+//! A lenient X.509 parser (RFC 5280, section 4.1). Validation is left to webpki, which cannot parse version 1
+//! certificates.
 
 use der::asn1::{AnyRef, BitStringRef, BmpString, GeneralizedTime, ObjectIdentifier, UtcTime};
 use der::{Error, Reader, Result, SliceReader, Tag, TagMode, TagNumber, Tagged as _};
@@ -12,16 +12,16 @@ const EXTENSIONS: Tag = Tag::ContextSpecific {
     number: TagNumber(3),
 };
 
-/// Slices are whole elements: tag, length and content.
+/// A parsed certificate. The slices are whole DER elements: tag, length and content.
 #[derive(Debug)]
 pub(crate) struct Certificate<'c> {
-    /// All but the signature.
+    /// The signed part of the certificate (`tbsCertificate`).
     pub signed: &'c [u8],
     pub signature: &'c [u8],
     pub is_version_1: bool,
     pub issuer: &'c [u8],
     pub subject: &'c [u8],
-    /// In seconds of Unix time.
+    /// Start of the validity period, in seconds of Unix time.
     pub not_before: u64,
     pub not_after: u64,
     pub public_key: &'c [u8],
@@ -52,7 +52,7 @@ impl<'c> Certificate<'c> {
         let mut has_alternative_names = false;
         while !fields.is_finished() {
             let field = fields.tlv_bytes()?;
-            // The identifiers before them ([1] and [2]) tell nothing.
+            // Skip the unique identifiers (fields `[1]` and `[2]`), which are not needed.
             if Tag::peek(&SliceReader::new(field)?)? == EXTENSIONS {
                 has_alternative_names = extensions(field)?.contains(&SUBJECT_ALTERNATIVE_NAME);
             }
@@ -76,7 +76,7 @@ impl<'c> Certificate<'c> {
     }
 }
 
-/// What kinds of extensions there are.
+/// The object identifiers of the certificate's extensions.
 fn extensions(field: &[u8]) -> Result<Vec<ObjectIdentifier>> {
     let inside = SliceReader::new(field)?.decode::<AnyRef<'_>>()?.value();
     SliceReader::new(inside)?.sequence(|all| {
@@ -89,7 +89,7 @@ fn extensions(field: &[u8]) -> Result<Vec<ObjectIdentifier>> {
     })
 }
 
-/// The identifier with which a sequence begins.
+/// The object identifier at the start of a DER sequence.
 fn first(sequence: &[u8]) -> Result<ObjectIdentifier> {
     let inside = SliceReader::new(sequence)?.decode::<AnyRef<'_>>()?.value();
     SliceReader::new(inside)?.decode()

@@ -1,4 +1,5 @@
-//! ECDSA on P-521 (FIPS 186-5), which ring has not: `openssl ecparam` offers the curve, and some rules ask for it.
+//! ECDSA on P-521 (FIPS 186-5), which ring lacks. `openssl ecparam` offers the curve, and some security
+//! policies require it.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,10 +18,10 @@ use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
-/// What signatures are believed by: ring's algorithms and ours.
+/// The algorithms that verify signatures: ring's, plus P-521.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = ring::default_provider().signature_verification_algorithms;
-    // In TLS 1.2 a scheme names the digest alone, and the curve is the key's.
+    // In TLS 1.2 a signature scheme specifies only the digest. The key determines the curve.
     let mut mapping: Vec<_> = ring
         .mapping
         .iter()
@@ -88,7 +89,7 @@ impl SignatureVerificationAlgorithm for Verification {
     }
 }
 
-/// Private keys: ring's kinds and ours.
+/// Loads private keys of the types that ring supports, and P-521 keys.
 #[derive(Debug)]
 pub(crate) struct Keys;
 

@@ -1,4 +1,4 @@
-//! Who we are.
+//! This process's own TLS certificate and private key.
 
 use std::fs;
 use std::path::Path;
@@ -11,30 +11,30 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use crate::certificate::Certificate;
 use crate::{Error, certificates, provider};
 
-/// A certificate, those that lead from it to its root, and its key.
+/// A certificate with its chain of intermediates and its private key.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// To be shown to clients, and to servers that ask.
+    /// The certificate presented to clients, and to servers that request a client certificate.
     pub shown: Arc<SingleCertAndKey>,
-    /// When the first of the certificates ends, in seconds of Unix time; `None` if none says.
+    /// The earliest expiry of any certificate in the chain, in seconds of Unix time. `None` if unknown.
     pub ends: Option<u64>,
 }
 
-/// How a key is written in its file.
+/// The encoding of a private key file.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum KeyFormat {
-    /// As text, perhaps beside certificates.
+    /// PEM text. The file may also contain certificates.
     #[default]
     Pem,
-    /// As bytes.
+    /// Binary DER.
     Der,
 }
 
 impl Identity {
-    /// Reads the files.
+    /// Loads the certificate chain and the private key.
     ///
     /// # Errors
-    /// Which file cannot be used, or that the two do not belong together.
+    /// A file cannot be used, or the key does not match the certificate.
     pub fn load(chain_file: &Path, key_file: &Path, format: KeyFormat) -> Result<Self, Error> {
         let chain = certificates(chain_file)?;
         let key = match format {
@@ -43,7 +43,7 @@ impl Identity {
                 .map_err(|error| Error::file(key_file, format!("cannot read a private key: {error}")))?,
             KeyFormat::Der => fs::read(key_file).map_err(|error| Error::file(key_file, error))?,
         };
-        // By what it holds, not by its label: OpenSSL takes keys under the wrong one.
+        // Detect the key type from the content, because OpenSSL accepts keys with the wrong PEM label.
         let key = PrivateKeyDer::try_from(key)
             .map_err(|why| Error::file(key_file, format!("cannot use the private key: {why}")))?;
         let key = provider()

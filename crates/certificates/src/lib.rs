@@ -27,7 +27,7 @@ pub enum Error {
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         why: String,
     },
     /// The private key does not match the certificate.
@@ -51,7 +51,7 @@ impl Error {
     }
 }
 
-/// The cryptography behind every session: ring's, and P-521.
+/// The crypto provider of all TLS sessions: ring's algorithms plus ECDSA on P-521.
 #[must_use]
 pub fn provider() -> CryptoProvider {
     CryptoProvider {
@@ -61,7 +61,7 @@ pub fn provider() -> CryptoProvider {
     }
 }
 
-/// The certificates of a file, of which there is at least one.
+/// Reads all certificates in a PEM file. Fails if there are none.
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let certificates = CertificateDer::pem_file_iter(file)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)

@@ -1,4 +1,4 @@
-//! The judgement of a certificate that was shown: webpki's, with what OpenSSL takes besides.
+//! Verifies peer certificates with webpki, and also accepts the extra cases that OpenSSL accepts.
 
 use std::sync::Arc;
 
@@ -15,32 +15,32 @@ use crate::authorities::{Authorities, read};
 use crate::ecdsa_p521::ALGORITHMS;
 use crate::provider;
 
-/// Whether a client has to show a certificate.
+/// Whether a client must present a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// It may come without.
+    /// A client may connect without a certificate.
     Optional,
-    /// Without one it is sent away.
+    /// A client without a certificate is rejected.
     Required,
 }
 
 impl Authorities {
-    /// Judges servers.
+    /// Returns a verifier that checks a server's certificate chain and host name.
     #[must_use]
     pub fn of_servers(&self) -> Arc<dyn ServerCertVerifier> {
         Arc::new(Servers::Named(self.clone()))
     }
 
-    /// Judges servers whose certificates contain another name than their host.
+    /// Returns a verifier that checks a server's certificate chain, but not its host name.
     #[must_use]
     pub fn of_servers_with_any_name(&self) -> Arc<dyn ServerCertVerifier> {
         Arc::new(Servers::Signed(self.clone()))
     }
 
-    /// Judges clients.
+    /// Returns a verifier for client certificates.
     ///
     /// # Errors
-    /// Never with authorities that were read.
+    /// Does not fail if the CA certificates were loaded successfully.
     pub fn of_clients(
         &self,
         presence: Presence,
@@ -58,19 +58,19 @@ impl Authorities {
     }
 }
 
-/// Believes every server. That it holds the key of what it shows is still checked, so that what is lost is knowing who it
-/// is, not that only it can read.
+/// Returns a verifier that accepts any server certificate. The server must still prove that it has the
+/// certificate's private key. The connection is encrypted, but the server is not authenticated.
 #[must_use]
 pub fn anybody() -> Arc<dyn ServerCertVerifier> {
     Arc::new(Servers::Anybody)
 }
 
-/// Which servers are believed.
+/// Which server certificates are accepted.
 #[derive(Debug)]
 enum Servers {
-    /// Their certificate is signed by these authorities, and contains their name.
+    /// The certificate must be signed by these CAs and contain the server's name.
     Named(Authorities),
-    /// It is signed by these authorities.
+    /// The certificate must be signed by these CAs. The name is not checked.
     Signed(Authorities),
     Anybody,
 }
@@ -121,7 +121,7 @@ impl ServerCertVerifier for Servers {
     }
 }
 
-/// Judges clients.
+/// Verifies client certificates.
 #[derive(Debug)]
 struct Clients {
     authorities: Authorities,
@@ -180,7 +180,8 @@ fn is_signed_in_tls13(
     verify_tls13_signature_with_raw_key(message, &read(shown)?.public_key.into(), signed, &ALGORITHMS)
 }
 
-/// By the key alone: webpki reads no certificate of version 1, not even to be told that anybody will do.
+/// Verifies a TLS 1.2 handshake signature with the raw public key. webpki cannot parse version 1
+/// certificates, even when the certificate itself need not be verified.
 fn is_signed_in_tls12(
     message: &[u8],
     shown: &CertificateDer<'_>,
@@ -203,7 +204,8 @@ fn is_signed_in_tls12(
     }
 }
 
-/// Whether a certificate bears this name: among its alternative names or, where it has none, as its common name.
+/// Checks that a certificate is valid for `name`. Uses the subject alternative names, or the common name if
+/// there are none.
 fn is_named(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
     let certificate = read(shown)?;
     if certificate.has_alternative_names {
@@ -220,7 +222,7 @@ fn is_named(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Err
     }
 }
 
-/// `*.example` covers the names that have one label more than `example`.
+/// Matches a host name against a certificate name. The wildcard in `*.example` matches exactly one label.
 fn is_covered(pattern: &str, name: &str) -> bool {
     let rest = name.split_once('.').map(|(_, rest)| rest);
     match pattern.strip_prefix("*.") {

@@ -11,30 +11,31 @@ use crate::row::{Change, Row, Table, Value};
 
 /// Debezium's text for a large value that did not change and is not in the log.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
-/// How deep an event may be wrapped.
+/// Maximum nesting depth of the wrappers around an event.
 const WRAPPERS_MAX: usize = 4;
 
-/// Why a body is not understood.
+/// Why a request body cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DebeziumError {
-    /// It is no JSON.
+    /// The body is not valid JSON.
     #[error("the request is no valid JSON: {0}")]
     Json(String),
-    /// One of its events is no change.
+    /// An event in the body is not a valid change event.
     #[error("event {number}: {why}")]
     Event {
-        /// Which event, from 1.
+        /// The event's position in the body, starting at 1.
         number: usize,
-        /// What is wrong.
+        /// What is wrong with the event.
         why: String,
     },
 }
 
-/// The changes in a body. Events that concern no row, such as heartbeats and tombstones, are left out.
+/// Parses a request body into row changes. Events that concern no row, such as heartbeats and tombstones, are
+/// left out.
 ///
 /// # Errors
-/// The first event that is not understood.
+/// Returns an error for the first event that cannot be parsed.
 pub fn changes(body: &[u8]) -> Result<Vec<Change>, DebeziumError> {
     let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
     let mut changes = Vec::new();
@@ -54,13 +55,13 @@ pub fn changes(body: &[u8]) -> Result<Vec<Change>, DebeziumError> {
     Ok(changes)
 }
 
-/// The change that an event is about, if it is about one.
+/// Returns the change that an event describes, or `None` if it changes no row.
 fn change(event: &Json) -> Result<Option<Change>, String> {
     let mut schema = &Json::Null;
     let mut event = event;
     for _ in 0..WRAPPERS_MAX {
         let object = match event {
-            // A tombstone: Kafka deletes the key's history.
+            // A null event is a Kafka tombstone, which describes no row change.
             Json::Null => return Ok(None),
             Json::Object(object) => object,
             _ => {
@@ -98,13 +99,14 @@ fn change(event: &Json) -> Result<Option<Change>, String> {
     Err("the event is wrapped too often".to_owned())
 }
 
-/// Heartbeats, changes of schemas, and the beginning and end of transactions.
+/// Whether an event is a heartbeat, a schema change or a transaction boundary. None of these changes a row.
 fn is_about_no_row(object: &Map<String, Json>) -> bool {
     let has = |field: &str| object.contains_key(field);
     has("ddl") || has("tableChanges") || has("status") && has("id") || has("ts_ms") && object.len() == 1
 }
 
-/// A CloudEvent of Debezium. Its data are the row, and its attributes name the table.
+/// Parses a Debezium event in CloudEvents format. Its `data` holds the row, and its attributes name the
+/// table.
 fn cloud_event(object: &Map<String, Json>, op: &Json) -> Result<Option<Change>, String> {
     let data = object.get("data").unwrap_or(&Json::Null);
     let (schema, row) = match data.get("payload") {
@@ -144,7 +146,7 @@ fn envelope(object: &Map<String, Json>, op: &Json, schema: &Json) -> Result<Opti
         Some(_) => Err(format!("{field}: expected a JSON object with the columns")),
     };
     match op.as_str() {
-        // A message that a program wrote into the log.
+        // Operation `m` is a message that an application wrote to the database log. It changes no row.
         Some("m") => return Ok(None),
         Some("c" | "u" | "d" | "r" | "t") => {}
         _ => return Err(format!("op: expected c, u, d, r or t, not {op}")),
@@ -164,7 +166,8 @@ fn envelope(object: &Map<String, Json>, op: &Json, schema: &Json) -> Result<Opti
     Ok(Some(Change::Row { table, old, new }))
 }
 
-/// A row that Debezium's ExtractNewRecordState has taken out of its event. It needs `add.fields=op,table`.
+/// Parses an event that Debezium's ExtractNewRecordState has flattened to a plain row. This needs the setting
+/// `add.fields=op,table`.
 fn flattened(object: &Map<String, Json>) -> Result<Option<Change>, String> {
     let part = |field: &str| object.get(field).and_then(Json::as_str).unwrap_or_default();
     let table = match part("__table") {
@@ -186,7 +189,7 @@ fn flattened(object: &Map<String, Json>) -> Result<Option<Change>, String> {
     }))
 }
 
-/// The schema's list of columns for `before` or `after`.
+/// Returns the column types that an event's schema lists for `before` or `after`.
 fn types_of<'s>(schema: &'s Json, field: &str) -> &'s Json {
     let fields = schema["fields"].as_array();
     let found = fields.and_then(|fields| fields.iter().find(|known| known["field"] == field));
@@ -205,7 +208,7 @@ fn row(columns: &Map<String, Json>, types: &Json) -> Row {
     }
 }
 
-/// A value as the database prints it. Some types can only be recognised by the schema.
+/// Formats a value as the database prints it. Some types can only be recognised from the schema.
 fn text(value: &Json, of: &Json) -> Value {
     let logical = of["name"].as_str().unwrap_or_default();
     let printed = match (logical, value) {
@@ -237,7 +240,7 @@ fn text(value: &Json, of: &Json) -> Value {
     Value::Text(printed.into_bytes())
 }
 
-/// The number that Kafka Connect writes as the bytes of an integer, and the position of its point.
+/// Decodes a Kafka Connect decimal: a base64 big-endian integer, with `scale` digits after the point.
 fn decimal(unscaled: &str, scale: usize) -> Option<String> {
     let bytes = BASE64_STANDARD.decode(unscaled).ok()?;
     if bytes.is_empty() || bytes.len() > size_of::<i128>() || scale > 38 {
@@ -254,7 +257,7 @@ fn decimal(unscaled: &str, scale: usize) -> Option<String> {
     Some(format!("{sign}{before}{point}{after}"))
 }
 
-/// The date that is so many days after 1970-01-01. Method: "days from civil" by Howard Hinnant.
+/// Formats the date `days` days after 1970-01-01. Method: "days from civil" by Howard Hinnant.
 fn date(days: i64) -> Option<String> {
     let days = days
         .checked_add(719_468)
@@ -347,7 +350,8 @@ mod tests {
             )),
             ["user:7"]
         );
-        // As in "Emitting change event records in CloudEvents format", without and with a schema.
+        // These events follow Debezium's page "Emitting change event records in CloudEvents format", without
+        // and with a schema.
         let row = r#"{"before": {"id": 7, "mail": null}, "after": {"id": 7, "mail": "a@x"}}"#;
         for data in [row.to_owned(), format!(r#"{{"schema": {{}}, "payload": {row}}}"#)] {
             let event = format!(
@@ -417,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_event_is_refused_with_its_number() {
+    fn an_invalid_event_is_refused_with_its_number() {
         let event = format!(r#"{{"op": "c", "after": {{"id": 7}}, {SOURCE}}}"#);
         for (body, parts) in [
             ("{", &["JSON"][..]),

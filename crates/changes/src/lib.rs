@@ -1,7 +1,7 @@
-//! Changes of database rows, and the cache keys that they concern.
+//! Database row changes, and the cache keys that they invalidate.
 //!
-//! A database writes every change to a log. [`debezium`] and [`test_decoding`] read two formats of that log, [`Rules`] say which cache
-//! keys a row stands for. This crate knows no socket, file or clock.
+//! A database writes every change to a log. [`debezium`] and [`test_decoding`] parse two formats of that log,
+//! and [`Rules`] map a row to its cache keys. This crate uses no sockets or clocks.
 
 mod row;
 

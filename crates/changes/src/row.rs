@@ -1,15 +1,15 @@
-//! A change of a row, whatever database it comes from.
+//! Database-independent types that describe a changed row.
 
 use std::fmt;
 
 /// The value of a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// NULL.
+    /// The column is SQL NULL.
     Null,
     /// The value as the database prints it.
     Text(Vec<u8>),
-    /// The log does not contain the value, because it did not change.
+    /// The database log omits the column's value, because it did not change.
     NotLogged,
 }
 
@@ -19,18 +19,19 @@ impl From<&str> for Value {
     }
 }
 
-/// Columns and their values.
+/// A database row: column names and their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Row {
-    /// In the table's order.
+    /// Column names and values, in the table's order.
     pub columns: Vec<(String, Value)>,
-    /// All columns of the table are listed. Logs often contain only the key of a former row.
+    /// Whether the row lists all columns of its table. For the old version of a row, database logs often
+    /// contain only the primary key.
     pub is_whole: bool,
 }
 
 impl Row {
-    /// The value of a column, or `None` if the row does not list it. Databases fold the letter case of names, so an exact name wins
-    /// and any other case counts.
+    /// The value of a column, or `None` if the row does not list it. Prefers an exact name match, then
+    /// ignores case, as databases do.
     #[must_use]
     pub fn get(&self, column: &str) -> Option<&Value> {
         let exact = self.columns.iter().find(|(name, _)| name == column);
@@ -42,15 +43,16 @@ impl Row {
     }
 }
 
-/// The full name of a table: schema and table in PostgreSQL, database and table in MySQL. Debezium adds the database to the former.
+/// The full name of a table: schema and table in PostgreSQL, database and table in MySQL. For PostgreSQL,
+/// Debezium also puts the database in front.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Table {
-    /// From the largest to the smallest unit. The last one is the table.
+    /// The parts of the name, outermost first. The last part is the table.
     pub parts: Vec<String>,
 }
 
 impl Table {
-    /// A table with the given parts of its name. Empty parts are left out.
+    /// Creates a table name from its parts. Empty parts are left out.
     pub fn new<'p>(parts: impl IntoIterator<Item = &'p str>) -> Self {
         let parts = parts.into_iter().filter(|part| !part.is_empty());
         Self {
@@ -65,27 +67,27 @@ impl fmt::Display for Table {
     }
 }
 
-/// What happened to a table.
+/// One change to a database table: a changed row, or a truncation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// A row was inserted, updated or deleted.
     Row {
         /// The table of the row.
         table: Table,
-        /// The row before the change, as far as the log contains it.
+        /// The row before the change, with the columns that the database log contains.
         old: Option<Row>,
         /// The row after the change.
         new: Option<Row>,
     },
-    /// All rows were deleted at once.
+    /// The table was truncated: all its rows were deleted at once.
     Truncate {
-        /// The emptied table.
+        /// The table that was truncated.
         table: Table,
     },
 }
 
 impl Change {
-    /// The changed table.
+    /// Returns the table that was changed.
     #[must_use]
     pub const fn table(&self) -> &Table {
         match self {

@@ -1,4 +1,4 @@
-//! The rules file: which cache keys a row stands for.
+//! The rules file, which maps database rows to cache keys.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,15 +10,15 @@ use service::{amount, text_file};
 use crate::row::{Change, Row, Table, Value};
 use crate::template::Template;
 
-/// Limit for the rules of a file.
+/// Maximum number of rules in a file.
 const RULES_MAX: usize = 10_000;
 
-/// How long a client may take from reading a row to storing its value, unless the file says otherwise.
+/// Default for `repeat_after`: the time that a client may take between reading a row and caching its value.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// Limit for that time.
+/// Maximum for `repeat_after`.
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The form of the file.
+/// The structure of the TOML rules file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RulesFile {
@@ -33,10 +33,10 @@ struct RulesFile {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MissedChanges {
-    /// Delete all keys that match a rule.
+    /// Delete all cache keys that match a rule's key template.
     #[default]
     Delete,
-    /// Only report it. Old values stay until somebody empties the servers.
+    /// Only report the gap. Stale values stay until an operator flushes the servers.
     Report,
 }
 
@@ -59,22 +59,22 @@ enum OneOrMany {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RulesError {
-    /// The file cannot be read.
+    /// The rules file cannot be read.
     #[error(transparent)]
     File(#[from] text_file::TextError),
-    /// The text is wrong.
+    /// The file's content is invalid.
     #[error("{0}")]
     Text(String),
 }
 
-/// Which tables a rule is about.
+/// A pattern that selects the tables to which a rule applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct TablePattern {
-    /// The parts of the name, in lower case. `*` stands for any characters of a part.
+    /// The parts of the table name, in lower case. `*` matches any characters within a part.
     parts: Vec<String>,
 }
 
-/// Longest name of a table: database, schema and table.
+/// Maximum number of parts in a table name: database, schema and table.
 const PARTS_MAX: usize = 3;
 
 impl TablePattern {
@@ -89,7 +89,8 @@ impl TablePattern {
         Ok(Self { parts })
     }
 
-    /// A pattern with fewer parts than the name means any schema or database.
+    /// Whether the pattern matches a table. A pattern that omits the schema or database matches every schema
+    /// or database.
     fn matches(&self, table: &Table) -> bool {
         let mut theirs = table.parts.iter().rev();
         let mut ours = self.parts.iter().rev();
@@ -127,76 +128,76 @@ struct Rule {
     keys: Vec<Template>,
 }
 
-/// The rules of a file.
+/// The parsed rules file, which maps changed rows to cache keys.
 #[derive(Debug, Clone)]
 pub struct Rules {
     rules: Vec<Rule>,
-    /// When each delete is repeated. A client that read the row before the change may store its old value after the first delete.
-    /// Zero: never.
+    /// Delay after which each delete is repeated. A client that read the row before the change may store its
+    /// old value after the first delete. Zero turns the repeat off.
     pub repeat_after: Duration,
-    /// What to do about changes that were missed.
+    /// What to do when the router has missed database changes.
     pub missed_changes: MissedChanges,
 }
 
-/// A column that a rule names and a change lacks.
+/// Why a row change lacks a column that a rule needs to build a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ColumnProblem {
-    /// The table has no such column.
+    /// The table has no column of the name that the rule uses.
     #[error("table {table} has no column {column:?}; {advice}")]
     Unknown {
-        /// The table.
+        /// The name of the changed table.
         table: String,
-        /// The name in the rule.
+        /// The column name that the rule uses.
         column: String,
-        /// The nearest column, or all columns.
+        /// The most similar column name, or a list of all columns.
         advice: String,
     },
-    /// The table may have the column, but the log does not contain its value.
+    /// The table may have the column, but the database log does not contain its value.
     #[error(
         "the log of the database does not contain the old value of column {column:?} in table {table}, so keys with it are not deleted. \
          In PostgreSQL, run ALTER TABLE {table} REPLICA IDENTITY FULL. In MySQL, set binlog_row_image = FULL"
     )]
     NotLogged {
-        /// The table.
+        /// The name of the changed table.
         table: String,
-        /// The name in the rule.
+        /// The column name that the rule uses.
         column: String,
     },
 }
 
 impl ColumnProblem {
-    /// Whether the rule is wrong. Otherwise the database logs too little.
+    /// Whether the problem is a mistake in the rule. Otherwise the database does not log enough columns.
     #[must_use]
     pub const fn is_mistake(&self) -> bool {
         matches!(self, Self::Unknown { .. })
     }
 }
 
-/// What a change concerns.
+/// The cache keys that a change invalidates.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Affected<'r> {
-    /// The keys of the row before and after the change, each once.
+    /// The cache keys of the row before and after the change, without duplicates.
     pub keys: BTreeSet<Vec<u8>>,
-    /// Each key of these forms: all rows are gone.
+    /// Templates of a truncated table. Every key that matches one of them is stale.
     pub forms: Vec<&'r Template>,
-    /// Why some keys are not known.
+    /// The missing columns that prevented some keys from being built.
     pub problems: BTreeSet<ColumnProblem>,
 }
 
 impl Rules {
-    /// Reads a file.
+    /// Reads and parses a rules file.
     ///
     /// # Errors
-    /// The first mistake, with its line where that is known.
+    /// Returns the first mistake in the file, with its line number if known.
     pub fn read(path: &Path) -> Result<Self, RulesError> {
         Self::parse(&text_file::read(path, text_file::MAX_CONFIG_BYTES)?)
     }
 
-    /// Reads the text of a file.
+    /// Parses the text of a rules file.
     ///
     /// # Errors
-    /// The first mistake, with its line where that is known.
+    /// Returns the first mistake in the text, with its line number if known.
     pub fn parse(text: &str) -> Result<Self, RulesError> {
         let wrong = |why: String| Err(RulesError::Text(why));
         let file: RulesFile = match toml::from_str(text.strip_prefix('\u{feff}').unwrap_or(text)) {
@@ -250,18 +251,18 @@ impl Rules {
         })
     }
 
-    /// All keys of all rules.
+    /// Returns the key templates of all rules.
     pub fn all(&self) -> impl Iterator<Item = &Template> {
         self.rules.iter().flat_map(|rule| &rule.keys)
     }
 
-    /// The keys that rules have for a table.
+    /// Returns the key templates of the rules that match a table.
     pub fn of<'r>(&'r self, table: &'r Table) -> impl Iterator<Item = &'r Template> {
         let rules = self.rules.iter().filter(|rule| rule.table.matches(table));
         rules.flat_map(|rule| &rule.keys)
     }
 
-    /// The keys that a change concerns.
+    /// Returns the keys that a change invalidates.
     #[must_use]
     pub fn affected(&self, change: &Change) -> Affected<'_> {
         let mut affected = Affected::default();
@@ -279,7 +280,8 @@ impl Rules {
     }
 }
 
-/// Adds the keys of a template. A row of the log may lack columns that did not change: the other row has them.
+/// Adds the keys that a template produces for the old and the new row. If the database log omits an unchanged
+/// column in one of the two rows, the value comes from the other.
 fn of_row(
     template: &Template,
     table: &Table,
@@ -421,7 +423,7 @@ keys = "shop-user:{id}"
         let (found, problems) = keys(&rules, "public.users", Some(key_only.clone()), None);
         assert_eq!(found, ["user:7"]);
         assert!(problems[0].contains("old value"), "{problems:?}");
-        // Only the changed columns of the new row, as some logs have it.
+        // Some database logs list only the changed columns of the new row.
         let changed = Row {
             is_whole: false,
             ..row(&[("mail", "b@x")])

@@ -24,10 +24,10 @@ impl fmt::Display for Template {
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a key template such as `user:{id}`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a message that explains why the template is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = |why: &str| Err(format!("key {text:?}: {why}"));
         let mut parts = Vec::new();
@@ -73,7 +73,7 @@ impl Template {
         Ok(Self { text, parts })
     }
 
-    /// The columns that it names.
+    /// The columns that the template refers to.
     pub fn columns(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(|part| match part {
             Part::Column(column) => Some(column.as_str()),
@@ -81,7 +81,8 @@ impl Template {
         })
     }
 
-    /// The key of a row. `None` if a column is NULL or if the log does not contain it.
+    /// Builds the cache key for a row. Returns `None` if a column of the template is NULL or missing from the
+    /// database log.
     pub fn key<'v>(&self, value: impl Fn(&str) -> Option<&'v Value>) -> Option<Vec<u8>> {
         let mut key = Vec::with_capacity(self.text.len() + 16);
         for part in &self.parts {
@@ -96,7 +97,7 @@ impl Template {
         Some(key)
     }
 
-    /// Whether some row may have this key.
+    /// Whether the template can produce `key` for some row.
     #[must_use]
     pub fn may_make(&self, key: &[u8]) -> bool {
         let (mut rest, mut is_open) = (key, false);
@@ -107,7 +108,7 @@ impl Template {
                 continue;
             };
             let text = text.as_bytes();
-            // The first place is enough: what follows can only be longer.
+            // Taking the first match is enough, because it leaves the most text for the remaining parts.
             let found = match is_open {
                 false => rest.starts_with(text).then_some(0),
                 true if number == last => rest.ends_with(text).then(|| rest.len() - text.len()),

@@ -11,21 +11,21 @@
 
 use crate::row::{Change, Row, Table, Value};
 
-/// One message of the log.
+/// One message of PostgreSQL's `test_decoding` output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     /// A transaction begins.
     Begin,
-    /// Its changes are complete.
+    /// The transaction ends.
     Commit {
-        /// When it was committed, in microseconds of Unix time.
+        /// The commit time, in microseconds of Unix time.
         at_us: Option<u64>,
     },
-    /// One change, or one for each truncated table.
+    /// One row change, or one change for each table of a `TRUNCATE`.
     Changes(Vec<Change>),
 }
 
-/// Reads a message. `None` if the text has another form.
+/// Parses one `test_decoding` message. Returns `None` if the text is not recognized.
 #[must_use]
 pub fn message(text: &str) -> Option<Message> {
     if text == "BEGIN" || text.starts_with("BEGIN ") {
@@ -72,7 +72,7 @@ pub fn message(text: &str) -> Option<Message> {
     Some(Message::Changes(vec![Change::Row { table, old, new }]))
 }
 
-/// Microseconds of Unix time of `2026-01-31 12:00:00.5+00`. Other time zones are not read.
+/// Parses a time such as `2026-01-31 12:00:00.5+00` into Unix microseconds. Only UTC is supported.
 fn time(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(' ')?;
     let (clock, _) = rest.split_once("+00")?;
@@ -82,7 +82,8 @@ fn time(text: &str) -> Option<u64> {
     let mut clock = clock.split(':').map(|part| part.parse::<u64>().ok());
     let (hours, minutes, seconds) = (clock.next()??, clock.next()??, clock.next()??);
     let micros: u64 = format!("{fraction:0<6}").parse().ok()?;
-    // Days from 1970-01-01. The year begins in March, so that its last day is the leap day.
+    // Count the days since 1970-01-01. The calculation starts each year in March, so that the leap day comes
+    // last.
     if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) {
         return None;
     }
@@ -96,7 +97,7 @@ fn time(text: &str) -> Option<u64> {
     Some(((days * 24 + hours) * 60 + minutes) * 60_000_000 + seconds * 1_000_000 + micros)
 }
 
-/// A name, in double quotes where PostgreSQL needs them, and what follows.
+/// Parses an identifier, which may be in double quotes. Returns it and the remaining text.
 fn identifier(text: &str) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == '$'))?;
@@ -105,7 +106,8 @@ fn identifier(text: &str) -> Option<(String, &str)> {
     unquote(quoted, '"')
 }
 
-/// The text up to the closing quote, in which a doubled quote stands for one, and what follows.
+/// Parses up to the closing quote; a doubled quote is an escaped quote. Returns the content and the remaining
+/// text.
 fn unquote(text: &str, quote: char) -> Option<(String, &str)> {
     let mut unquoted = String::new();
     let mut rest = text;
@@ -123,7 +125,7 @@ fn unquote(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// Columns, each after a blank: ` id[integer]:7 name[text]:'Ann'`, and what follows.
+/// Parses columns such as ` id[integer]:7 name[text]:'Ann'`. Returns the row and the remaining text.
 fn tuple(text: &str, is_whole: bool) -> Option<(Row, &str)> {
     let mut columns = Vec::new();
     let mut rest = text;
@@ -133,7 +135,7 @@ fn tuple(text: &str, is_whole: bool) -> Option<(Row, &str)> {
     }
     while !rest.is_empty() && !rest.starts_with(" new-tuple:") {
         let (name, after) = identifier(rest.strip_prefix(' ')?)?;
-        // A type may have brackets itself: `integer[]`.
+        // The type name in brackets may itself contain brackets, as in `integer[]`.
         let (_, after) = after.strip_prefix('[')?.split_once("]:")?;
         let (value, after) = value(after)?;
         columns.push((name, value));
@@ -163,7 +165,7 @@ mod tests {
     use super::{Message, message};
     use crate::row::{Change, Value};
 
-    /// Table, old columns and new columns, as text.
+    /// Parses a message and formats its table, old columns and new columns for comparison.
     fn told(text: &str) -> String {
         let row = |row: &Option<crate::Row>| match row {
             None => "-".to_owned(),

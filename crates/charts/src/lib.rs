@@ -40,13 +40,14 @@ const STYLE: &str = include_str!("charts.css");
 pub mod dashboard {
     /// HTML for the top of `<main>`. The page adds an element with the id `events`.
     pub const BODY: &str = include_str!("dashboard.html");
-    /// CSS of that HTML, and of tables with bars.
+    /// CSS for the dashboard's HTML, and for tables with bars.
     pub const STYLE: &str = include_str!("dashboard.css");
-    /// Defines `dashboard`, and helpers for tables. Its top describes them.
+    /// JavaScript that defines `dashboard` and helpers for tables. They are documented at the top of the
+    /// script.
     pub const SCRIPT: &str = include_str!("dashboard.js");
 
-    /// The amounts of memory for which `memoryTable` shows an estimate: one gibibyte less, the present limit, one gibibyte more, and
-    /// the double. For a small limit, half of it takes the place of a gibibyte.
+    /// The memory limits for which `memoryTable` shows an estimate: 1 GiB less than the current limit, the
+    /// current limit, 1 GiB more, and twice the limit. Below 2 GiB, the step is half the limit.
     #[must_use]
     pub const fn memory_limits(limit: u64) -> [u64; 4] {
         let step = if limit >= 2 << 30 { 1 << 30 } else { limit / 2 };
@@ -54,7 +55,7 @@ pub mod dashboard {
     }
 }
 
-/// The parts of a page that differ between pages. All of them are texts of the program, not of users.
+/// The parts that differ between web pages. They are not escaped, so they must never contain user input.
 #[derive(Debug, Clone, Copy)]
 pub struct Page<'p> {
     /// Title until the script sets another one.
@@ -63,7 +64,7 @@ pub struct Page<'p> {
     pub style: &'p str,
     /// HTML of the body, without scripts and `style` attributes.
     pub body: &'p str,
-    /// JavaScript that runs after the body is there.
+    /// JavaScript that runs after the body has loaded.
     pub script: &'p str,
 }
 
@@ -78,7 +79,7 @@ impl Page<'_> {
         let script = format!("{SCRIPT}{}", self.script);
         let policy = policy(&style, &script);
         let json = serde_json::to_string(data).expect("data with text as keys");
-        // Nothing in the data may end the element that contains it.
+        // Escape `<`, so that the data cannot close its `<script>` element.
         let json = json.replace('<', "\\u003c");
         let Self { title, body, .. } = self;
         format!(
@@ -103,7 +104,8 @@ impl Page<'_> {
     }
 }
 
-/// Permits this style, this script and requests to the page's own server.
+/// Builds a Content-Security-Policy that allows only this style, this script and requests to the page's own
+/// server.
 fn policy(style: &str, script: &str) -> String {
     let hash = |text: &str| STANDARD.encode(Sha256::digest(text.as_bytes()));
     format!(

@@ -1,10 +1,10 @@
-//! Charts in a real browser (headless Chromium, where there is one).
+//! Tests the charts in headless Chromium, if it is installed.
 
 use std::process::Command;
 
 use charts::Page;
 
-/// Operates the example page as a user does, and writes down the results.
+/// A script that operates the example page like a user and records the results.
 const STEPS: &str = r##"
 const found = {}, hits = box("hits"), latency = box("latency"), plot = hits.querySelector(".plot");
 const lines = (chart) => chart.querySelectorAll("path.line:not(.legend *, .values *)").length;

@@ -1,8 +1,8 @@
-//! The client side of the memcached protocol, written once for all who speak to servers.
+//! The client side of the memcached protocol, shared by all programs that connect to servers.
 //!
-//! [`Pipeline`] is the core: it is told what was asked and what came back, and says which reply answers which request.
-//! [`Connection`] is a thin shell around it, for who asks and waits. Nothing here knows whose requests these are, how
-//! servers are chosen or when one is given up.
+//! [`Pipeline`] is the core: given the requests sent and the bytes received, it matches each reply to its
+//! request. [`Connection`] is a thin async wrapper for callers that send a request and await the reply.
+//! Routing, server selection and failure detection are left to the caller.
 
 mod reply;
 mod version;

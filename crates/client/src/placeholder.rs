@@ -1,4 +1,5 @@
-//! Items that routers leave under a key while its value is on the way. To whoever reads, they are not there.
+//! Placeholders are items that a router stores under a key while it copies the key's value. Readers see them
+//! as misses.
 
 use bytes::BytesMut;
 use protocol::encode::response::{END, value};
@@ -7,12 +8,13 @@ use protocol::{Response, encode, responses};
 
 use crate::reply::{ReplyFormat, ReplyKind};
 
-/// The client flags of placeholders, which have no value. None of the bits is set that route handles give a meaning to.
+/// The client flags that mark a placeholder item, whose value is empty. They include none of the bits that
+/// route handles use.
 pub const PLACEHOLDER_FLAGS: u32 = u32::from_be_bytes(*b"HRTH");
-/// The same, as a meta reply tells them.
+/// The placeholder flags in decimal, as they appear in a meta reply.
 const WRITTEN_FLAGS: &[u8] = b"1213355080";
 
-/// Whether one response tells of a placeholder to somebody who must not see it.
+/// Whether `response` contains a placeholder that must be hidden from this kind of request.
 #[inline]
 pub(crate) fn is_placeholder(response: &Response<'_>, expect: ReplyFormat) -> bool {
     match (response, expect) {
@@ -20,7 +22,7 @@ pub(crate) fn is_placeholder(response: &Response<'_>, expect: ReplyFormat) -> bo
             data.is_empty() && *flags == PLACEHOLDER_FLAGS
         }
         (Response::Meta(reply), ReplyFormat::MetaGet) => {
-            // Most hits have a value, and need no look at their flags.
+            // Check the value first: most hits have one, so their flags need not be parsed.
             reply.data.is_none_or(<[u8]>::is_empty)
                 && matches!(reply.code, Code::Va | Code::Hd)
                 && reply.flag(b'f') == Some(WRITTEN_FLAGS)
@@ -30,7 +32,7 @@ pub(crate) fn is_placeholder(response: &Response<'_>, expect: ReplyFormat) -> bo
     }
 }
 
-/// The reply `body` as if no placeholder were there.
+/// Rewrites the reply `body` so that each placeholder becomes a miss.
 #[must_use]
 pub fn without_placeholders(body: &[u8], expect: ReplyFormat) -> (ReplyKind, BytesMut) {
     let mut out = BytesMut::new();

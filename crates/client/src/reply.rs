@@ -1,9 +1,9 @@
-//! What a request may be answered with, and what an answer says.
+//! Classifies replies: which replies are valid for a request, and which result a reply reports.
 
 use protocol::meta::Code;
 use protocol::{Request, Response};
 
-/// Which replies may answer a request.
+/// The set of replies that are valid for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyFormat {
     /// VALUE blocks and END.
@@ -17,20 +17,20 @@ pub enum ReplyFormat {
     MetaDelete,
     MetaArith,
     MetaDebug,
-    /// The same as for `mg` and `me`, and placeholders are told, too: see [`crate::PLACEHOLDER_FLAGS`].
+    /// The replies to `mg` and `me`, without hiding placeholders. See [`crate::PLACEHOLDER_FLAGS`].
     MetaPeek,
-    /// `flush_all`.
+    /// The reply to `flush_all`.
     Flush,
-    /// Another command for operators: OK, or a line that says why not.
+    /// The reply to any other admin command: OK, or a line with an error message.
     Order,
-    /// STAT and other lines, and END; or OK.
+    /// The reply to `stats`: STAT or other lines followed by END, or OK.
     Stats,
-    /// `version`, the probe.
+    /// The reply to `version`, which is used as the health probe.
     Version,
 }
 
 impl ReplyFormat {
-    /// Whether a meta command is answered by this.
+    /// Whether this is the reply format of a meta command.
     #[inline]
     #[must_use]
     pub const fn is_meta(self) -> bool {
@@ -45,7 +45,8 @@ impl ReplyFormat {
         )
     }
 
-    /// What answers `request`. `None` for one that may get no reply, or lines without a known end.
+    /// The reply format of `request`. `None` if the request may get no reply, or if its reply has no known
+    /// terminator.
     #[must_use]
     pub const fn of(request: &Request<'_>) -> Option<Self> {
         Some(match request {
@@ -68,7 +69,7 @@ impl ReplyFormat {
     }
 }
 
-/// What a reply says.
+/// The result that a reply reports, such as hit, miss or stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyKind {
     Hit,
@@ -110,7 +111,7 @@ impl ReplyKind {
         self as usize
     }
 
-    /// Its label in metrics: mcrouter's word where it has one.
+    /// The result's label in metrics. Uses mcrouter's name where one exists.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Hit => "found",
@@ -130,8 +131,8 @@ impl ReplyKind {
         }
     }
 
-    /// What `response` says as an answer to `expect`; `None` if it is no answer to that at all, which means that
-    /// server and router no longer agree on which reply is whose.
+    /// Classifies `response`. Returns `None` if it is not a valid reply for `expect`, which means that
+    /// requests and replies on the connection are out of sync.
     pub const fn of(response: &Response<'_>, expect: ReplyFormat) -> Option<Self> {
         Some(match (response, expect) {
             (Response::Error, _) => Self::UnknownCommand,
@@ -177,7 +178,7 @@ impl ReplyKind {
         })
     }
 
-    /// Whether quiet mode hides it: EN of `mg`, HD of `ms` and `md`, HD and VA of `ma`.
+    /// Whether quiet mode suppresses this reply: EN for `mg`, HD for `ms` and `md`, HD and VA for `ma`.
     pub const fn hidden_when_quiet(self, expect: ReplyFormat) -> bool {
         matches!(
             (expect, self),

@@ -1,15 +1,16 @@
-//! What a server says that it is, and which commands it understands by that.
+//! Parses a server's version and derives which commands the server supports.
 
-/// The version that a server answers `version` with: three numbers, as memcached and what speaks like it have.
+/// The three-part version number that memcached and compatible servers return for `version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version(pub u32, pub u32, pub u32);
 
 impl Version {
-    /// The first memcached whose meta commands are today's. From 1.5.19 to 1.6.9 `ms` had its length behind an `S`: such a server
-    /// refuses today's `ms` and then reads the value as commands.
+    /// The first memcached release with the current meta command syntax. From 1.5.19 to 1.6.9, `ms` took its
+    /// length in an `S` flag. Those servers reject the current `ms` and then parse the value as commands.
     const META: Self = Self(1, 6, 10);
 
-    /// Reads the rest of a `VERSION` line. `None` if it is no version of memcached's: what such a server understands is not known.
+    /// Parses the text after `VERSION`. Returns `None` if it is not a memcached version number, in which case
+    /// the server's features are unknown.
     #[must_use]
     pub fn read(text: &[u8]) -> Option<Self> {
         let mut numbers = text.split(|byte| *byte == b'.').map(|part| {
@@ -19,7 +20,7 @@ impl Version {
         Some(Self(numbers.next()??, numbers.next()??, numbers.next()??))
     }
 
-    /// Whether the server reads meta commands as they are spelled today.
+    /// Whether the server supports the current meta command syntax.
     #[must_use]
     pub fn has_meta_commands(self) -> bool {
         self >= Self::META

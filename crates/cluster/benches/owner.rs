@@ -1,6 +1,8 @@
-//! What one placement costs: `cargo bench -p cluster`. Informs and gates nothing; `docs/reference/hashing.md` quotes it.
+//! Measures the cost of finding a key's owner: `cargo bench -p cluster`. No check depends on the results.
+//! `docs/reference/hashing.md` quotes them.
 //!
-//! CPU time of this thread, not wall time, the best of many short rounds: neighbours on the machine matter little.
+//! It reports the thread's CPU time in the best of many short rounds, so other load on the machine has little
+//! effect.
 #![expect(clippy::unwrap_used, reason = "a benchmark may panic")]
 
 use std::hint::black_box;
@@ -9,7 +11,7 @@ use cluster::{Placement, Server, Topology, Weight};
 use rustix::time::{ClockId, clock_gettime};
 
 const ROUNDS: u32 = 30;
-/// More keys than a branch predictor remembers.
+/// Enough keys that the branch predictor cannot memorize them.
 const KEYS: u32 = 1 << 16;
 
 /// Keys of 33 bytes.
@@ -52,7 +54,7 @@ fn measure(keys: &[String], label: &str, servers: u32, placement: &Placement) {
 }
 
 fn main() {
-    // Cargo passes `--bench`; a word of one's own picks the schemes whose label contains it.
+    // Skip the `--bench` that Cargo passes. Any other argument selects the schemes whose label contains it.
     let only = std::env::args()
         .skip(1)
         .find(|argument| !argument.starts_with('-'))

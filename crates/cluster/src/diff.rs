@@ -1,46 +1,47 @@
-//! What moves when one placement replaces another: by key, by request weight, and per server.
+//! Counts the keys that move when one placement replaces another: in total, weighted by requests, and per
+//! server.
 //!
-//! Owners are compared by server **name**: a server that keeps its name keeps its keys, whatever its position.
+//! Owners are compared by server **name**, not by position in the list.
 
 use std::collections::HashMap;
 
 use crate::hash::placement::Placement;
 
-/// What a change of placement moved, out of the keys it was asked about.
+/// How many keys of a sample a placement change moves.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Moved {
-    /// Keys looked at.
+    /// The number of keys compared.
     pub total: u64,
-    /// Keys whose owner has another name.
+    /// The number of keys that moved to a server with a different name.
     pub moved: u64,
-    /// The weights of the keys looked at, summed (requests per key, bytes per key).
+    /// The total weight of the compared keys. A weight is, for example, a key's requests or bytes.
     pub total_weight: u64,
     /// The weights of the keys that moved, summed.
     pub moved_weight: u64,
-    /// One row per server of either side: the old list in its order, then those that are new.
+    /// One row per server: the old servers in list order, then the added servers.
     pub servers: Vec<ServerChange>,
 }
 
-/// What one server gave and got.
+/// The keys that one server gained and lost in a placement change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServerChange {
-    /// The server.
+    /// The server's name.
     pub name: String,
-    /// Keys it owned before.
+    /// The number of keys that the server owned before the change.
     pub before: u64,
-    /// Keys it owns after.
+    /// The number of keys that the server owns after the change.
     pub after: u64,
-    /// Keys that came to it.
+    /// The number of keys that moved to the server.
     pub gained: u64,
-    /// Keys that left it.
+    /// The number of keys that moved away from the server.
     pub lost: u64,
-    /// The weight of the keys it owned before.
+    /// The total weight of the server's keys before the change.
     pub before_weight: u64,
-    /// The weight of the keys it owns after.
+    /// The total weight of the server's keys after the change.
     pub after_weight: u64,
-    /// The weight of the keys that came.
+    /// The total weight of the keys that moved to the server.
     pub gained_weight: u64,
-    /// The weight of the keys that left.
+    /// The total weight of the keys that moved away from the server.
     pub lost_weight: u64,
 }
 
@@ -50,13 +51,15 @@ impl Moved {
         share(self.moved, self.total)
     }
 
-    /// The share of requests (of weight) to keys whose owner changed, from 0 to 1; 0 if there was no weight.
+    /// The share of the total weight (usually requests) on keys whose owner changed, from 0 to 1. It is 0 if
+    /// the total weight is 0.
     pub fn request_fraction(&self) -> f64 {
         share(self.moved_weight, self.total_weight)
     }
 }
 
-/// Compares the owners of `keys`, each given with its weight (1, or how often it is asked for), before and after.
+/// Compares the owner of each key under the old and the new placement. Each key has a weight, such as 1 or
+/// its request count.
 pub fn moved<K: AsRef<[u8]>>(
     old: &Placement,
     new: &Placement,
@@ -69,7 +72,8 @@ pub fn moved<K: AsRef<[u8]>>(
     moved_by((&names(old), &names(new)), owners, keys)
 }
 
-/// The same for placements of any kind: the names of the servers before and after, and which of them owns a key.
+/// Like `moved`, for any kind of placement. Takes the old and new server names, and functions that return the
+/// index of a key's owner.
 pub fn moved_by<K: AsRef<[u8]>>(
     (old_names, new_names): (&[&str], &[&str]),
     (old_owner, new_owner): (impl Fn(&[u8]) -> usize, impl Fn(&[u8]) -> usize),

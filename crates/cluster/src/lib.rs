@@ -1,6 +1,6 @@
-//! Who is in the cluster, and which server owns a key. No socket, clock or log.
+//! Server lists and key placement. This crate does no I/O, reads no clock and does not log.
 //!
-//! The router routes by this crate and the load test predicts by it. With one implementation they cannot disagree.
+//! The router uses it to route, and the load test uses it to predict routing, so the two always agree.
 //!
 //! ```
 //! use cluster::{HashKind, Placement, Server, Topology};
@@ -17,8 +17,8 @@
 //! # Ok::<(), cluster::PlacementError>(())
 //! ```
 //!
-//! Everything here is a plain function over plain data. Hashes are written down and frozen by golden vectors: two
-//! processes, on two machines, built years apart, must name the same owner. No hash seeded per process comes near.
+//! All hashes are specified and pinned by test vectors, because every release on every machine must pick the
+//! same owner for a key. No hash uses a per-process seed.
 
 mod server;
 

@@ -1,4 +1,4 @@
-//! A server as a placement sees it: a name and a weight.
+//! The properties of a server that affect key placement: its name and weight.
 
 use std::fmt;
 
@@ -8,22 +8,23 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
 #[error("weight {given} is not a number from 0 to 1000000")]
 pub struct WeightError {
-    /// What was written.
+    /// The invalid weight.
     pub given: f64,
 }
 
-/// How much of the keyspace a server takes, relative to the others; 1 by default, 0 for a server that owns nothing.
+/// A server's relative share of the keys. The default is 1. A server with weight 0 owns no keys.
 ///
-/// Whole for the schemes that count points (ketama, twemproxy), a probability for `WeightedCh3`, any positive number
-/// for rendezvous.
+/// The weight must be an integer for schemes that count points (ketama, twemproxy) and a probability for
+/// `WeightedCh3`. Rendezvous accepts any positive number.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(try_from = "f64", into = "f64")]
 pub struct Weight(f64);
 
 impl Weight {
-    /// The weight of a server that was given none.
+    /// The default weight.
     pub const ONE: Self = Self(1.0);
-    /// Large enough for memory sizes in MiB, small enough that sums of points stay in 32 bits per server.
+    /// The maximum weight. It is large enough for memory sizes in MiB, and small enough that a server's point
+    /// count fits in 32 bits.
     pub const MAX: Self = Self(1_000_000.0);
 
     /// A weight from 0 to [`Weight::MAX`].
@@ -36,12 +37,12 @@ impl Weight {
         }
     }
 
-    /// As a number.
+    /// The weight as a float.
     pub const fn get(self) -> f64 {
         self.0
     }
 
-    /// As a whole number, if it is one.
+    /// The weight as an integer, or `None` if it has a fractional part.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -86,13 +87,15 @@ impl fmt::Display for Weight {
     }
 }
 
-/// A server as a placement sees it. Its name is its identity: keys follow the name, not the address or the position.
+/// A server for key placement. It is identified by its name: keys follow the name, not the address or the
+/// position.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Server {
-    /// Unique in its topology. A server written as plain `HOST:PORT` has that as its name.
+    /// The server's name, unique in its topology. For a server configured as plain `HOST:PORT`, that text is
+    /// the name.
     pub name: String,
-    /// Its share relative to the others.
+    /// The server's share of the keys, relative to the other servers.
     #[serde(default)]
     pub weight: Weight,
 }

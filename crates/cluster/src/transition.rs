@@ -1,8 +1,8 @@
-//! A change of a pool's servers, in phases between which every key has one owner that is read and one that is written:
-//! what is written down of it, and what comes next. Knows no socket, clock or router.
+//! The state machine and the shared record for changing a pool's servers. In each phase, every key has one
+//! owner for reads and one for writes. This module does no I/O and reads no clock.
 //!
-//! A key *moves* if its owner before the change, **O**, is not its owner after it, **N**. Keys that do not move notice
-//! nothing of all this.
+//! A key *moves* if its old owner, **O**, differs from its new owner, **N**. Keys that do not move are
+//! unaffected.
 //!
 //! ```text
 //!                not confirmed in time
@@ -13,9 +13,12 @@
 //!           │                            └────────┼────────┘ cold: nothing is copied
 //!           └─────────────── fence ◀──────────────┘ given up
 //! ```
-//! A phase begins when all that route by the record have confirmed the one before it: what they begin goes by it, and what
-//! they began earlier has ended. So nobody is ever more than one phase away from anybody else. Only a cold change leaves `fence`
-//! as soon as all go by it: requests that began earlier can only have left something at O, which nobody reads any more.
+//! A phase begins when all routers have confirmed the previous one. A router confirms a phase when its new
+//! requests follow that phase and its earlier requests have finished. So any two routers are at most one
+//! phase apart.
+//!
+//! A cold change is the exception: it leaves `fence` as soon as all routers apply that phase to new requests.
+//! Earlier requests can only have written to O, which is no longer read.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,32 +28,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::server::Weight;
 
-/// What this code writes.
+/// The format version of the resize records that this release writes.
 pub const FORMAT: u32 = 1;
-/// What it writes of a pool whose servers change while another pool's do. Earlier releases know one such pool at a time: they do
-/// not read this, and wait until it is over.
+/// The record format for a pool that is resized at the same time as another pool. Earlier releases support
+/// only one resize at a time. They cannot read this format and wait until the resize is over.
 pub const FORMAT_OF_SEVERAL: u32 = 2;
-/// How long a claim on a key that is being copied holds: who took it may be gone.
+/// How long a claim on a key that is being copied lasts. Claims expire because the router that holds one may
+/// have died.
 pub const LEASE: Duration = Duration::from_secs(5);
-/// A change that is not confirmed in time is withdrawn, as what is set under moving keys is not kept meanwhile.
+/// The time limit for confirming the `fence` phase. After it the change is rolled back, because writes to
+/// moving keys are not stored during `fence`.
 pub const FENCE_MAX: Duration = Duration::from_secs(2);
 
-/// How far a change has come, and what becomes of a key that moves.
+/// The phase of a resize, which determines how moving keys are read and written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
     /// Every key has one owner.
     Steady,
-    /// O is read. Writes delete at both.
+    /// Reads go to the old owner. Writes delete the key at both owners.
     Fence,
-    /// N is read, and what it lacks is copied from O. Writes delete at O, then go to N.
+    /// Reads go to the new owner, and missing items are copied from the old owner. Writes delete the key at
+    /// the old owner, then go to the new one.
     Pull,
-    /// N is read. Writes delete at O, then go to N.
+    /// Reads go to the new owner. Writes delete the key at the old owner, then go to the new one.
     Settle,
 }
 
 impl Phase {
-    /// As it is written.
+    /// The name of the phase in the serialized record.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Steady => "steady",
@@ -61,31 +67,32 @@ impl Phase {
     }
 }
 
-/// A server as all routers have to know it.
+/// A server entry in the resize record that all routers share.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Server {
-    /// What placement goes by.
+    /// The name that is hashed to place keys.
     pub name: String,
-    /// As it is written in a configuration: `HOST:PORT`, perhaps with `:ascii:tls`, or `unix:PATH`.
+    /// The address in configuration syntax: `HOST:PORT`, optionally with `:ascii:tls`, or `unix:PATH`.
     pub address: String,
     /// See [`Weight`].
     pub weight: Weight,
 }
 
-/// So many servers the former lists of a pool name together: records have to stay small.
+/// The limit on the total number of servers in a pool's former server lists. It keeps the record small.
 const FORMER_SERVERS_MAX: usize = 2000;
 
-/// By which lists the unclean servers of a pool may have got keys since they were last clean.
+/// The earlier server lists under which a pool's unclean servers may have received keys since they were last
+/// cleaned.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Former {
-    /// Lists that were in force; the newest is the last.
+    /// Earlier server lists, oldest first.
     pub lists: Vec<Vec<Server>>,
-    /// Addresses of unclean servers that may have got any key.
+    /// Addresses of unclean servers whose history is unknown, so they may hold any key.
     pub unknown: BTreeSet<String>,
 }
 
 impl Former {
-    /// Forgets lists that no longer matter when these servers are `unclean`, and the oldest ones if there are too many.
+    /// Drops the lists that no `unclean` server needs, then the oldest lists until the size limit is met.
     fn prune(&mut self, unclean: &BTreeSet<String>) {
         self.unknown.retain(|address| unclean.contains(address));
         let is_of_use = |unknown: &BTreeSet<String>, list: &[Server]| {
@@ -101,40 +108,41 @@ impl Former {
     }
 }
 
-/// The servers of a pool, and the change of them that is under way.
+/// A pool's server list and the state of the resize in progress, if any.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ResizeRecord {
     /// [`FORMAT`] or [`FORMAT_OF_SEVERAL`].
     pub format: u32,
-    /// Grows with every phase.
+    /// A counter that increases with every phase change.
     pub epoch: u64,
-    /// How far it is.
+    /// The current phase of the resize.
     pub phase: Phase,
-    /// The change is being taken back: it goes on to what was.
+    /// The resize is being rolled back to the old server list.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub given_up: bool,
-    /// Keys that move are misses: there is no [`Phase::Pull`].
+    /// Items are not copied, so moved keys become misses. [`Phase::Pull`] is skipped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cold: bool,
-    /// How keys are placed: a fingerprint, to be compared.
+    /// A fingerprint of the hash settings, used to check that routers place keys the same way.
     pub hash: String,
     /// The servers before the change; none in [`Phase::Steady`].
     pub old: Vec<Server>,
-    /// The servers in force, or those that the change leads to.
+    /// The current servers or, during a resize, the target servers.
     pub new: Vec<Server>,
     /// Addresses of servers that may have values of keys which they do not own.
     pub unclean: BTreeSet<String>,
-    /// Those of them that nobody has looked at since the pool was first heard of: what they have may be somebody else's.
+    /// The unclean servers that have not been checked since the pool was first seen. They may hold another
+    /// application's data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unproven: BTreeSet<String>,
-    /// What unclean servers may have got. Releases that do not know of it leave it out when they write the record: then that is
-    /// not known of any server.
+    /// The history of which keys the unclean servers may hold. Older releases drop this field when they write
+    /// the record. The history is then unknown for all servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Former>,
-    /// Who wanted it so.
+    /// What requested the change, such as `POST /topology`.
     pub cause: String,
-    /// A fingerprint of what was discovered when these servers were wanted, where servers are discovered: they count until
-    /// something else is.
+    /// With service discovery, a fingerprint of the discovery result at the time this server list was
+    /// requested. The list stays in effect until discovery returns a different result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
 }
@@ -143,26 +151,26 @@ pub struct ResizeRecord {
 #[doc(hidden)]
 pub type Ring = ResizeRecord;
 
-/// What is known of a phase when somebody asks whether it is over.
+/// The inputs for deciding whether a resize phase is finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// What all begin goes by it.
+    /// All routers apply the phase to new requests.
     pub heard: bool,
-    /// All go by it, and what they began before it has ended, leases included.
+    /// All routers apply the phase, and their earlier requests and leases have ended.
     pub confirmed: bool,
-    /// Whatever is worth a copy has one, or has had its time.
+    /// All items worth copying have been copied, or the time for copying is up.
     pub copied: bool,
-    /// How long ago it began.
+    /// The time since the phase began.
     pub lasted: Duration,
 }
 
-/// So many servers that go at once are no accident, however small their pool is.
+/// Removing up to this many servers at once needs no confirmation, however small the pool is.
 const GONE_MAX: usize = 1;
-/// And so many percent of its pool.
+/// Removing up to this percentage of a pool at once needs no confirmation.
 const GONE_PERCENT_MAX: usize = 30;
 
-/// Servers that a change takes out, so many that it looks like an accident: half of a list was lost, or the wrong one was
-/// given. Somebody has to say that it is meant.
+/// A change that removes so many servers that it looks like a mistake, such as a truncated or wrong list. An
+/// operator must confirm it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AlarmingLoss {
     gone: usize,
@@ -170,7 +178,8 @@ pub struct AlarmingLoss {
 }
 
 impl AlarmingLoss {
-    /// That of a change from servers at the addresses `old` to `new`, if it is one.
+    /// Compares the addresses `old` and `new`. Returns `None` unless the change removes suspiciously many
+    /// servers.
     pub fn between(old: &BTreeSet<String>, new: &BTreeSet<String>) -> Option<Self> {
         let (gone, of) = (old.difference(new).count(), old.len());
         (gone > GONE_MAX && gone * 100 > of * GONE_PERCENT_MAX).then_some(Self { gone, of })
@@ -189,7 +198,7 @@ impl fmt::Display for AlarmingLoss {
 }
 
 impl ResizeRecord {
-    /// A pool that has just been heard of: nobody knows what its servers hold.
+    /// The first record of a new pool. All servers start as unclean, because their contents are unknown.
     pub fn first(epoch: u64, hash: String, servers: Vec<Server>, cause: String) -> Self {
         Self {
             format: FORMAT,
@@ -208,7 +217,7 @@ impl ResizeRecord {
         }
     }
 
-    /// The beginning of a change to `servers`.
+    /// The record that starts a resize to `servers`.
     #[must_use]
     pub fn fence(&self, hash: String, servers: Vec<Server>, cause: String) -> Self {
         Self {
@@ -223,7 +232,7 @@ impl ResizeRecord {
         }
     }
 
-    /// What follows, if anything does yet.
+    /// The record for the next phase, or `None` if the current phase is not finished.
     #[must_use]
     pub fn next(&self, progress: &Progress) -> Option<Self> {
         let &Progress {
@@ -241,12 +250,13 @@ impl ResizeRecord {
         }
     }
 
-    /// The phase behind this one.
+    /// Advances the record to the next phase unconditionally.
     #[must_use]
     pub fn advanced(&self) -> Self {
         match self.phase {
             Phase::Fence if self.given_up => self.steady(self.old.clone(), &self.new),
-            // Epochs are counted as if there had been a `pull`, for them to say how many changes somebody may have missed.
+            // Count an epoch for the skipped `pull` phase too, so that the epoch difference shows how many
+            // changes a router may have missed.
             Phase::Fence if self.cold => self.at(Phase::Pull).at(Phase::Settle),
             Phase::Fence => self.at(Phase::Pull),
             Phase::Pull => self.at(Phase::Settle),
@@ -255,7 +265,7 @@ impl ResizeRecord {
         }
     }
 
-    /// The same, with nothing known of what its servers hold.
+    /// A copy of the record in which every server is unclean and may hold any key.
     #[must_use]
     pub fn distrusted(&self) -> Self {
         let mut distrusted = self.at(self.phase);
@@ -265,14 +275,14 @@ impl ResizeRecord {
         distrusted
     }
 
-    /// Whether [`Self::distrusted`] would say nothing new.
+    /// Whether all servers are already marked as [`Self::distrusted`] would mark them.
     pub fn is_distrusted(&self) -> bool {
         let mut all = addresses(&self.old);
         all.extend(addresses(&self.new));
         all.is_subset(&self.unclean) && all.is_subset(&self.known_former().unknown)
     }
 
-    /// The same when the server at `address` has nothing but values of keys that it owns.
+    /// A copy of the record that marks the server at `address` as clean: it holds only keys that it owns.
     #[must_use]
     pub fn cleaned(&self, address: &str) -> Self {
         let mut cleaned = self.clone();
@@ -284,7 +294,8 @@ impl ResizeRecord {
         cleaned
     }
 
-    /// The lists by which the server at `address` may have got keys that it does not own; `None` if it may have any.
+    /// The earlier server lists under which the server at `address` may have received keys that it no longer
+    /// owns. `None` if it may hold any key.
     pub fn placed_by(&self, address: &str) -> Option<Vec<&[Server]>> {
         let former = self.former.as_ref()?;
         let has_it = |list: &&[Server]| list.iter().any(|server| server.address == address);
@@ -301,11 +312,12 @@ impl ResizeRecord {
         self.former.clone().unwrap_or_else(unknown)
     }
 
-    /// The way back; none from `settle`, when O has missed too much: what helps then is another change.
+    /// The record that rolls the resize back. Returns `None` from `settle` onwards, because the old owners
+    /// have missed too many writes. Only a new resize can undo the change then.
     #[must_use]
     pub fn taken_back(&self) -> Option<Self> {
         match self.phase {
-            // Nobody has stored anything at a new owner.
+            // No router has stored anything on a new owner yet.
             Phase::Fence if !self.given_up => Some(self.steady(self.old.clone(), &[])),
             Phase::Pull => Some(Self {
                 given_up: true,
@@ -342,7 +354,7 @@ impl ResizeRecord {
     }
 }
 
-/// Where the servers are.
+/// The set of the servers' addresses.
 pub fn addresses(servers: &[Server]) -> BTreeSet<String> {
     servers.iter().map(|server| server.address.clone()).collect()
 }
@@ -392,7 +404,8 @@ mod tests {
         lasted: Duration::ZERO,
     };
 
-    /// The phases from `record` on, each as soon as it may begin.
+    /// Runs the resize from `record` to its end. Returns a description of each phase, then the unclean
+    /// servers.
     fn way(mut record: ResizeRecord) -> Vec<String> {
         let mut way = vec![describe(&record)];
         while let Some(next) = record.next(&DONE) {
@@ -419,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_is_given_up_goes_back_the_way_it_came() {
+    fn a_cancelled_change_rolls_back_to_the_old_servers() {
         let withdrawn = fence().taken_back().expect("from fence");
         assert_eq!(way(withdrawn), ["steady >ab", "{}"]);
         let pull = fence().advanced();
@@ -430,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_change_copies_nothing_and_waits_only_until_all_have_heard_of_it() {
+    fn a_cold_change_copies_nothing_and_waits_only_until_all_routers_apply_it() {
         let cold = ResizeRecord {
             cold: true,
             ..fence()
@@ -460,7 +473,7 @@ mod tests {
         );
     }
 
-    /// As it was given to `server` by which lists; `any` if that is not known.
+    /// Describes the earlier lists under which `server` received keys, or returns `any` if they are unknown.
     fn placed(record: &ResizeRecord, server: &str) -> String {
         let Some(lists) = record.placed_by(&format!("{server}:1")) else {
             return "any".to_owned();
@@ -469,7 +482,7 @@ mod tests {
         lists.into_iter().map(names).collect::<Vec<String>>().join(" ")
     }
 
-    /// The record once `of` has changed to these servers.
+    /// The record after a complete resize from `of` to the servers `to`.
     fn changed(of: &ResizeRecord, to: &str) -> ResizeRecord {
         let mut record = of.fence("h".to_owned(), servers(to), "test".to_owned());
         while let Some(next) = record.next(&DONE) {
@@ -479,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_by_which_lists_servers_got_what_they_are_to_forget() {
+    fn the_record_tracks_the_former_lists_of_unclean_servers() {
         let first = ResizeRecord::first(1, "h".to_owned(), servers("a b"), "flags".to_owned());
         assert_eq!(placed(&first, "a"), "any", "nobody has looked at it yet");
         let clean = first.cleaned("a:1").cleaned("b:1");
@@ -500,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_names_only_so_many_former_servers() {
+    fn the_number_of_former_servers_in_a_record_is_limited() {
         let many = |first: usize| {
             let names: Vec<String> = (first..first + 300).map(|number| format!("n{number}")).collect();
             names.join(" ")
@@ -517,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_out_much_of_a_pool_is_asked_whether_that_is_meant() {
+    fn removing_much_of_a_pool_needs_confirmation() {
         for (old, new, gone) in [
             ("a b", "a", None),
             ("a b", "c d", Some(2)),
@@ -531,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_phase_waits_for_all_and_pull_for_the_copies() {
+    fn a_phase_waits_for_confirmation_and_pull_also_waits_for_copying() {
         let unconfirmed = Progress {
             confirmed: false,
             ..DONE
@@ -560,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_as_the_documents_say() {
+    fn the_record_serializes_to_the_documented_json() {
         let json = serde_json::to_string(&fence()).unwrap();
         assert_eq!(
             json,

@@ -1,4 +1,5 @@
-//! Che's approximation and the cold curve, against an LRU that really runs and against tables; and its like for S3-FIFO.
+//! Checks the LRU and S3-FIFO hit rate predictions and the warm-up curve against simulated caches and
+//! reference tables.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -18,7 +19,7 @@ fn near(what: &str, value: f64, expected: f64, tolerance: f64) {
     );
 }
 
-/// An exact LRU of keys below `keys`: a circular list in two arrays, the number `keys` its head.
+/// An exact LRU for keys below `keys`. It is a circular list in two arrays, with its head at index `keys`.
 struct Lru {
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -57,14 +58,14 @@ impl Lru {
         self.held -= 1;
     }
 
-    /// Forgets the least recently used key and names it.
+    /// Evicts the least recently used key and returns it.
     fn evict(&mut self) -> usize {
         let last = self.previous[self.next.len() - 1];
         self.unlink(last);
         last
     }
 
-    /// Whether it was a hit; a miss is filled.
+    /// Looks up a key and inserts it on a miss. Returns whether it was a hit.
     fn get(&mut self, key: usize) -> bool {
         let head = self.next.len() - 1;
         let hit = self.next[key] != Self::OUT;
@@ -116,7 +117,8 @@ fn hit_rate(requests: u32, mut get: impl FnMut() -> bool) -> f64 {
     f64::from((0..requests).map(|_| u32::from(get())).sum::<u32>()) / f64::from(requests)
 }
 
-/// (alpha, Che's hit rate with room for 1, 5, 10 and 25 % of the keys, characteristic time at 10 %).
+/// Rows of (Zipf alpha, Che's hit rate at a capacity of 1, 5, 10 and 25 % of the keys, characteristic time at
+/// 10 %).
 const CHE: [(f64, [f64; 4], f64); 5] = [
     (0.6, [0.0536, 0.1615, 0.2521, 0.4463], 11_872.0),
     (0.8, [0.2043, 0.3692, 0.4687, 0.6383], 15_606.0),
@@ -177,8 +179,8 @@ fn sharding_evenly_costs_nothing() {
     }
 }
 
-/// (alpha, room as a share of the keys, warm hit rate, requests to 95 % of it after losing all, a half, a quarter and
-/// an eighth).
+/// Rows of (Zipf alpha, capacity as a share of the keys, warm hit rate, requests to regain 95 % of that rate
+/// after losing all, 1/2, 1/4 and 1/8 of the keys).
 const RECOVERY: [(f64, f64, f64, [f64; 4]); 6] = [
     (0.8, 0.10, 0.469, [13_034.0, 10_816.0, 7_284.0, 2_934.0]),
     (0.8, 0.25, 0.638, [40_866.0, 33_063.0, 21_243.0, 7_811.0]),
@@ -214,7 +216,7 @@ fn recovery_takes_the_requests_of_the_table() {
 }
 
 #[test]
-fn half_way_back_comes_soon() {
+fn half_of_the_hit_rate_is_recovered_quickly() {
     for (alpha, part, expected) in [
         (0.8, 0.10, 1716.0),
         (0.8, 0.25, 4335.0),
@@ -252,7 +254,7 @@ fn the_first_requests_after_a_flush_hit_as_the_cold_curve_says() {
             0.001,
         );
 
-        // And a cache that is really flushed, twenty times.
+        // Compare with a simulated LRU, averaged over twenty flushes.
         let mut zipf = Zipf::new(alpha, 3);
         let mut lru = Lru::new(KEYS, KEYS / 10);
         let mut sum = 0.0;
@@ -269,7 +271,7 @@ fn miss_debt_is_the_area_above_the_cold_curve() {
     let popularity = Popularity::zipf(KEYS, 0.99);
     for part in [0.1, 0.25] {
         let time = popularity.characteristic_time(part * f64::from(KEYS));
-        // What a warm cache would have hit until the characteristic time, less what the cold one did.
+        // The hits of a warm cache during the characteristic time, minus the hits of a cold cache.
         let lost = time * (popularity.hit_rate_lru(time) - popularity.hit_rate_cold_mean(time, time));
         near(&format!("{part}"), popularity.miss_debt(1.0, time), lost, 1.0);
         near(
@@ -295,7 +297,7 @@ fn the_most_popular_keys_are_the_ceiling() {
     }
 }
 
-/// Keys of three popularities and a TTL of 2,000 requests, run: a fill lives that long however often it is hit.
+/// Simulates keys with three levels of popularity and a TTL of 2,000 requests. Hits do not extend the TTL.
 #[test]
 fn a_ttl_limits_the_hit_rate_as_the_formula_says() {
     const TTL: u32 = 2_000;
@@ -331,7 +333,7 @@ fn bytes_count_when_capacity_is_in_bytes() {
         0.01,
     );
 
-    // A hot and heavy half, a cold and light half, and an LRU bounded in bytes.
+    // Half of the keys are hot and large, and half are cold and small. The LRU has a capacity in bytes.
     let size = |key: usize| if key < 1000 { 900 } else { 100 };
     let popularity = Popularity::from_keys((0..2000).map(|key| (if key < 1000 { 20 } else { 5 }, size(key))));
     let mut lru = Lru::new(2000, 2000);
@@ -352,15 +354,15 @@ fn bytes_count_when_capacity_is_in_bytes() {
     near("heavy and light", rate, popularity.hit_rate_lru(time), 0.005);
 }
 
-/// An S3-FIFO that runs, with ghosts for as many items as are held.
+/// A simulated S3-FIFO with as many ghost entries as items.
 #[derive(Default)]
 struct S3Fifo {
     capacity: usize,
-    /// Reads counted of each key held.
+    /// The read counter of each cached key.
     reads: HashMap<usize, u8>,
     small: VecDeque<usize>,
     main: VecDeque<usize>,
-    /// Number of the eviction from the small queue.
+    /// For each ghost key, the sequence number of its eviction from the small queue.
     ghosts: HashMap<usize, usize>,
     evicted: usize,
 }
@@ -417,7 +419,7 @@ fn an_s3_fifo_hits_as_often_as_its_theory_says() {
             capacity: items as usize,
             ..S3Fifo::default()
         };
-        // The rarest keys that are kept come by once in a hundred thousand requests.
+        // Warm up for a long time, because the rarest cached keys are read only once in 100,000 requests.
         hit_rate(1_500_000, || cache.get(zipf.draw()));
         let found = hit_rate(500_000, || cache.get(zipf.draw()));
         let theory = Popularity::zipf(KEYS, alpha).hit_rate_s3_fifo(f64::from(items));
@@ -425,7 +427,7 @@ fn an_s3_fifo_hits_as_often_as_its_theory_says() {
     }
 }
 
-/// (alpha, S3-FIFO's hit rate with room for 1, 5, 10 and 25 % of the keys).
+/// Rows of (Zipf alpha, S3-FIFO's hit rate at a capacity of 1, 5, 10 and 25 % of the keys).
 const S3_FIFO: [(f64, [f64; 4]); 5] = [
     (0.6, [0.1314, 0.2549, 0.3406, 0.5082]),
     (0.8, [0.3158, 0.4696, 0.5537, 0.6901]),
@@ -441,7 +443,7 @@ fn keys_asked_for_once_miss_and_hardly_cost_the_others() {
     let without = Popularity::from_classes(weights.clone()).hit_rate_s3_fifo(2_000.0);
     let expected = Popularity::zipf(20_000, 0.9).hit_rate_s3_fifo(2_000.0);
     near("classes of one key", without, expected, 1e-9);
-    // A fifth of the requests, each for a key of its own: they pass through the small queue and are gone.
+    // A fifth of the requests are for keys that are read only once. These never get past the small queue.
     let lone = (total * 1e-12, 0.25 * 1e12);
     let beside = Popularity::from_classes(weights.chain([lone]));
     near("a fifth", beside.hit_rate_s3_fifo(2_000.0), 0.8 * without, 0.01);

@@ -1,5 +1,5 @@
-//! Promises about what moves: measured on 200,000 keys and held to the formulas, and the consistency property to the
-//! key.
+//! Tests how many keys move in a resize. Measurements on 200,000 keys must match the formulas, and consistent
+//! hashes must move no other keys than necessary.
 #![expect(
     clippy::unwrap_used,
     reason = "a test may panic; clippy knows test functions but not their helpers"
@@ -18,7 +18,7 @@ fn topology(hash: &str, names: impl IntoIterator<Item = String>) -> Topology {
     Topology::new(hash.parse().unwrap(), names.into_iter().map(Server::new))
 }
 
-/// Server names as people have them; another `set`, other names. They sort as they are listed.
+/// Realistic server names, in sorted order. Each `set` gives different names.
 fn names(set: u32, count: u32) -> Vec<String> {
     (0..count)
         .map(|index| match set % 4 {
@@ -53,7 +53,8 @@ fn near(what: &str, measured: f64, expected: f64, tolerance: f64) {
     );
 }
 
-/// Add one, remove the last, remove the middle: what, old, new, for `n` servers.
+/// Three changes to a pool of `n` servers, as (label, old, new): add a server, remove the last, and remove
+/// the middle one.
 fn changes(hash: &str, set: u32, n: u32) -> [(&'static str, Topology, Topology); 3] {
     let all = topology(hash, names(set, n + 1));
     let before = without(&all, n);
@@ -99,7 +100,8 @@ fn the_prediction_is_the_table_for_one_server_more_or_less() {
     }
 }
 
-/// Every scheme that is even by design, at every size of the table, within 0.004.
+/// For every scheme that is even by design and each pool size, the moved share is within 0.004 of the
+/// formula.
 #[test]
 fn even_schemes_move_what_the_formula_says() {
     let keys = keys(KEYS);
@@ -113,7 +115,8 @@ fn even_schemes_move_what_the_formula_says() {
             "mcrouter-rendezvous",
             "modulo-twemproxy",
         ] {
-            // Names matter to rendezvous alone; the others see positions. All name sets where they cost least and most.
+            // Of these schemes only rendezvous depends on names, so only it runs with all name sets, for a
+            // small and a large pool.
             let sets = if hash == "rendezvous" && (n == 4 || n == 16) {
                 NAME_SETS
             } else {
@@ -130,7 +133,8 @@ fn even_schemes_move_what_the_formula_says() {
     }
 }
 
-/// Rings stray from the formula by how uneven they are: within four times the coefficient of variation of a share.
+/// Rings are uneven, so they may deviate from the formula by four times the coefficient of variation of a
+/// share.
 #[test]
 fn rings_move_what_the_formula_says_within_their_unevenness() {
     let keys = keys(5_000);
@@ -142,7 +146,8 @@ fn rings_move_what_the_formula_says_within_their_unevenness() {
         ("swift", 50),
     ];
     for n in [3, 4, 5, 8, 10, 16] {
-        // The houses differ in their key hash, so one of them will do at every size.
+        // The variants differ mainly in their key hash, so test all of them at one size and only the first at
+        // the others.
         for &(hash, points) in if n == 8 { &rings[..] } else { &rings[..1] } {
             let cv = ring_share_cv(n, points);
             let mut means = [0.0; 3];
@@ -233,7 +238,7 @@ fn weights_are_shares() {
     }
 }
 
-/// Any change of several servers and weights at once, not only one server more or less.
+/// Covers changes of several servers and weights at once.
 #[test]
 fn the_prediction_holds_for_any_change() {
     let keys = keys(KEYS);
@@ -288,7 +293,7 @@ fn some_keys() -> impl Strategy<Value = Vec<Vec<u8>>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Read the other way: a server that joins takes keys, and nobody else gets any.
+    /// By symmetry, this also shows that adding a server moves keys only to that server.
     #[test]
     fn a_server_that_leaves_moves_its_own_keys_and_no_others(
         hash in by_name(), names in server_names(), keys in some_keys(), place in any::<prop::sample::Index>(),
@@ -319,7 +324,7 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_the_list_is_nothing_to_schemes_by_name(
+    fn list_order_does_not_affect_schemes_that_hash_names(
         hash in by_name(), names in server_names(), keys in some_keys(),
     ) {
         let listed = Topology::new(hash, names.iter().map(Server::new));
@@ -358,7 +363,7 @@ proptest! {
     }
 
     #[test]
-    fn what_stands_behind_a_hash_stop_never_moves_a_key(
+    fn the_text_after_a_hash_stop_does_not_affect_placement(
         names in server_names(), front in "[a-z:]{1,20}", back in "[a-z:|#]{0,20}",
     ) {
         for name in HashKind::names() {
@@ -369,7 +374,7 @@ proptest! {
     }
 
     #[test]
-    fn a_prediction_is_a_share(before in server_names(), after in server_names(), common in server_names()) {
+    fn a_prediction_is_symmetric_and_between_0_and_1(before in server_names(), after in server_names(), common in server_names()) {
         for name in HashKind::names() {
             let of = |own: &[String], tag: &str| {
                 topology(name, own.iter().map(|one| format!("{tag}{one}")).chain(common.iter().cloned()))

@@ -1,6 +1,7 @@
-//! Nothing seeded per process may come near a placement.
+//! Checks that key placement uses no hash that is seeded per process.
 
-/// `ahash` and std's default hasher draw their keys anew in each process; maps may use them, placements may not.
+/// `ahash` and std's default hasher get a random seed in each process. That is fine for maps, but not for key
+/// placement.
 #[test]
 fn no_hasher_of_this_crate_is_seeded_per_process() {
     let manifest = include_str!("../Cargo.toml");

@@ -9,42 +9,44 @@
 //!           └─ comes back soon ──▶ Main
 //! ```
 
-/// The queue that an item is in. Both queues are first in, first out.
+/// The S3-FIFO eviction queue that an item is in. Both queues are first in, first out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Queue {
-    /// New items. Most are never read again, and are evicted from here.
+    /// The queue for new items. Most are never read, and are evicted from here.
     Small,
-    /// Items that were read while in `Small`, or stored again soon after their eviction.
+    /// The queue for items that were read while in `Small`, or stored again soon after their eviction.
     Main,
 }
 
-/// Share of the memory for `Small`, in percent. Above it, items are evicted from `Small` first.
+/// The percentage of memory for the small queue of new items. While that queue uses more, items are evicted
+/// from it first.
 pub const SMALL_PERCENT: u32 = 10;
-/// The highest number of reads that is counted for an item.
+/// The value at which an item's read count saturates.
 pub const READS_MAX: u8 = 3;
 
-/// What happens to the oldest item of a queue.
+/// The eviction policy's decision for the oldest item of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It moves to the end of `queue` with a new number of reads.
+    /// The item is kept, and moves to the end of `queue` with a new read count.
     Keep {
-        /// The queue that it moves to.
+        /// The eviction queue that the item moves to.
         queue: Queue,
-        /// Its new number of reads.
+        /// The item's new read count.
         reads: u8,
     },
-    /// It is evicted.
+    /// The item is evicted from the cache.
     Evict,
 }
 
-/// The queue for a new item.
+/// Returns the eviction queue for a new item: `Main` if its key was evicted recently, and otherwise `Small`.
 #[inline]
 #[must_use]
 pub const fn queue_for(evicted_lately: bool) -> Queue {
     if evicted_lately { Queue::Main } else { Queue::Small }
 }
 
-/// The queue that items are evicted from, when `Small` uses `small` of `all` memory (in any unit).
+/// Returns the queue to evict from next, given the memory that the small queue uses and the total (in any one
+/// unit).
 #[inline]
 #[must_use]
 pub const fn victim(small: u32, all: u32) -> Queue {
@@ -55,7 +57,7 @@ pub const fn victim(small: u32, all: u32) -> Queue {
     }
 }
 
-/// Decides about the oldest item of `queue`. `reads` counts its reads in that queue.
+/// Decides whether the oldest item of `queue` is kept or evicted. `reads` is its read count in that queue.
 #[inline]
 #[must_use]
 pub const fn verdict(queue: Queue, reads: u8) -> Verdict {
@@ -79,11 +81,11 @@ pub const fn is_remembered(queue: Queue) -> bool {
     matches!(queue, Queue::Small)
 }
 
-/// One in so many items that nobody read goes to a full flash tier. In simulations this halves the bytes written, and the hit
-/// rate stays the same.
+/// A full flash tier admits one in this many unread items. In simulations this halves the bytes written at
+/// the same hit rate.
 const UNREAD_SHARE: u64 = 4;
 
-/// Whether an item that leaves memory goes to flash. `draw` is a random number.
+/// Whether an item that is evicted from memory should be written to flash. `draw` is a random number.
 #[inline]
 #[must_use]
 pub const fn is_worth_flash(was_read: bool, flash_is_full: bool, draw: u64) -> bool {
@@ -99,7 +101,7 @@ mod tests {
         let mut place = (queue_for(false), 2);
         let mut turns = Vec::new();
         while let Verdict::Keep { queue, reads } = verdict(place.0, place.1) {
-            // Read twice more while it waits in `Main` for the first time.
+            // Simulate two more reads during the item's first pass through the main queue.
             let more = if turns.is_empty() { 2 } else { 0 };
             place = (queue, reads + more);
             turns.push(place);

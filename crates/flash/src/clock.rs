@@ -1,4 +1,4 @@
-//! The only place that asks what time it is.
+//! The only place in this crate that reads the clock.
 
 use std::time::Instant;
 

@@ -1,24 +1,24 @@
-//! The drive, as the log uses it. Tests replace it with one that fails.
+//! The log's interface to the drive. Tests replace it with one that fails.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// A file of fixed size.
+/// The storage behind the flash log: a fixed-size file with reads and writes at an offset.
 pub trait Device: Send + Sync {
-    /// Writes all bytes.
+    /// Writes all of `bytes` to the device at `offset`.
     ///
     /// # Errors
-    /// As the system reports them.
+    /// Any I/O error from the operating system.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Fills the buffer.
+    /// Fills `bytes` with the device's data at `offset`.
     ///
     /// # Errors
-    /// As the system reports them.
+    /// Any I/O error from the operating system.
     fn read(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Fills the buffer from the system's memory. `false` if that means waiting for the drive.
+    /// Fills the buffer from the page cache. Returns `false` if that would block on the drive.
     fn read_cached(&self, bytes: &mut [u8], offset: u64) -> bool;
 }
 
@@ -41,7 +41,7 @@ impl Device for File {
             match preadv2(self, &mut buffers, offset, ReadWriteFlags::NOWAIT) {
                 Ok(read) => return read == wanted,
                 Err(Errno::INTR) => {}
-                // Other file systems do not know the flag: the reader threads then read everything.
+                // If the data is not cached or `RWF_NOWAIT` is unsupported, a reader thread does the read.
                 Err(_not_now) => return false,
             }
         }

@@ -1,33 +1,35 @@
-//! From the hash of a key to the place of its record. An entry takes 8 bytes: 22 bits of the hash, and the place.
+//! The flash index, which maps a key hash to the location of its record. An entry takes 8 bytes: a 22-bit tag
+//! from the hash, and the location.
 //!
-//! Entries lie in many small sorted tables, which grow by an eighth. Two keys with the same table and the same 22 bits
-//! share one entry: the later one wins, and the earlier one is a miss. With 512 items in a table this happens to one
-//! item in 8,000. Since records hold the whole key, it can never lead to a wrong value.
+//! Entries are kept in many small sorted tables, which grow by an eighth at a time. Two keys with the same
+//! table and tag share one entry: the later key wins, and the earlier one becomes a miss. With 512 items per
+//! table this affects one item in 8,000. A collision never returns a wrong value, because records hold the
+//! whole key.
 
 use crate::place::{PLACE_BITS, Place};
 
 const TAG_BITS: u32 = u64::BITS - PLACE_BITS;
 const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
 
-/// Bytes of the drive for each table.
+/// The flash index has one table for every this many bytes of flash.
 const TABLE_SHARE_BYTES: u64 = 512 << 10;
 
-/// How many tables an index for a drive of this size has in each of its `parts`.
+/// Returns the number of index tables per part for a flash file of `size_bytes`.
 pub(crate) fn tables_for(size_bytes: u64, parts: usize) -> usize {
     let tables = size_bytes.div_ceil(TABLE_SHARE_BYTES).div_ceil(parts as u64);
     usize::try_from(tables).unwrap_or(usize::MAX).max(1)
 }
 
-/// What is known of a place when it is replaced or removed.
+/// The previous location of an entry that was replaced or removed.
 pub(crate) type Removed = Option<Place>;
 
-/// One part of the index. The parts have a lock each.
+/// One independently locked part of the flash index.
 #[derive(Debug)]
 pub(crate) struct Part {
     tables: Vec<Vec<u64>>,
-    /// Bytes of all entries, free ones included.
+    /// Bytes allocated for index entries, including spare capacity.
     entry_bytes: usize,
-    /// The next table to be searched for entries of overwritten records, and how far the log was when the round began.
+    /// The next table to sweep for stale entries, and the log's progress when this sweep began.
     sweep: usize,
     sweep_began: u64,
 }
@@ -42,13 +44,14 @@ impl Part {
         }
     }
 
-    /// Bytes of memory in use.
+    /// Returns the bytes of memory that this part of the index uses.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.entry_bytes + self.tables.len() * size_of::<Vec<u64>>()
     }
 
     fn table_of(&self, hash: u64) -> usize {
-        // The high bits choose the part, the low bits are the tag.
+        // Select the table with the hash's middle bits, because the high bits select the part and the low
+        // bits form the tag.
         let middle = u64::from(u32::try_from(hash >> 24 & u64::from(u32::MAX)).unwrap_or(0));
         usize::try_from((middle * self.tables.len() as u64) >> 32).unwrap_or(0)
     }
@@ -57,7 +60,7 @@ impl Part {
         hash & ((1 << TAG_BITS) - 1)
     }
 
-    /// Where the entry of this hash is, or where it belongs.
+    /// Binary-searches a table for a tag. Returns the entry's index, or the index at which to insert it.
     fn search(table: &[u64], tag: u64) -> Result<usize, usize> {
         let at = table.partition_point(|entry| entry >> PLACE_BITS < tag);
         match table.get(at) {
@@ -66,14 +69,14 @@ impl Part {
         }
     }
 
-    /// The place that is noted for this hash. The caller checks whether it can still be read.
+    /// The location indexed for this hash. The caller checks that it is still readable.
     pub(crate) fn find(&self, hash: u64, tail: u64) -> Option<Place> {
         let table = &self.tables[self.table_of(hash)];
         let at = Self::search(table, Self::tag_of(hash)).ok()?;
         Some(Place::unpack(table[at] & PLACE_MASK, tail))
     }
 
-    /// Notes a place, and returns the one that was noted before.
+    /// Sets the location for a hash and returns the previous one.
     pub(crate) fn insert(&mut self, hash: u64, place: Place, tail: u64, head: u64) -> Removed {
         let table = self.table_of(hash);
         let tag = Self::tag_of(hash);
@@ -100,7 +103,7 @@ impl Part {
         }
     }
 
-    /// Forgets the place of this hash.
+    /// Removes the index entry for this hash, and returns the location that it had.
     pub(crate) fn remove(&mut self, hash: u64, tail: u64) -> Removed {
         let table = self.table_of(hash);
         let table = &mut self.tables[table];
@@ -108,8 +111,8 @@ impl Part {
         Some(Place::unpack(table.remove(at) & PLACE_MASK, tail))
     }
 
-    /// Removes the entries of a few tables whose records were overwritten. All tables are visited four times while the
-    /// end of the log passes a drive of `size` units. `passed` counts how far it came.
+    /// Sweeps a few tables for entries of overwritten records. Every table is swept four times per wrap of a
+    /// log of `size` units. `passed` is the log's total progress in units.
     pub(crate) fn sweep(&mut self, tail: u64, head: u64, passed: u64, size: u64) {
         let written = u128::from(passed.saturating_sub(self.sweep_began));
         let due = written * 4 * self.tables.len() as u128 / u128::from(size.max(1));
@@ -123,7 +126,8 @@ impl Part {
         }
     }
 
-    /// Removes the entries of one table whose records were overwritten, and gives back memory.
+    /// Removes the entries of overwritten records from one table, and shrinks the table if it has much spare
+    /// capacity.
     fn drop_old(&mut self, table: usize, tail: u64, head: u64) {
         let table = &mut self.tables[table];
         table.retain(|entry| Place::unpack(entry & PLACE_MASK, tail).position < head);
@@ -134,7 +138,7 @@ impl Part {
         }
     }
 
-    /// The entries of all tables, without those of overwritten records.
+    /// Removes the entries of overwritten records, and returns all tables for saving.
     pub(crate) fn tables(&mut self, tail: u64, head: u64) -> impl Iterator<Item = &[u64]> {
         for table in 0..self.tables.len() {
             self.drop_old(table, tail, head);
@@ -142,7 +146,7 @@ impl Part {
         self.tables.iter().map(Vec::as_slice)
     }
 
-    /// Fills a new part with what `tables` returned for an earlier one.
+    /// Restores one table from saved entries.
     pub(crate) fn fill(&mut self, table: usize, entries: Vec<u64>) {
         self.entry_bytes += entries.capacity() * size_of::<u64>();
         self.tables[table] = entries;
@@ -167,7 +171,7 @@ mod tests {
         let mut head = 1;
         for _step in 0..200_000 {
             let tail = head.max(size) - size;
-            // Few keys, so that tags do not collide.
+            // Use few keys, so that their tags do not collide.
             let hash = u64::from(rng.random_range(0..3_000_u32)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
             if rng.random_ratio(3, 4) {
                 let place = Place {

@@ -50,60 +50,62 @@ use place::{UNIT_BYTES, units_max};
 use readers::{Job, Readers};
 pub use record::{Attributes, Record};
 
-/// Locks of the index.
+/// The number of independently locked parts of the flash index.
 const PARTS: usize = 64;
 
-/// Where items go, and how much may wait.
+/// Configuration of a flash tier: its file, size and buffer limits.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The file of the items. Its index is saved beside it, with `.index` at the end of the name.
+    /// The path of the flash file that holds the items. Its index is saved next to it, with the suffix
+    /// `.index`.
     pub file: PathBuf,
-    /// Bytes of the drive to use.
+    /// The size of the flash file in bytes.
     pub size_bytes: u64,
-    /// Threads that read.
+    /// The number of threads that read from the drive.
     pub readers: usize,
-    /// Reads that may wait for those threads. Further ones are misses.
+    /// Maximum number of reads queued for the reader threads. Further reads are treated as misses.
     pub reads_waiting_max: usize,
-    /// Memory for items that wait to be written, bytes. What does not fit is not kept.
+    /// Size of the write buffer, in bytes. Items that do not fit are dropped.
     pub write_buffer_bytes: usize,
-    /// Memory for the index, bytes. At this limit, the oldest items are dropped.
+    /// Memory limit of the flash index in bytes. At this limit, the oldest items are dropped.
     pub index_bytes_max: u64,
-    /// How long nothing is stored after the drive refused a write.
+    /// How long the flash tier refuses new items after a write error.
     pub pause_after_error: Duration,
 }
 
-/// Numbers for statistics. The totals count from the start of the process.
+/// Statistics of the flash tier. Its counters start at zero when the process starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Items that can be read.
+    /// Number of readable items in the flash tier.
     pub items: u64,
-    /// Size of the file, bytes.
+    /// The size of the flash file in bytes.
     pub size_bytes: u64,
-    /// Bytes of it that hold items which can be read, or could be until they were replaced.
+    /// Bytes of the file in use, including records that were replaced or removed.
     pub used_bytes: u64,
-    /// Memory for the index and for what waits to be written, bytes.
+    /// Bytes of memory used by the flash index and the write buffers.
     pub memory_bytes: u64,
-    /// Items written.
+    /// Number of items written to the flash tier.
     pub stored: u64,
-    /// Items that were not kept, because too much waited to be written or the drive had refused a write.
+    /// Number of items that the flash tier refused, for example because the write buffer was full or a write
+    /// had failed.
     pub refused: u64,
-    /// Items that were dropped to make room for newer ones.
+    /// Number of items dropped from flash to free space for newer ones.
     pub dropped: u64,
-    /// Bytes written to the file.
+    /// Total bytes written to the flash file.
     pub written_bytes: u64,
-    /// Records asked for.
+    /// Record reads requested.
     pub reads: u64,
-    /// Of those, records that the system had in memory, or that were not written yet.
+    /// Reads served from the page cache or the write buffer.
     pub reads_cached: u64,
-    /// Of those, refused because too many waited.
+    /// Reads refused because the queue was full.
     pub reads_refused: u64,
-    /// Reads that wait for the drive now.
+    /// Number of reads currently queued for the reader threads.
     pub reads_waiting: u64,
-    /// Bytes of all records asked for.
+    /// Total bytes of all requested reads.
     pub read_bytes: u64,
-    /// Writes that the drive refused.
+    /// Number of writes to the drive that failed.
     pub write_errors: u64,
-    /// Reads that the drive refused.
+    /// Number of reads from the drive that failed.
     pub read_errors: u64,
 }
 
@@ -124,50 +126,50 @@ fn add(counter: &AtomicU64, more: u64) {
     counter.fetch_add(more, Ordering::Relaxed);
 }
 
-/// A drive with items. Shared between threads.
+/// A flash tier. It can be shared between threads.
 pub struct Flash {
     shared: Arc<Shared>,
     readers: Arc<Readers>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     settings: Settings,
-    /// What the index of an earlier process was marked with.
+    /// The marker that the previous process saved with the index.
     mark: Option<u64>,
 }
 
 struct Shared {
     parts: Vec<Mutex<Part>>,
     log: Mutex<Log>,
-    /// Copies of the log's ends, to be read without its lock: what lies between can be read.
+    /// Lock-free copies of the log's tail and head. Positions between them are readable.
     tail: AtomicU64,
     head: AtomicU64,
-    /// Bytes of the index.
+    /// Bytes of memory that the flash index uses.
     index_bytes: AtomicU64,
-    /// Notified when a segment is full, and when the log is closed.
+    /// Wakes the writer thread when a segment is full or the log is closed.
     sealed: Condvar,
-    /// Notified when a segment is written.
+    /// Notified when the writer thread has written a segment to the drive.
     written: Condvar,
     /// Whether the writer thread should end once everything is written.
     is_closing: AtomicBool,
-    /// Whether the drive refused the last write. Nothing is stored until it accepts one again.
+    /// Whether writes are paused after a write error. New items are refused until the pause ends.
     is_refusing: AtomicBool,
-    /// Seed of the hash of keys.
+    /// The seed for hashing keys into the flash index.
     seed: u64,
     device: Arc<dyn Device>,
     counters: Counters,
 }
 
-/// The answer of [`Flash::read`].
+/// The result of [`Flash::read`]: completed, queued or refused.
 #[derive(Debug)]
 pub enum Read {
-    /// Here it is; `None` if the record was overwritten meanwhile or cannot be read.
+    /// The read is complete. `None` if the record was overwritten or is unreadable.
     Done(Option<Record>),
-    /// A thread reads it. Dropping this cancels the read.
+    /// A reader thread will read the record. Dropping this cancels the read.
     Waiting(Pending),
-    /// Too many reads wait already.
+    /// The read queue is full.
     Refused,
 }
 
-/// A record that is being read.
+/// A future for a record that a reader thread is reading from the drive.
 #[derive(Debug)]
 pub struct Pending(oneshot::Receiver<Option<Record>>);
 
@@ -182,7 +184,7 @@ impl Future for Pending {
 }
 
 impl Pending {
-    /// Waits for the record, blocking this thread.
+    /// Blocks this thread until the flash read completes, and returns the record.
     #[must_use]
     pub fn wait(self) -> Option<Record> {
         self.0.blocking_recv().ok().flatten()
@@ -190,8 +192,8 @@ impl Pending {
 }
 
 impl Flash {
-    /// Appends an item and notes its place, instead of the one that was noted for this key. `write` hands over the value
-    /// in pieces. `false` if the item was not kept: then nothing is noted for the key.
+    /// Appends an item and replaces the key's index entry. `write` supplies the value in pieces. Returns
+    /// `false` if the item was not stored, in which case the key's old entry is removed.
     pub fn store(
         &self,
         key: &[u8],
@@ -204,7 +206,7 @@ impl Flash {
         let mut part = self.shared.part(hash);
         let mut log = self.shared.log.lock();
         if self.shared.index_bytes.load(Ordering::Relaxed) > self.settings.index_bytes_max {
-            // Twice what comes, so that the index gets smaller.
+            // Drop twice the size of the new record, so that the index shrinks.
             log.give_up(2 * record::units_for(key.len(), value_len));
         }
         let appended = if self.shared.is_refusing.load(Ordering::Relaxed)
@@ -246,7 +248,7 @@ impl Flash {
         appended.is_some()
     }
 
-    /// The place of a key's record. Another key may have the same: the record tells.
+    /// Looks up a key's location. A hash collision may return another key's record, which the read detects.
     #[must_use]
     pub fn find(&self, key: &[u8]) -> Option<Place> {
         let hash = self.shared.hash(key);
@@ -255,7 +257,7 @@ impl Flash {
         (place.position < head).then_some(place)
     }
 
-    /// Makes a key unreadable. `true` if something was noted for it.
+    /// Removes a key. Returns `true` if the index had a live entry for it.
     pub fn remove(&self, key: &[u8]) -> bool {
         let hash = self.shared.hash(key);
         let mut part = self.shared.part(hash);
@@ -267,14 +269,14 @@ impl Flash {
         place.position < head
     }
 
-    /// Makes all keys unreadable that are stored now.
+    /// Invalidates all stored items.
     pub fn remove_all(&self) {
         let mut log = self.shared.log.lock();
         log.forget_all();
         self.shared.publish(&log);
     }
 
-    /// Reads the record at a place. It is returned only if it has this key.
+    /// Starts reading the record at `place`. The record is returned only if it has this key.
     #[must_use]
     pub fn read(&self, key: &[u8], place: Place) -> Read {
         let Shared {
@@ -314,18 +316,18 @@ impl Flash {
         }
     }
 
-    /// Whether a new item takes the place of an older one.
+    /// Whether the tier is full, so that new items displace old ones.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let (tail, head) = self.shared.ends();
         let size = self.settings.size_bytes / UNIT_BYTES as u64;
         let index = self.shared.index_bytes.load(Ordering::Relaxed);
-        // The last segments are about to be used again.
+        // Count the tier as full three segments early, because the log is then about to overwrite its oldest
+        // items.
         head - tail + 3 * SEGMENT_UNITS > size || index > self.settings.index_bytes_max / 8 * 7
     }
 
-    /// Whether so much waits to be written that items will soon be refused, even after a wait of up to `patience`. Blocks
-    /// this thread.
+    /// Blocks for up to `patience` while the write buffer is nearly full. Returns `true` if it still is.
     #[must_use]
     pub fn is_still_behind(&self, patience: Duration) -> bool {
         let mut log = self.shared.log.lock();
@@ -338,8 +340,8 @@ impl Flash {
         log.waiting() * SEGMENT_BYTES * 4 > self.settings.write_buffer_bytes * 3
     }
 
-    /// Calls `visit` with the items of one segment that can be found. Returns where to go on; `None` at the end. Begin
-    /// with 0. Blocks while a segment of 1 MiB is read.
+    /// Calls `visit` with the live items of one segment. Start with `from` = 0 and pass the returned position
+    /// until it is `None`. Blocks while it reads the 1 MiB segment.
     ///
     /// # Errors
     /// If the drive cannot be read.
@@ -351,7 +353,8 @@ impl Flash {
         }
         let end = (start / SEGMENT_UNITS + 1) * SEGMENT_UNITS;
         let mut at = start;
-        // The last record may go on in the next segment.
+        // Read up to the end of this segment. Its last record may continue in the next segment, and is then
+        // read separately.
         let (mut bytes, id) = self.read_units(start, end.min(head) - start)?;
         while at < end.min(head) {
             let from = usize::try_from(at - start).unwrap_or(0) * UNIT_BYTES;
@@ -397,7 +400,7 @@ impl Flash {
         Ok((excerpt.bytes, id))
     }
 
-    /// Numbers for statistics.
+    /// Returns the flash tier's current statistics.
     #[must_use]
     pub fn figures(&self) -> Figures {
         let Shared { counters, .. } = &*self.shared;
@@ -433,7 +436,7 @@ impl Shared {
         self.parts[part].lock()
     }
 
-    /// The first position that can be read, and the first one that has not been written to.
+    /// Returns the log's tail and head: the oldest readable position, and the position of the next record.
     fn ends(&self) -> (u64, u64) {
         (
             self.tail.load(Ordering::Acquire),
@@ -441,7 +444,7 @@ impl Shared {
         )
     }
 
-    /// Copies the ends of the log to where they can be read without its lock.
+    /// Copies the log's tail and head into atomics, so that they can be read without the log's lock.
     fn publish(&self, log: &Log) -> (u64, u64) {
         let ends = (log.tail(), log.head());
         self.head.store(ends.1, Ordering::Release);

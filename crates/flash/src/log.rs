@@ -1,5 +1,5 @@
-//! The log: an endless row of segments, of which the drive holds the last ones. Records are gathered in memory, and
-//! each segment is written at once.
+//! The flash log: an endless sequence of segments, of which the drive holds the newest. Records are buffered
+//! in memory, and each segment is written in one operation.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,9 +10,9 @@ use crate::device::Device;
 use crate::place::{Place, UNIT_BYTES};
 use crate::record::{self, Attributes, CHECKSUM_BYTES};
 
-/// Bytes that are written at once.
+/// The size of a flash segment, the unit in which the log is written to the drive.
 pub(crate) const SEGMENT_BYTES: usize = 1 << 20;
-/// Units of a segment.
+/// The size of a flash segment in 64-byte log units.
 pub(crate) const SEGMENT_UNITS: u64 = (SEGMENT_BYTES / UNIT_BYTES) as u64;
 
 /// A full segment that is not on the drive yet.
@@ -22,50 +22,53 @@ pub(crate) struct Sealed {
     pub(crate) bytes: Arc<Vec<u8>>,
 }
 
-/// The end of the log, which is in memory, and what is known of the rest.
+/// The log's in-memory segments and its bookkeeping.
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// Sets its records apart from those of an earlier log in the same file.
+    /// A random id that distinguishes this log's records from those of an earlier log in the same file.
     pub(crate) id: u32,
-    /// Segments that the drive holds.
+    /// The number of segments that fit in the flash file.
     slots: u64,
-    /// The number of the open segment. The first is 1, so that no position is 0.
+    /// The sequence number of the segment being filled. Numbering starts at 1, so that no log position is 0.
     number: u64,
     open: Vec<u8>,
     sealed: VecDeque<Sealed>,
-    /// Segments that may wait to be written.
+    /// Maximum number of full segments that may wait in memory to be written.
     sealed_max: usize,
-    /// Buffers for the next segments.
+    /// Buffers of written segments, kept for reuse.
     spare: Vec<Vec<u8>>,
-    /// Records before this position are gone, although the drive may still hold them.
+    /// Records before this log position are invalid, even if the drive still holds them.
     forgotten: u64,
-    /// Units that were given up early, all in all.
+    /// Total units dropped early to keep the index within its limit.
     given_up: u64,
-    /// Items in the index, by the slot in which their records begin.
+    /// The number of indexed items per segment slot of the file. An item counts for the slot in which its
+    /// record begins.
     items: Vec<u32>,
     items_total: u64,
-    /// Items that were overwritten or given up.
+    /// Items that were overwritten or dropped early.
     dropped: u64,
 }
 
-/// The part of a record that is on the drive, and the part that was still in memory.
+/// A partly read record: the bytes that were still in the write buffer, and the ranges that must be read from
+/// the drive.
 #[derive(Debug)]
 pub(crate) struct Excerpt {
-    /// As long as the whole; the end is filled in.
+    /// A buffer for the whole record, with the in-memory part already filled in.
     pub(crate) bytes: Vec<u8>,
-    /// What is to be read from the drive: bytes of `bytes`, and where they are in the file.
+    /// The ranges of `bytes` to read from the drive, each with its file offset.
     pub(crate) missing: Vec<(Range<usize>, u64)>,
 }
 
 impl Excerpt {
-    /// Gives the memory back if all of it is to be filled from the drive: many reads may wait, and records may be long.
+    /// Frees the buffer until the read starts, if all of it comes from the drive. Many reads of large records
+    /// may be queued.
     pub(crate) fn free_until_read(&mut self) {
         if matches!(&self.missing[..], [(range, _offset)] if range.len() == self.bytes.len()) {
             self.bytes = Vec::new();
         }
     }
 
-    /// Reads what is missing.
+    /// Reads the record's missing byte ranges from the drive.
     pub(crate) fn fill(&mut self, device: &dyn Device) -> io::Result<()> {
         for (range, offset) in self.missing.drain(..) {
             if self.bytes.len() < range.end {
@@ -78,7 +81,7 @@ impl Excerpt {
 }
 
 impl Log {
-    /// An empty log for so many segments of the drive.
+    /// Creates an empty log for a flash file that holds `slots` segments.
     pub(crate) fn new(id: u32, slots: u64, sealed_max: usize) -> Self {
         Self {
             id,
@@ -96,45 +99,45 @@ impl Log {
         }
     }
 
-    /// Goes on after the last segment of an earlier process.
+    /// Restores the log position and item counts that a previous process saved.
     pub(crate) fn continue_at(&mut self, number: u64, forgotten: u64, items: Vec<u32>) {
         (self.number, self.forgotten) = (number, forgotten);
         self.items_total = items.iter().copied().map(u64::from).sum();
         self.items = items;
     }
 
-    /// The position of the next record.
+    /// Returns the log position at which the next record will be written.
     pub(crate) fn head(&self) -> u64 {
         self.number * SEGMENT_UNITS + (self.open.len() / UNIT_BYTES) as u64
     }
 
-    /// The first position that can still be read.
+    /// Returns the oldest log position that can still be read.
     pub(crate) fn tail(&self) -> u64 {
         let oldest = (self.number + 1).saturating_sub(self.slots).max(1);
         (oldest * SEGMENT_UNITS).max(self.forgotten)
     }
 
-    /// The number of the open segment.
+    /// Returns the sequence number of the segment being filled.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Bytes of memory in use.
+    /// Returns the bytes of memory used by the log's segment buffers and item counts.
     pub(crate) fn memory_bytes(&self) -> usize {
         (1 + self.sealed.len() + self.spare.len()) * SEGMENT_BYTES + self.items.len() * size_of::<u32>()
     }
 
-    /// Items that can be read.
+    /// Returns the number of readable items in the log.
     pub(crate) fn items(&self) -> u64 {
         self.items_total
     }
 
-    /// Segments that wait to be written.
+    /// Returns the number of full segments that wait to be written to the drive.
     pub(crate) fn waiting(&self) -> usize {
         self.sealed.len()
     }
 
-    /// Counts the item of a place that the index gained or lost.
+    /// Updates the item counts when the index gains (`is_new`) or loses an entry.
     pub(crate) fn count(&mut self, place: Place, is_new: bool) {
         if place.position < self.tail() || place.position >= self.head() {
             return;
@@ -149,7 +152,7 @@ impl Log {
         }
     }
 
-    /// Items by the slot of the segment in which their records begin.
+    /// Returns the item count of each segment slot in the file, for saving with the index.
     pub(crate) fn items_by_slot(&self) -> &[u32] {
         &self.items
     }
@@ -158,19 +161,19 @@ impl Log {
         usize::try_from(number % self.slots).unwrap_or(0)
     }
 
-    /// Where a segment is in the file.
+    /// Returns the byte offset in the flash file of the segment with this sequence number.
     pub(crate) fn offset(&self, number: u64) -> u64 {
         number % self.slots * SEGMENT_BYTES as u64
     }
 
-    /// Makes all records unreadable.
+    /// Invalidates all records that are in the log now.
     pub(crate) fn forget_all(&mut self) {
         self.forgotten = self.head();
         self.items.fill(0);
         self.items_total = 0;
     }
 
-    /// Gives up the oldest records, so many units of them.
+    /// Drops the oldest `units` of the log.
     pub(crate) fn give_up(&mut self, units: u64) {
         let before = self.tail();
         self.forgotten = (before + units).min(self.head());
@@ -180,7 +183,7 @@ impl Log {
         }
     }
 
-    /// Takes note that the items of a slot are gone.
+    /// Counts all items in this segment's slot as dropped, and resets the slot's item count.
     fn drop_slot(&mut self, number: u64) {
         let slot = self.slot(number);
         let items = u64::from(std::mem::take(&mut self.items[slot]));
@@ -188,22 +191,23 @@ impl Log {
         self.dropped += items;
     }
 
-    /// Items that were dropped to make room for newer ones.
+    /// Returns the number of items dropped to free space for newer ones.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Units that were written or given up: what moves the end of the log.
+    /// Total units written or dropped early, which measures how far the log has advanced.
     pub(crate) fn passed(&self) -> u64 {
         self.head() + self.given_up
     }
 
-    /// The position before which everything was forgotten.
+    /// Returns the log position before which all records have been invalidated.
     pub(crate) fn forgotten(&self) -> u64 {
         self.forgotten
     }
 
-    /// Appends a record whose value `write` hands over in pieces. `None` if too much waits to be written already.
+    /// Appends a record to the log. The callback `write` supplies the value in pieces. Returns `None` if the
+    /// write buffer is full or the record is too large.
     pub(crate) fn append(
         &mut self,
         key: &[u8],
@@ -214,7 +218,7 @@ impl Log {
         let units = record::units_for(key.len(), value_len);
         let bytes = usize::try_from(units).ok()? * UNIT_BYTES;
         let seals = (self.open.len() + bytes) / SEGMENT_BYTES;
-        // A record never fills the drive, and never waits for itself to be written.
+        // Refuse the record if it would overflow the write buffer or fill the whole drive.
         if self.sealed.len() + seals > self.sealed_max || seals as u64 + 1 >= self.slots {
             return None;
         }
@@ -242,7 +246,7 @@ impl Log {
         write(&mut |piece| put(self, piece));
         let checksum = checksum.finalize().to_le_bytes();
         self.extend(&checksum);
-        // What was not handed over makes the checksum wrong, and the record a miss.
+        // If `write` supplied too few bytes, the checksum fails and the record is a miss.
         let padding = bytes - (header.len() + key.len() + value_len - room + CHECKSUM_BYTES);
         self.extend_zeros(padding);
         Some(place)
@@ -268,7 +272,8 @@ impl Log {
         }
     }
 
-    /// Closes the open segment and opens the next one. Its place on the drive is taken from the oldest one.
+    /// Queues the current segment for writing and starts the next one, which takes over the oldest segment's
+    /// slot in the file.
     fn seal(&mut self) {
         let next = self
             .spare
@@ -283,19 +288,19 @@ impl Log {
         self.drop_slot(self.number);
     }
 
-    /// Closes a segment that is not full.
+    /// Pads a partly filled segment with zeros, so that it is queued for writing.
     pub(crate) fn seal_rest(&mut self) {
         if !self.open.is_empty() {
             self.extend_zeros(SEGMENT_BYTES - self.open.len());
         }
     }
 
-    /// The next segment to be written.
+    /// Returns the oldest full segment that has not been written to the drive yet.
     pub(crate) fn next_sealed(&self) -> Option<Sealed> {
         self.sealed.front().cloned()
     }
 
-    /// Takes note that the first of the sealed segments is on the drive, or was given up.
+    /// Removes the oldest sealed segment after it was written or discarded.
     pub(crate) fn written(&mut self, segment: Sealed) {
         self.sealed.pop_front();
         if self.spare.is_empty()
@@ -306,7 +311,7 @@ impl Log {
         }
     }
 
-    /// Copies what is still in memory of these units, and says where the rest is.
+    /// Copies the in-memory part of a record and lists the file ranges of the rest.
     pub(crate) fn excerpt(&self, place: Place) -> Excerpt {
         let end = (place.position + place.units).min(self.head());
         let len = usize::try_from(end.saturating_sub(place.position)).unwrap_or(0) * UNIT_BYTES;

@@ -1,4 +1,4 @@
-//! Opens the file of a flash tier, with the index that the last process saved, and closes it again.
+//! Opens a flash tier's file and loads its saved index at startup, and saves the index on close.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -25,39 +25,40 @@ use crate::saved::{self, Head};
 use crate::writer::write_segments;
 use crate::{Counters, Flash, PARTS, Settings, Shared, add};
 
-/// Sizes of a tier. The largest is half of what positions can number, so that an old position is never taken for a new one.
+/// Allowed sizes of a tier. The maximum is half of the position range, so that an old position is never
+/// mistaken for a new one.
 pub const SIZES_BYTES: RangeInclusive<u64> = 16 << 20..=(1 << (POSITION_BITS - 1)) * UNIT_BYTES as u64;
 
-/// Why the drive cannot be used.
+/// Why the flash file cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The size makes no sense.
+    /// The size is out of range.
     #[error("a flash tier needs between 16 MiB and 2 TiB, not {0} bytes")]
     Size(u64),
-    /// Another process uses the file.
+    /// Another process has locked the flash file.
     #[error("{0}: another process uses this file")]
     InUse(PathBuf),
-    /// The file system is too small.
+    /// The file system has too little free space for the flash file.
     #[error("{file}: the file system has no room for {size_bytes} bytes")]
     NoRoom {
-        /// The file.
+        /// The path of the flash file.
         file: PathBuf,
-        /// The size that was asked for.
+        /// The requested size of the flash file in bytes.
         size_bytes: u64,
     },
-    /// Anything else that the system reports.
+    /// Any other I/O error while opening the flash tier.
     #[error("{file}: {cause}")]
     Io {
-        /// The file.
+        /// The path of the file that the error concerns.
         file: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         cause: io::Error,
     },
 }
 
 impl Flash {
-    /// Opens the file, or makes it, and starts the threads. Items of an earlier process are there again if it called
-    /// [`Flash::close`] and the size is the same.
+    /// Opens or creates the flash file, and starts the reader and writer threads. A previous process's items
+    /// are restored if it called [`Flash::close`] and the size is unchanged.
     ///
     /// # Errors
     /// If the file cannot be used.
@@ -65,7 +66,7 @@ impl Flash {
         Self::open_through(settings, |file| Arc::new(file))
     }
 
-    /// The same, with all reads and writes through another device. For tests with a drive that fails.
+    /// Like `open`, but wraps the file in another device. For tests with a failing drive.
     ///
     /// # Errors
     /// If the file cannot be used.
@@ -84,10 +85,10 @@ impl Flash {
         Self::start(settings, device(file), saved).map_err(|(file, cause)| OpenError::Io { file, cause })
     }
 
-    /// The same for any device, without an index.
+    /// Starts an empty tier on any device.
     ///
     /// # Errors
-    /// If no thread can be started.
+    /// If a thread cannot be started.
     pub fn on_device(settings: Settings, device: Arc<dyn Device>) -> io::Result<Self> {
         Self::start(settings, device, None).map_err(|(_file, cause)| cause)
     }
@@ -166,14 +167,15 @@ impl Flash {
         Ok(())
     }
 
-    /// What [`close`](Self::close) was told when the items were saved. `None` if the tier started empty.
+    /// The marker that the previous process passed to [`close`](Self::close), or `None` if the tier started
+    /// empty.
     #[must_use]
     pub const fn mark(&self) -> Option<u64> {
         self.mark
     }
 
-    /// Writes what is still in memory, and the index, so that the next process finds all items. It can ask for `mark`.
-    /// Call this when nobody stores, finds or removes items any more.
+    /// Writes the buffered items and the index, so that the next process finds all items. `mark` is saved
+    /// with the index. Call this only when the tier is no longer in use.
     ///
     /// # Errors
     /// If the index cannot be written. The next process then starts with an empty tier.
@@ -195,7 +197,7 @@ impl Flash {
         saved::save(&index_path(&self.settings.file), &head, &self.shared.parts, ends)
     }
 
-    /// Ends all threads. The writer ends when everything that is full is written.
+    /// Stops and joins the reader and writer threads. The writer first writes all full segments.
     fn stop(&self) {
         {
             let _log = self.shared.log.lock();
@@ -227,7 +229,7 @@ fn index_path(file: &Path) -> PathBuf {
     name.into()
 }
 
-/// Opens, locks and reserves the file.
+/// Opens and locks the flash file, and preallocates its full size.
 fn open_file(settings: &Settings) -> Result<File, OpenError> {
     let path = || settings.file.clone();
     let failed = |cause| OpenError::Io { file: path(), cause };
@@ -236,7 +238,7 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
         .write(true)
         .create(true)
         .truncate(false)
-        // Users' data, for nobody else.
+        // The file holds cached values, so only its owner may access it.
         .mode(0o600)
         .open(&settings.file)
         .map_err(failed)?;
@@ -253,7 +255,8 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
                 size_bytes,
             });
         }
-        // The file system cannot reserve room: writes fail later if there is none.
+        // The file system does not support preallocation. Continue anyway: writes will fail later if space
+        // runs out.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
         Err(errno) => return Err(failed(errno.into())),
     }
@@ -262,7 +265,8 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
     Ok(file)
 }
 
-/// Records are read one by one: reading ahead would only keep the drive busy.
+/// Disables the kernel's read-ahead for the flash file. Records are read at random, so read-ahead would only
+/// load the drive.
 #[cfg(target_os = "linux")]
 fn read_no_further(file: &File) {
     if let Err(error) = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random) {
@@ -273,7 +277,7 @@ fn read_no_further(file: &File) {
 #[cfg(not(target_os = "linux"))]
 fn read_no_further(_file: &File) {}
 
-/// Reads the index of an earlier process, and removes it: should this process be killed, it would be wrong.
+/// Loads the saved index and deletes its file, which would be stale after a crash of this process.
 fn take_index(settings: &Settings) -> io::Result<Option<(Head, Vec<Mutex<Part>>)>> {
     let path = index_path(&settings.file);
     let file = match File::open(&path) {

@@ -1,34 +1,36 @@
-//! Where a record lies in the log, packed into 42 bits.
+//! The location of a record in the flash log, and its packed 42-bit form for the index.
 
-/// The log is divided into units of this many bytes. Records begin at a unit.
+/// The size in bytes of a log unit. Records are aligned to units, and positions and lengths count units.
 pub(crate) const UNIT_BYTES: usize = 64;
-/// Bits of a position that the index keeps. A drive may use half of what they can number: 2 TiB.
+/// Bits of a position that the index stores. A drive may use half of their range, which is 2 TiB.
 pub(crate) const POSITION_BITS: u32 = 36;
 const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
-/// Bits of the length.
+/// The number of bits that encode a record's length in a packed location.
 const LENGTH_BITS: u32 = 6;
-/// Bits of a packed place.
+/// The total number of bits in a packed record location.
 pub(crate) const PLACE_BITS: u32 = POSITION_BITS + LENGTH_BITS;
 
-/// Up to this many units, each length has a code of its own. Above, there are four codes per power of two.
+/// Record lengths up to this many units are encoded exactly. Longer ones are rounded up, with four codes per
+/// power of two.
 const EXACT_UNITS: u64 = 8;
 
-/// A record's place: its position in the log, and a length that holds it.
+/// A record's location: its position in the log and an upper bound on its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// Units since the log began. Grows for ever.
+    /// The record's position in 64-byte units since the start of the log. It never wraps around.
     pub(crate) position: u64,
-    /// The record is at most this long, in units.
+    /// An upper bound on the record's length, in 64-byte units.
     pub(crate) units: u64,
 }
 
 impl Place {
-    /// The packed form: the length and the low bits of the position. Never zero.
+    /// Packs the location into its length code and the low bits of its position. The result is never zero.
     pub(crate) fn pack(self) -> u64 {
         (self.position & POSITION_MASK) << LENGTH_BITS | code_of(self.units)
     }
 
-    /// The place of a packed form, when the oldest record that can still be read lies at `tail`.
+    /// Unpacks a record location. `tail`, the oldest readable log position, supplies the position's high
+    /// bits.
     pub(crate) fn unpack(packed: u64, tail: u64) -> Self {
         let low = packed >> LENGTH_BITS & POSITION_MASK;
         let ahead = low.wrapping_sub(tail) & POSITION_MASK;
@@ -39,19 +41,19 @@ impl Place {
     }
 }
 
-/// The smallest code whose length holds so many units.
+/// The smallest length code that covers `units`.
 fn code_of(units: u64) -> u64 {
     if units <= EXACT_UNITS {
         return units.max(1);
     }
     let octave = u64::from((units - 1).ilog2());
     let step = 1 << (octave - 2);
-    // The part above the power of two, in quarters, rounded up: 1 to 4.
+    // Express the length above the power of two in quarters of that power, rounded up (1 to 4).
     let quarters = (units - (1 << octave)).div_ceil(step);
     EXACT_UNITS + (octave - 3) * 4 + quarters
 }
 
-/// The longest record that has a code, in units.
+/// Returns the maximum record length that a packed location can encode, in units.
 pub(crate) fn units_max() -> u64 {
     units_of((1 << LENGTH_BITS) - 1)
 }

@@ -1,4 +1,4 @@
-//! A few threads that read from the drive, so that nobody else waits for it.
+//! A pool of threads that read from the drive, so that worker threads never block on it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use crate::device::Device;
 use crate::log::Excerpt;
 use crate::record::Record;
 
-/// A record to be read.
+/// A request for a reader thread to read one record from the drive.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) excerpt: Excerpt,
-    /// The number of the log, and the position of the record.
+    /// The log's id. The record is verified against it and against `position`.
     pub(crate) log: u32,
     pub(crate) position: u64,
     pub(crate) key: Box<[u8]>,
     pub(crate) answer: oneshot::Sender<Option<Record>>,
 }
 
-/// The queue of the reader threads.
+/// The bounded job queue shared by the flash reader threads.
 pub(crate) struct Readers {
     queue: Mutex<Queue>,
     work: Condvar,
@@ -44,7 +44,7 @@ impl Readers {
         }
     }
 
-    /// Queues a job. `false` if too many wait already.
+    /// Queues a flash read. Returns `false` if the queue is full or closed.
     pub(crate) fn ask(&self, job: Job) -> bool {
         let mut queue = self.queue.lock();
         if queue.is_closed || queue.jobs.len() >= self.waiting_max {
@@ -56,12 +56,12 @@ impl Readers {
         true
     }
 
-    /// Jobs that wait.
+    /// Returns the number of queued flash reads.
     pub(crate) fn waiting(&self) -> usize {
         self.queue.lock().jobs.len()
     }
 
-    /// Ends the threads. Those who wait get a miss.
+    /// Stops the threads. Queued reads complete as misses.
     pub(crate) fn close(&self) {
         let mut queue = self.queue.lock();
         queue.is_closed = true;
@@ -70,7 +70,8 @@ impl Readers {
         self.work.notify_all();
     }
 
-    /// Starts a thread that reads until the queue is closed. `failed` gets the errors of the drive.
+    /// Starts a reader thread that serves queued reads until the queue is closed. `failed` is called with
+    /// each I/O error.
     pub(crate) fn start(
         self: &Arc<Self>,
         device: Arc<dyn Device>,
@@ -81,7 +82,7 @@ impl Readers {
             .name("flash-read".to_owned())
             .spawn(move || {
                 while let Some(job) = readers.next() {
-                    // The client may have left.
+                    // Skip the read if the client that requested it has disconnected.
                     if !job.answer.is_closed() {
                         let record = read(job.excerpt, &*device, job.log, job.position);
                         let record = record.unwrap_or_else(|error| {

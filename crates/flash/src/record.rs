@@ -1,49 +1,50 @@
-//! The form of an item in the log. All numbers are little-endian.
+//! The format of an item's record in the flash log. All numbers are little-endian.
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 0..4 | number of the log: a random number that each new log gets |
+//! | 0..4 | log id: a random number that each new log gets |
 //! | 4..8 | length of the value |
 //! | 8..16 | position in the log |
 //! | 16..24 | cas unique |
 //! | 24..28 | flags |
 //! | 28..32 | expiry, Unix seconds, 0: never |
 //! | 32..34 | length of the key |
-//! | 34 | marks |
+//! | 34 | the store's state bits |
 //! | 35 | zero |
 //! | 36..40 | last read or write, Unix seconds |
-//! | then | key, value, CRC-32 of all before it |
+//! | then | key, value, CRC-32 of all preceding bytes |
 //!
-//! Position and log number tell a record from one that lay at the same place in an earlier round or an earlier log.
+//! The position and log id distinguish a record from one that an earlier pass or an earlier log left at the
+//! same file offset.
 
 use crate::place::UNIT_BYTES;
 
-/// Bytes before the key.
+/// The size of a flash record's header, which precedes the key.
 pub(crate) const HEADER_BYTES: usize = 40;
-/// Bytes after the value.
+/// The size of the CRC-32 checksum that follows a record's value.
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
-/// What belongs to an item besides its key and its value.
+/// An item's metadata as stored on flash: everything except its key and value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Attributes {
-    /// The client's opaque number.
+    /// The opaque client flags.
     pub flags: u32,
-    /// When it stops being visible, in Unix seconds. 0: never.
+    /// The expiry in Unix seconds, or 0 for never.
     pub expires: u32,
-    /// When it was read or written last, in Unix seconds.
+    /// The time of the item's last read or write, in Unix seconds.
     pub accessed: u32,
-    /// The cas unique.
+    /// The item's cas unique, which is preserved on flash.
     pub cas: u64,
-    /// Marks of the store, which are kept as they are.
+    /// The store's state bits, which this crate does not interpret.
     pub marks: u8,
 }
 
-/// Length of a record in the log, in units.
+/// Returns the length in 64-byte log units of a record with this key and value length.
 pub(crate) fn units_for(key_len: usize, value_len: usize) -> u64 {
     (HEADER_BYTES + key_len + value_len + CHECKSUM_BYTES).div_ceil(UNIT_BYTES) as u64
 }
 
-/// The bytes before the key.
+/// Encodes the header of a flash record.
 pub(crate) fn header(
     log: u32,
     position: u64,
@@ -74,7 +75,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// The record at the start of `bytes`, if it is whole, belongs to this log and was written at this position.
+    /// Parses the record at the start of `bytes`. Returns `None` unless its checksum, log id and position all
+    /// match.
     pub(crate) fn verify(bytes: Vec<u8>, log: u32, position: u64) -> Option<Self> {
         let Header {
             key_len,
@@ -94,33 +96,34 @@ impl Record {
         })
     }
 
-    /// The key.
+    /// Returns the key of the item in this record.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         &self.bytes[HEADER_BYTES..HEADER_BYTES + self.key_len]
     }
 
-    /// The value.
+    /// Returns the value of the item in this record.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         let start = HEADER_BYTES + self.key_len;
         &self.bytes[start..start + self.value_len]
     }
 
-    /// Flags, expiry, cas unique and marks.
+    /// Returns the item's metadata: flags, expiry, last access, cas unique and state bits.
     #[must_use]
     pub fn attributes(&self) -> Attributes {
         self.attributes
     }
 }
 
-/// The length in units that the header at the start of `bytes` announces, if it belongs to this log and position.
+/// Returns the record length in units from the header at the start of `bytes`, if that header has this log id
+/// and position.
 pub(crate) fn units_at(bytes: &[u8], log: u32, position: u64) -> Option<u64> {
     let header = Header::of(bytes, log, position)?;
     Some(units_for(header.key_len, header.value_len))
 }
 
-/// What a header says.
+/// A parsed record header.
 struct Header {
     key_len: usize,
     value_len: usize,
@@ -128,7 +131,7 @@ struct Header {
 }
 
 impl Header {
-    /// The header at the start of `bytes`, if it belongs to this log and position.
+    /// Parses the record header at the start of `bytes`, if it has this log id and position.
     fn of(bytes: &[u8], log: u32, position: u64) -> Option<Self> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
         let four =

@@ -1,12 +1,13 @@
-//! The index on the drive, while no process uses it. All numbers are little-endian.
+//! Saves the flash index to a file at shutdown and loads it at startup. All numbers in the file are
+//! little-endian.
 //!
 //! | content | length |
 //! |---|---|
-//! | `HEARTHFL`, version 1 (32 bits), number of the log (32 bits) | 16 |
-//! | seed, segments of the drive, number of the open segment, forgotten position, tables in a part, and the mark of [`Flash::close`](crate::Flash::close) (64 bits each) | 48 |
+//! | `HEARTHFL`, version 1 (32 bits), log id (32 bits) | 16 |
+//! | hash seed, segments in the file, number of the open segment, position before which records are invalid, tables per part, and the marker of [`Flash::close`](crate::Flash::close) (64 bits each) | 48 |
 //! | items per segment (32 bits each) | 4 × segments |
-//! | for each of the 64 parts: where it begins, and its length in bytes (64 bits each) | 1,024 |
-//! | CRC-32 of all before it | 4 |
+//! | for each of the 64 parts: its offset and its length in bytes (64 bits each) | 1,024 |
+//! | CRC-32 of all preceding bytes | 4 |
 //! | the parts: for each table, the number of its entries (32 bits) and the entries (64 bits each); then a CRC-32 | |
 
 use std::fs::{self, File, OpenOptions};
@@ -25,21 +26,21 @@ const MAGIC: &[u8; 8] = b"HEARTHFL";
 const VERSION: u32 = 1;
 const FIXED_BYTES: usize = 64;
 
-/// What is saved besides the parts.
+/// The header of a saved flash index: the log's state and the index layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) log: u32,
     pub(crate) seed: u64,
-    /// Segments of the drive.
+    /// The number of segments that fit in the flash file.
     pub(crate) slots: u64,
-    /// The number of the open segment.
+    /// The sequence number of the segment that the log fills next.
     pub(crate) number: u64,
     pub(crate) forgotten: u64,
-    /// Tables in each part.
+    /// The number of tables in each part of the index.
     pub(crate) tables: u64,
-    /// What the caller will know this index by.
+    /// The caller's marker for this index.
     pub(crate) mark: u64,
-    /// Items by the slot of their segment.
+    /// The item count of each segment slot in the flash file.
     pub(crate) items: Vec<u32>,
 }
 
@@ -73,13 +74,13 @@ impl Head {
     }
 }
 
-/// Appends a checksum.
+/// Appends the CRC-32 of `bytes` to them.
 fn seal(bytes: &mut Vec<u8>) {
     let checksum = crc32fast::hash(bytes);
     bytes.extend_from_slice(&checksum.to_le_bytes());
 }
 
-/// The bytes before the checksum, if it is right.
+/// Verifies and strips the trailing CRC-32. Returns `None` if it does not match.
 fn unseal(bytes: &[u8]) -> Option<&[u8]> {
     let (bytes, checksum) = bytes.split_last_chunk::<4>()?;
     (crc32fast::hash(bytes) == u32::from_le_bytes(*checksum)).then_some(bytes)
@@ -101,7 +102,7 @@ fn eights(bytes: &[u8]) -> impl Iterator<Item = u64> {
         .map(|eight| u64::from_le_bytes(*eight))
 }
 
-/// Writes the index. The file appears under its name when it is complete.
+/// Saves the flash index to a temporary file, and renames that to `path` once it is complete.
 pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, u64)) -> io::Result<()> {
     let new = path.with_extension("new");
     let file = OpenOptions::new()
@@ -132,7 +133,8 @@ pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, 
     fs::rename(new, path)
 }
 
-/// Reads an index for a drive of so many segments. `None` if it is damaged or belongs to another drive.
+/// Loads a saved index for a flash file of `slots` segments. Returns `None` if it is damaged or was saved for
+/// another size.
 pub(crate) fn load(mut file: &File, slots: u64, tables: usize) -> Option<(Head, Vec<Mutex<Part>>)> {
     let mut bytes = vec![0; FIXED_BYTES];
     file.read_exact(&mut bytes).ok()?;
@@ -165,7 +167,7 @@ pub(crate) fn load(mut file: &File, slots: u64, tables: usize) -> Option<(Head, 
     Some((head, load_parts(file, &places, tables)?))
 }
 
-/// Reads the parts on all processors.
+/// Loads the parts of a saved index in parallel, with one thread per processor.
 fn load_parts(file: &File, places: &[u64], tables: usize) -> Option<Vec<Mutex<Part>>> {
     let parts: Vec<Mutex<Part>> = (0..PARTS).map(|_part| Mutex::new(Part::new(tables))).collect();
     let next = AtomicUsize::new(0);

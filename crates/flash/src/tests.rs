@@ -1,4 +1,4 @@
-//! The whole tier, against a map that knows what every key must have.
+//! Tests of the whole flash tier against a model map.
 
 use std::collections::HashMap;
 use std::io;
@@ -34,7 +34,7 @@ fn store(flash: &Flash, key: &[u8], value: &[u8]) -> bool {
         cas: value.len() as u64,
         marks: 3,
     };
-    // In pieces, as large values come.
+    // Supply the value in pieces, as the store does for large values.
     flash.store(key, &attributes, value.len(), |put| {
         value.chunks(1000).for_each(put)
     })
@@ -52,7 +52,7 @@ fn get(flash: &Flash, key: &[u8]) -> Option<Vec<u8>> {
     Some(record.value().to_vec())
 }
 
-/// Waits until all full segments are written.
+/// Waits until the writer thread has written all full segments to the drive.
 fn settle(flash: &Flash) {
     let began = clock::now();
     while flash.shared.log.lock().waiting() > 0 {
@@ -64,7 +64,7 @@ fn settle(flash: &Flash) {
     }
 }
 
-/// Bytes in memory that fail when they are told to.
+/// An in-memory device that fails on demand.
 #[derive(Default)]
 struct Faulty {
     bytes: Mutex<Vec<u8>>,
@@ -77,7 +77,7 @@ impl Device for Faulty {
         let start = usize::try_from(offset).map_err(io::Error::other)?;
         let mut disk = self.bytes.lock();
         let fails = self.fails.load(Ordering::Relaxed);
-        // A write that fails may have reached the drive in part.
+        // Simulate a failed write that has already put a third of its data on the drive.
         let len = if fails { bytes.len() / 3 } else { bytes.len() };
         let end = disk.len().max(start + bytes.len());
         disk.resize(end, 0);
@@ -104,7 +104,7 @@ impl Device for Faulty {
     }
 }
 
-/// A value that tells which write it is from.
+/// Builds a value of random length that repeats the write's number, so that a stale value is recognised.
 fn value(rng: &mut SmallRng, write: u32) -> Vec<u8> {
     let len = if rng.random_ratio(1, 200) {
         rng.random_range(0..1_500_000)
@@ -173,7 +173,7 @@ fn an_orderly_restart_keeps_the_items() {
     {
         let flash = Flash::open(settings(folder.path(), size_mib)).unwrap();
         for number in 0..items {
-            // At the speed of the drive.
+            // Retry when the write buffer is full.
             while !store(&flash, &key(number), &value(number)) {
                 settle(&flash);
             }
@@ -190,7 +190,7 @@ fn an_orderly_restart_keeps_the_items() {
     assert!(found >= 19_900, "{found} of {items}");
     assert!(flash.figures().items >= 19_900);
     drop(flash);
-    // That one ended without closing: nothing can be trusted any more.
+    // The previous instance was dropped without `close`, so the tier starts empty.
     let flash = Flash::open(settings(folder.path(), size_mib)).unwrap();
     assert_eq!(
         (0..items)

@@ -9,7 +9,7 @@ use tracing::{error, info};
 use crate::log::SEGMENT_BYTES;
 use crate::{Shared, add, clock};
 
-/// Writes segments until the log is closed and everything is written.
+/// Runs the writer thread: writes full segments to the drive until the log is closed and none is left.
 pub(crate) fn write_segments(shared: &Shared, pause_after_error: Duration) {
     let mut refused_until: Option<Instant> = None;
     let mut log = shared.log.lock();
@@ -28,7 +28,7 @@ pub(crate) fn write_segments(shared: &Shared, pause_after_error: Duration) {
                     }
                 }
             }
-            // What was not written is found out when it is read: the drive has something else there.
+            // A segment that was not written fails verification when it is read.
             log.written(segment);
             shared.written.notify_all();
         } else if shared.is_closing.load(Ordering::Relaxed) {

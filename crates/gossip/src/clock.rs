@@ -1,10 +1,10 @@
-//! The only place that asks what time it is.
+//! The only module that reads the system clocks.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::member::Now;
 
-/// Both clocks of this machine.
+/// The source of this machine's monotonic time and Unix time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     started: Instant,
@@ -28,7 +28,7 @@ impl Clock {
         }
     }
 
-    /// The moment that the monotonic clock shows `time`.
+    /// Converts a monotonic `time` of this clock to an `Instant`.
     pub(crate) fn at(&self, time: Duration) -> Instant {
         self.started + time
     }

@@ -1,22 +1,23 @@
-//! Where members are in the network: coordinates whose distance is the time that a packet takes there and back. After Dabek et
-//! al., "Vivaldi" (SIGCOMM 2004), with heights for what lies between a host and the net.
+//! Network coordinates: the distance between two members estimates their round-trip time. Follows Dabek et
+//! al., "Vivaldi" (SIGCOMM 2004), with heights that model each host's access link.
 
 use std::time::Duration;
 
-/// How far one measurement may move a coordinate, and its error; both from the paper.
+/// How far one round-trip measurement may move a network coordinate and its error estimate. Both values come
+/// from the Vivaldi paper.
 const STEP: f32 = 0.25;
-/// Times below this are noise of the machines.
+/// Smallest round-trip time that is used, in milliseconds. Shorter times are measurement noise.
 const TIME_MIN: f32 = 0.01;
-/// Nobody is as far away: such a time says something of a machine.
+/// Maximum plausible round-trip time. A longer one indicates a slow machine, not distance.
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A place, in milliseconds.
+/// A network coordinate, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Coordinate {
     pub(crate) place: [f32; 2],
-    /// From the host to the net.
+    /// Latency of the host's access link.
     pub(crate) height: f32,
-    /// The relative error of estimates, as far as is known: 1 knows nothing.
+    /// The relative error of estimates. 1 means that nothing is known yet.
     pub(crate) error: f32,
 }
 
@@ -31,7 +32,7 @@ impl Default for Coordinate {
 }
 
 impl Coordinate {
-    /// Nothing when the numbers are none that a member can have.
+    /// Returns `None` if a component is out of range.
     pub(crate) fn checked(self) -> Option<Self> {
         let limit = TIME_MAX.as_secs_f32() * 1e3;
         let is_sound = self.place.iter().all(|part| part.abs() <= limit)
@@ -40,7 +41,7 @@ impl Coordinate {
         is_sound.then_some(self)
     }
 
-    /// The time to `other` and back.
+    /// The estimated round-trip time to `other`.
     #[must_use]
     pub(crate) fn round_trip(&self, other: &Self) -> Duration {
         Duration::from_secs_f32(self.distance(other) / 1e3)
@@ -51,7 +52,8 @@ impl Coordinate {
         x.hypot(y) + self.height + other.height
     }
 
-    /// Takes note that it took `round_trip` to `other` and back. `angle` is where to go from one that is at the same place.
+    /// Updates the coordinate with a measured `round_trip` to `other`. `angle` is the direction to move in if
+    /// both are at the same point.
     pub(crate) fn measured(&mut self, round_trip: Duration, other: &Self, angle: f32) {
         let time = (round_trip.as_secs_f32() * 1e3).max(TIME_MIN);
         let distance = self.distance(other);
@@ -87,7 +89,8 @@ mod tests {
 
     #[test]
     fn distances_become_the_times_measured() {
-        // Three sites with ten members each, milliseconds apart.
+        // Simulate three sites with ten members each. The table gives the round-trip times between sites in
+        // milliseconds.
         let times = [[0.2, 2.0, 30.0], [2.0, 0.2, 31.0], [30.0, 31.0, 0.2]];
         let time = |one: usize, other: usize| times[one % 3][other % 3];
         let mut rng = StdRng::seed_from_u64(1);
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_member_can_say_is_refused() {
+    fn coordinates_out_of_range_are_refused() {
         let odd = |height, error| {
             Coordinate {
                 height,

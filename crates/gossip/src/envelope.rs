@@ -1,5 +1,5 @@
-//! What each packet is wrapped in: the name of its cluster, when it was sent, where its sender is in the network, and a code by
-//! which whoever has the cluster's key knows that all this is true.
+//! The envelope of each gossip packet: the cluster name, the send time, the sender's network coordinate, and
+//! an HMAC that authenticates the packet with the cluster's key.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -11,57 +11,57 @@ use sha2::Sha256;
 
 use crate::coordinate::Coordinate;
 
-/// Longest packet: what every network takes in one piece.
+/// Maximum packet size, chosen to avoid IP fragmentation.
 pub(crate) const PACKET_MAX: usize = 1400;
-/// Longest name of a cluster.
+/// Maximum length of a cluster name.
 const NAME_MAX: usize = 64;
-/// The first bytes, with the version of what follows.
+/// The first bytes of every gossip packet. They include the version of the packet format.
 const MAGIC: [u8; 3] = *b"HG\x01";
-/// HMAC-SHA256 cut in half, as RFC 2104 allows.
+/// Length of a packet's authentication tag: HMAC-SHA256 truncated to half, as RFC 2104 allows.
 const TAG_BYTES: usize = 16;
 const COORDINATE_BYTES: usize = 16;
-/// What is added to a message.
+/// Maximum bytes that the envelope adds to a message.
 const WRAPPING_BYTES: usize = MAGIC.len() + 1 + NAME_MAX + 8 + 8 + COORDINATE_BYTES + TAG_BYTES;
-/// Longest message.
+/// Maximum size of the message inside a gossip packet, in bytes.
 pub(crate) const MESSAGE_MAX: usize = PACKET_MAX - WRAPPING_BYTES;
 
-/// Addresses that are remembered: a cluster's members, and who was one before.
+/// Maximum number of addresses tracked, for current and former members.
 pub(crate) const MEMBERS_MAX: usize = 10_000;
 
-/// How far the clocks of two members may be apart. An older packet may be one that somebody kept.
+/// Maximum clock skew between two members. An older packet may be a replay.
 pub(crate) const CLOCKS_APART_MAX: Duration = Duration::from_secs(60);
 
-/// Packets that may overtake one; later it is as good as lost.
+/// Size of the replay window. A packet that this many later packets have overtaken is dropped.
 const OVERTAKEN_MAX: usize = 8;
 
-/// Why a packet is not taken.
+/// Why a packet is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
-    /// No member wrote it.
+    /// The packet is not a valid gossip packet.
     #[error("it is no gossip")]
     Garbage,
-    /// It is of that cluster.
+    /// The packet belongs to the named other cluster.
     #[error("it is of the cluster {0:?}: --cluster is not the same there")]
     OtherCluster(String),
-    /// Whoever sent it does not have our key.
+    /// The sender does not have our key.
     #[error("its sender has another key: --cluster-key is not the same there")]
     OtherKey,
-    /// Older, or newer, than a member's can be.
+    /// The packet's timestamp is this many seconds off, more than clock skew allows.
     #[error("it is {0} s off: is one of the clocks wrong?")]
     OtherTime(u64),
-    /// It was here before, or a later one of its sender's.
+    /// The packet is a duplicate, or older than the replay window.
     #[error("it has been here before")]
     Replayed,
-    /// Its sender is not where it says.
+    /// The packet's source address is not the address that its sender claims.
     #[error("its sender says that it is at another address")]
     Stranger,
-    /// One more member than a cluster may have.
+    /// The cluster already has the maximum number of members.
     #[error("there are too many members")]
     Full,
 }
 
 impl Refused {
-    /// Their names in metrics.
+    /// The metric label of each reason.
     pub(crate) const REASONS: [&str; 7] = [
         "garbage",
         "other_cluster",
@@ -72,7 +72,7 @@ impl Refused {
         "full",
     ];
 
-    /// Its place among these.
+    /// This reason's index in `REASONS`.
     #[must_use]
     pub(crate) const fn reason(&self) -> usize {
         match self {
@@ -87,10 +87,10 @@ impl Refused {
     }
 }
 
-/// A name that a cluster may have: it stands in packets, paths and logs.
+/// Validates a cluster name, which appears in packets, paths and logs.
 ///
 /// # Errors
-/// What it has to be like.
+/// A description of valid names.
 pub fn cluster_name(text: &str) -> Result<String, String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     match (1..=NAME_MAX).contains(&text.len()) && text.bytes().all(is_plain) {
@@ -101,48 +101,49 @@ pub fn cluster_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// What came with a message.
+/// A verified packet: its message and envelope fields.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Opened<'p> {
-    /// When it was sent, by its sender's clock.
+    /// When the packet was sent, by its sender's clock.
     pub sent: Stamp,
-    /// The stamp of the packet that it answers; 0 if none.
+    /// The timestamp of the packet that this packet replies to, or 0 if it is not a reply.
     pub answers: Stamp,
     pub coordinate: Coordinate,
     pub message: &'p [u8],
 }
 
 impl Opened<'_> {
-    /// Whether it was surely sent after `then`, a time by our clock: it answers what we have sent since, or no clock is so far ahead.
+    /// Whether the packet was certainly sent after `then`, by our clock. That holds if it answers a packet
+    /// that we sent since, or if its timestamp is later than clock skew can explain.
     pub(crate) fn is_since(&self, then: Stamp) -> bool {
         self.answers >= then || self.sent > then + stamp(CLOCKS_APART_MAX)
     }
 }
 
-/// Microseconds of Unix time, no two the same for one sender.
+/// A timestamp in Unix microseconds, unique per sender.
 pub(crate) type Stamp = u64;
 
 pub(crate) fn stamp(unix: Duration) -> Stamp {
     Stamp::try_from(unix.as_micros()).unwrap_or(Stamp::MAX)
 }
 
-/// Wraps and unwraps.
+/// Signs outgoing packets and verifies incoming ones.
 pub(crate) struct Envelope {
     cluster: String,
     keyed: Hmac<Sha256>,
     last_sent: Stamp,
-    /// Each sender, for as long as what it sent could come again.
+    /// Replay state per sender, kept as long as its packets could be replayed.
     heard: HashMap<SocketAddr, Heard>,
 }
 
-/// The latest packets of a sender, and where it was in the network.
+/// A sender's latest packet timestamps and its network coordinate.
 struct Heard {
     stamps: [Stamp; OVERTAKEN_MAX],
     coordinate: Coordinate,
 }
 
 impl Envelope {
-    /// The envelope of a cluster. Without a key everybody has it: the empty one.
+    /// Creates the envelope of a cluster. With an empty key, any host can sign packets.
     pub(crate) fn new(cluster: &str, key: &[u8]) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -176,7 +177,7 @@ impl Envelope {
         packet
     }
 
-    /// What is in a packet that a member has sent in these minutes.
+    /// Verifies a packet's cluster name, HMAC and timestamp, and returns its contents.
     pub(crate) fn open<'p>(&self, packet: &'p [u8], unix: Duration) -> Result<Opened<'p>, Refused> {
         let garbage = |_| Refused::Garbage;
         let (signed, tag) = packet.split_last_chunk::<TAG_BYTES>().ok_or(Refused::Garbage)?;
@@ -184,7 +185,7 @@ impl Envelope {
         let length = rest.try_get_u8().map_err(garbage)?;
         let (name, mut rest) = rest.split_at_checked(length.into()).ok_or(Refused::Garbage)?;
         if name != self.cluster.as_bytes() {
-            // It goes into the log.
+            // The name will be logged, so it must be short and printable.
             let is_name = name.len() <= NAME_MAX && name.iter().all(u8::is_ascii_graphic);
             let name = str::from_utf8(name).ok().filter(|_| is_name);
             return Err(name.map_or(Refused::Garbage, |name| Refused::OtherCluster(name.to_owned())));
@@ -220,7 +221,7 @@ impl Envelope {
         })
     }
 
-    /// Takes note of what the member at `from` has sent, which counts once.
+    /// Records a packet from the member at `from`, and rejects replays.
     pub(crate) fn hear(&mut self, from: SocketAddr, opened: &Opened<'_>) -> Result<(), Refused> {
         if self.heard.len() >= MEMBERS_MAX && !self.heard.contains_key(&from) {
             return Err(Refused::Full);
@@ -238,12 +239,12 @@ impl Envelope {
         Ok(())
     }
 
-    /// Where a member is in the network that was heard lately.
+    /// The network coordinate of a member that sent a packet recently.
     pub(crate) fn coordinate(&self, address: SocketAddr) -> Option<&Coordinate> {
         self.heard.get(&address).map(|heard| &heard.coordinate)
     }
 
-    /// Forgets whose packets are too old to come again.
+    /// Drops the replay state of senders whose packets would now be rejected as too old.
     pub(crate) fn forget(&mut self, unix: Duration) {
         let oldest = stamp(unix.saturating_sub(2 * CLOCKS_APART_MAX));
         let is_young = |heard: &Heard| heard.stamps.iter().any(|stamp| *stamp >= oldest);
@@ -260,7 +261,7 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1_700_000_000);
 
     #[test]
-    fn only_what_a_member_has_just_sent_is_opened() {
+    fn only_fresh_authentic_packets_are_accepted() {
         let coordinate = Coordinate::default();
         let sealed = |cluster, key: &[u8]| Envelope::new(cluster, key).seal(b"message", 5, &coordinate, NOW);
         let packet = sealed("shop", b"secret");
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_counts_once() {
+    fn a_replayed_packet_is_refused() {
         let from = "10.0.0.1:21211".parse().unwrap();
         let [mut here, mut there] = [(); 2].map(|()| Envelope::new("shop", b""));
         let mut seal = || there.seal(b"", 0, &Coordinate::default(), NOW);

@@ -1,4 +1,4 @@
-//! What metrics tell of gossip: sums over all clusters that a process is a member of.
+//! Gossip metrics, summed over all clusters that a process is a member of.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,20 +6,20 @@ use crate::envelope::Refused;
 use crate::roster::Standing;
 use crate::shell::Membership;
 
-/// The names of what is counted, and how much there is of it.
+/// Pairs of metric label and count.
 type Counted<const N: usize> = [(&'static str, u64); N];
 
-/// The figures of a moment.
+/// A snapshot of the gossip metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Figures {
-    /// Other members, by [`Standing`].
+    /// The number of other cluster members in each [`Standing`].
     pub members: Counted<4>,
-    /// Whether there is a cluster in which nobody else is heard of.
+    /// Whether any cluster has no other live member.
     pub is_alone: bool,
-    /// Packets `in` and `out`, and their bytes.
+    /// The number of gossip packets received (`in`) and sent (`out`).
     pub packets: Counted<2>,
     pub bytes: Counted<2>,
-    /// Packets that nothing was made of, by the reason.
+    /// Rejected packets, by reason.
     pub refused: Counted<{ Refused::REASONS.len() }>,
 }
 

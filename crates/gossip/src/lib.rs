@@ -1,7 +1,8 @@
-//! Who is in a cluster, found out by gossip: members that announce themselves, notice who has gone, and learn on the way how far
-//! apart they are. [`join`] is the door; inside, `member` decides, and knows neither sockets nor clocks.
+//! Cluster membership by gossip. Members announce themselves, detect failed members, and estimate the
+//! round-trip times between them. [`join`] is the entry point. The logic is in `member`, which uses no
+//! sockets or clocks.
 //!
-//! Gossip says who is there. It orders nothing: what follows from it, others settle.
+//! Gossip only reports membership and gives no ordering guarantees. Other components decide how to react.
 
 mod coordinate;
 mod node;

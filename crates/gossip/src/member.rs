@@ -1,11 +1,12 @@
-//! A member: told what comes in and what time it is, it says what is to be sent and when it wants to be woken. Who is alive is
-//! SWIM's business (Das et al., DSN 2002), as `foca` has it; added here are
+//! The state machine of a gossip member. It takes packets and the time, and returns packets to send and its
+//! next wakeup. Failure detection is SWIM (Das et al., DSN 2002), as implemented by `foca`. This module adds:
 //!
-//! - seeds and lost members that are looked for again and again, so that what was apart finds together;
-//! - word to whoever is suspected, until it answers or its time is up: a lost packet or two is no death;
-//! - time that stands still while this process does: who slept has no right to judge.
+//! - Repeated announcements to seeds and lost members, so that partitions merge again.
+//! - Repeated pings to a suspected member until it answers or times out, so that a few lost packets do not
+//!   mark it dead.
+//! - Timers that pause while this process is stalled, so that it does not mark others dead afterwards.
 //!
-//! Must not know sockets or clocks.
+//! Must not use sockets or clocks.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -25,82 +26,84 @@ use crate::coordinate::{Coordinate, TIME_MAX};
 use crate::envelope::{CLOCKS_APART_MAX, Envelope, MEMBERS_MAX, MESSAGE_MAX, Opened, Refused, Stamp, stamp};
 use crate::node::{Codec, Node};
 
-/// How often a member asks another one whether it is there.
+/// How often a member probes another member.
 pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(500);
-/// After how long without an answer others are asked to try.
+/// Probe timeout, after which other members are asked to probe indirectly.
 const ROUND_TRIP: Duration = Duration::from_millis(200);
-/// How long who did not answer has to say that it is there.
+/// How long a suspected member has to refute the suspicion.
 pub(crate) const SUSPICION: Duration = Duration::from_millis(1500);
-/// How often it is asked to in that time.
+/// How many times a suspected member is pinged during `SUSPICION`.
 const APPEALS: u32 = 8;
-/// How often members and seeds are looked for that are not there: by one that is alone, and by others.
+/// Interval between announcements to absent members and seeds: for a member that is alone, and otherwise.
 const LOOK_ALONE: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_secs(10);
-/// And how many of them at a time.
+/// How many absent members and seeds are contacted per round: when alone, and otherwise.
 const LOOKED_FOR_ALONE: usize = 16;
 const LOOKED_FOR: usize = 3;
-/// How long the dead are remembered, and looked for.
+/// How long dead members are remembered and contacted again.
 const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
-/// Things to do that are kept. Each death adds one, and beyond this the dead are remembered for longer.
+/// Limit for pending timers. Each death adds one. Above the limit, dead members are remembered for longer.
 const EVENTS_MAX: usize = 4 * MEMBERS_MAX;
-/// Woken so late, this process has not had the time that others think it had.
+/// A wakeup that is later than this means that the process was stalled.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Asks whoever asked to be taken in to do so again. A member that has just started remembers no packet and may have been sent one
-/// that somebody kept, which cannot answer. SWIM has no word for it, and `foca` broadcasts nothing here.
+/// Asks a joining member to repeat its announcement. A member that has just started has no replay state, so
+/// the announcement may be a replay, and a replay cannot answer. SWIM has no such message, so we reuse
+/// `Broadcast`, which `foca` never sends here.
 const AGAIN: Message<Node> = Message::Broadcast;
 
-/// What time it is, by both clocks of a machine.
+/// The current time by the machine's monotonic clock and by its Unix clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Now {
-    /// By the one that never jumps, since any moment.
+    /// Monotonic time since an arbitrary start.
     pub monotonic: Duration,
-    /// By the one that others have, too.
+    /// Wall-clock time, which is comparable between members.
     pub unix: Duration,
 }
 
 impl Now {
-    /// Whether the clock that others have, too, was set since `then`. A name from before would be too old for them, or too new.
+    /// Whether the wall clock has jumped since `then`. Other members would find our earlier identity too old
+    /// or too new.
     pub(crate) fn was_set_since(self, then: Self) -> bool {
         let passed = self.monotonic.saturating_sub(then.monotonic);
         self.unix.abs_diff(then.unix + passed) > CLOCKS_APART_MAX
     }
 }
 
-/// What is to be done at some time.
+/// A timer event.
 #[derive(Debug)]
 enum Event {
     Swim(Timer<Node>),
-    /// Tell a member that it is suspected.
+    /// Notify a member that it is suspected.
     Appeal {
         to: Node,
         incarnation: u16,
         left: u32,
     },
-    /// Look for who is not there.
+    /// Contact absent seeds and lost members.
     Look,
 }
 
-/// One member of a cluster.
+/// The gossip protocol state of one cluster member.
 pub(crate) struct Gossip {
     swim: Foca<Node, Codec, StdRng, NoCustomBroadcast>,
     outside: Outside,
     seeds: Vec<SocketAddr>,
     rng: StdRng,
-    /// Since when packets are remembered.
+    /// When this member started. It has no replay state from before then.
     started: Stamp,
-    /// How much time went by while this process did not run.
+    /// Total time for which this process was stalled.
     slept: Duration,
 }
 
-/// What SWIM asks for.
+/// The runtime that `foca` uses to send packets and set timers.
 struct Outside {
     envelope: Envelope,
     coordinate: Coordinate,
-    /// What time it is, without the time slept; and by others' clocks.
+    /// Monotonic time minus stalls, and wall-clock time.
     time: Duration,
     unix: Duration,
-    /// Whose packet is being answered.
+    /// Sender and timestamp of the packet that is being answered.
     answering: Option<(SocketAddr, Stamp)>,
     packets: Vec<(SocketAddr, Vec<u8>)>,
     timers: BTreeMap<(Duration, u64), Event>,
@@ -161,21 +164,21 @@ fn settings() -> Config {
         probe_period: PROBE_PERIOD,
         probe_rtt: ROUND_TRIP,
         num_indirect_probes: number(3),
-        // Three times the logarithm of the largest cluster.
+        // Each update is sent 12 times: three times the logarithm of the largest cluster size.
         max_transmissions: NonZeroU8::new(12).expect("it is not 0"),
         suspect_to_down_after: SUSPICION,
         remove_down_after: Some(REMEMBERED),
         max_packet_size: number(MESSAGE_MAX),
         notify_down_members: true,
         periodic_announce: every(Duration::from_secs(30), 1),
-        // We look for seeds as well.
+        // `look` does this instead, and includes the seeds.
         periodic_announce_to_down_members: None,
         periodic_gossip: every(Duration::from_millis(200), 3),
     }
 }
 
 impl Gossip {
-    /// A member that knows nobody yet but `seeds`. `seed` draws whom it asks, and when.
+    /// Creates a member that knows only `seeds`. `seed` initialises the random choice of peers and delays.
     pub(crate) fn new(me: Node, envelope: Envelope, seeds: Vec<SocketAddr>, seed: u64, now: Now) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let swim = Foca::new(me, settings(), StdRng::from_rng(&mut rng), Codec);
@@ -200,29 +203,29 @@ impl Gossip {
         }
     }
 
-    /// This member itself.
+    /// Returns this member's own identity.
     #[must_use]
     pub(crate) fn me(&self) -> &Node {
         self.swim.identity()
     }
 
-    /// Everybody else, the dead included.
+    /// All other members, including dead ones.
     pub(crate) fn others(&self) -> impl Iterator<Item = &foca::Member<Node>> {
         self.swim.iter_membership_state()
     }
 
-    /// Whether others may have changed since they were last looked at: there is something to tell about them.
+    /// Whether the member list may have changed: SWIM has updates left to spread.
     pub(crate) fn has_news(&self) -> bool {
         self.swim.updates_backlog() > 0
     }
 
-    /// How long a packet takes to a member and back, if it was heard lately.
+    /// The estimated round-trip time to a member, if it sent a packet recently.
     pub(crate) fn round_trip(&self, to: SocketAddr) -> Option<Duration> {
         let there = self.outside.envelope.coordinate(to)?;
         Some(self.outside.coordinate.round_trip(there))
     }
 
-    /// What is to be sent now.
+    /// Takes the packets that are ready to send.
     pub(crate) fn take_packets(&mut self) -> Vec<(SocketAddr, Vec<u8>)> {
         std::mem::take(&mut self.outside.packets)
     }
@@ -231,11 +234,11 @@ impl Gossip {
     #[must_use]
     pub(crate) fn next_wakeup(&self) -> Duration {
         let next = self.outside.timers.first_key_value();
-        // There is always a look to come.
+        // An `Event::Look` timer is always pending.
         next.map_or(Duration::MAX, |((due, _), _)| *due + self.slept)
     }
 
-    /// Begins with members that know each other.
+    /// Marks `others` as known and alive, to skip the joining phase.
     #[cfg(test)]
     pub(crate) fn acquainted(&mut self, others: impl Iterator<Item = Node>) {
         let met = self
@@ -244,15 +247,15 @@ impl Gossip {
         met.expect("others are members");
     }
 
-    /// Other places to look for members at.
+    /// Replaces the seed addresses.
     pub(crate) fn seeded(&mut self, seeds: Vec<SocketAddr>) {
         self.seeds = seeds;
     }
 
-    /// Reads a packet. Those that came in while this process slept must all have been read before it is woken.
+    /// Handles a packet. After a stall, pass in all queued packets before calling `on_wakeup`.
     ///
     /// # Errors
-    /// Why nothing was made of it.
+    /// Why the packet was rejected.
     pub(crate) fn on_packet(&mut self, packet: &[u8], from: SocketAddr, now: Now) -> Result<(), Refused> {
         self.tell_time(now);
         let opened = self.outside.envelope.open(packet, now.unix)?;
@@ -265,7 +268,8 @@ impl Gossip {
         }
         self.outside.envelope.hear(from, &opened)?;
         if header.dst != *self.me() {
-            // Written to who was here before, or for whoever is here, and then perhaps to that one, too.
+            // The packet is for an earlier member at this address, or announces itself to any member here. An
+            // announcement may be a replay of one that the earlier member got.
             let asks_us = header.message == Message::Announce && header.dst.address() == self.me().address();
             if !asks_us {
                 return Ok(());
@@ -281,7 +285,8 @@ impl Gossip {
         self.measure(&opened, now);
         self.outside.answering = Some((from, opened.sent));
         let handled = self.swim.handle_data(opened.message, &mut self.outside);
-        // It took us for dead, and we have another name by now; or it has just started, and believes who answers.
+        // Announce ourselves again. Either the sender marked us dead and we have a new identity, or it has
+        // just started and needs a fresh reply.
         if [Message::TurnUndead, AGAIN].contains(&header.message) {
             self.look_at(from);
         }
@@ -289,7 +294,7 @@ impl Gossip {
         handled.map_err(|_unreadable| Refused::Garbage)
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub(crate) fn on_wakeup(&mut self, now: Now) {
         let late = now.monotonic.saturating_sub(self.next_wakeup());
         if late > LATE {
@@ -300,13 +305,13 @@ impl Gossip {
             && entry.key().0 <= self.outside.time
         {
             match entry.remove() {
-                // `foca` 2.0 would tell it that it is dead all the same.
+                // The member has refuted the suspicion, but `foca` 2.0 would still notify it that it is dead.
                 Event::Swim(Timer::ChangeSuspectToDown {
                     member_id,
                     incarnation,
                     ..
                 }) if self.suspect(member_id, incarnation).is_none() => {}
-                // Its errors are of clocks that jump, and it goes on.
+                // `foca` only fails here after clock jumps, and it recovers by itself.
                 Event::Swim(timer) => drop(self.swim.handle_timer(timer, &mut self.outside)),
                 Event::Appeal {
                     to,
@@ -318,14 +323,14 @@ impl Gossip {
         }
     }
 
-    /// Says that this member is about to end, and still answers.
+    /// Announces that this member will stop soon but still serves requests.
     pub(crate) fn leave(&mut self, now: Now) {
         self.tell_time(now);
         let leaving = self.me().leaving();
         drop(self.swim.change_identity(leaving, &mut self.outside));
     }
 
-    /// Says that this member ends now.
+    /// Announces that this member stops now.
     pub(crate) fn end(&mut self, now: Now) {
         self.tell_time(now);
         drop(self.swim.leave_cluster(&mut self.outside));
@@ -336,7 +341,7 @@ impl Gossip {
         self.outside.unix = now.unix;
     }
 
-    /// Whether a message is from or about anybody who is not known.
+    /// Whether a message comes from, or mentions, an unknown member.
     fn names_others(&self, header: &Header<Node>, mut rest: &[u8]) -> bool {
         let known: HashSet<SocketAddr> = self.others().map(|member| member.id().address()).collect();
         let count = rest.try_get_u16().unwrap_or(0);
@@ -357,13 +362,13 @@ impl Gossip {
         }
     }
 
-    /// A member, if it has not answered that suspicion yet.
+    /// Returns the member if it is still suspected at this incarnation.
     fn suspect(&self, node: Node, incarnation: u16) -> Option<&foca::Member<Node>> {
         let known = self.others().find(|member| *member.id() == node);
         known.filter(|member| member.state() == State::Suspect && member.incarnation() == incarnation)
     }
 
-    /// Tells a member that it is suspected, as long as it is: whoever answers is not dead.
+    /// Pings a suspected member with the suspicion, repeatedly, so that it can refute it.
     fn appeal(&mut self, to: Node, incarnation: u16, left: u32) {
         let Some(suspect) = self.suspect(to, incarnation) else {
             return;
@@ -380,7 +385,7 @@ impl Gossip {
         }
     }
 
-    /// Sends a message that is not SWIM's own, so that its number and our incarnation say nothing.
+    /// Sends a message outside `foca`. Its probe number and our incarnation are therefore dummies.
     fn write(&mut self, to: Node, message: Message<Node>, about: Option<&foca::Member<Node>>) {
         let header = Header {
             src: *self.me(),
@@ -398,7 +403,7 @@ impl Gossip {
         self.outside.send_to(to, &bytes);
     }
 
-    /// Looks for seeds that are no members and for members that are lost.
+    /// Announces this member to absent seeds and lost members.
     fn look(&mut self) {
         self.outside.envelope.forget(self.outside.unix);
         let is_alone = self.swim.num_members() == 0;
@@ -417,12 +422,12 @@ impl Gossip {
         let absent: Vec<SocketAddr> = seeds.chain(lost.map(|member| member.id().address())).collect();
         let chosen: Vec<SocketAddr> = absent.sample(&mut self.rng, most).copied().collect();
         chosen.into_iter().for_each(|address| self.look_at(address));
-        // Not all at the same time.
+        // Jitter, so that members do not all announce at once.
         self.outside
             .set_timer(Event::Look, pause.mul_f32(self.rng.random_range(0.8..1.2)));
     }
 
-    /// Asks whoever is at `address` to take us in.
+    /// Sends a join request to `address`.
     fn look_at(&mut self, address: SocketAddr) {
         if let Some(there) = Node::unknown(address) {
             drop(self.swim.announce(there, &mut self.outside));

@@ -1,4 +1,4 @@
-//! Who a member is, and how that is written.
+//! A member's identity and its wire encoding.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroU16;
@@ -6,10 +6,10 @@ use std::num::NonZeroU16;
 use bytes::{Buf, BufMut, TryGetError};
 use foca::{Header, Identity, Member, Message, State};
 
-/// Gossip travels on the UDP port that lies so far above the TCP port of the server or router, as Redis Cluster's does.
+/// Offset from a server's or router's TCP port to its UDP gossip port, as in Redis Cluster.
 const PORT_DISTANCE: u16 = 10_000;
 
-/// The port of gossip for the member whose clients use `port`; so far below where there is none above.
+/// The gossip port for the client port `port`. The offset is subtracted if adding it would overflow.
 #[must_use]
 pub(crate) const fn gossip_port(port: u16) -> u16 {
     match port.checked_add(PORT_DISTANCE) {
@@ -18,20 +18,20 @@ pub(crate) const fn gossip_port(port: u16) -> u16 {
     }
 }
 
-/// A member. Two of one address are the same one at different times, and the later one counts.
+/// A member's identity. Of two identities with the same address, the later generation wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Node {
     ip: IpAddr,
     port: NonZeroU16,
-    /// Grows with each start, each time it was taken for dead, and when it begins to leave.
+    /// Increases at each start, each time the member is marked dead, and when it begins to leave.
     pub(crate) generation: u32,
-    /// Where clients reach the memcached server that it stands for; a router stands for none.
+    /// The client port of this member's memcached server. `None` for a router.
     server: Option<NonZeroU16>,
     is_leaving: bool,
 }
 
 impl Node {
-    /// One that gossips at `address`. `generation` is the Unix time of its start, in seconds.
+    /// Creates a member that gossips at `address`. `generation` is its start time in Unix seconds.
     pub(crate) fn new(address: SocketAddr, server: Option<NonZeroU16>, generation: u32) -> Option<Self> {
         Some(Self {
             ip: address.ip(),
@@ -42,30 +42,30 @@ impl Node {
         })
     }
 
-    /// Whoever gossips at `address`: a seed is known by that alone.
+    /// A placeholder identity for a member, such as a seed, of which only the address is known.
     pub(crate) fn unknown(address: SocketAddr) -> Option<Self> {
         Self::new(address, None, 0)
     }
 
-    /// Where it gossips.
+    /// The member's gossip address.
     #[must_use]
     pub(crate) const fn address(&self) -> SocketAddr {
         SocketAddr::new(self.ip, self.port.get())
     }
 
-    /// The server that it stands for.
+    /// The address of the member's cache server. `None` for a router.
     #[must_use]
     pub(crate) fn server(&self) -> Option<SocketAddr> {
         self.server.map(|port| SocketAddr::new(self.ip, port.get()))
     }
 
-    /// It is about to end, and still answers.
+    /// Whether the member will stop soon but still serves requests.
     #[must_use]
     pub(crate) const fn is_leaving(&self) -> bool {
         self.is_leaving
     }
 
-    /// The same member, about to end.
+    /// Returns this member's identity, marked as leaving.
     pub(crate) const fn leaving(self) -> Self {
         Self {
             is_leaving: true,
@@ -92,7 +92,7 @@ impl Identity for Node {
     }
 }
 
-/// What is not a message of a member's.
+/// Why a message cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CodecError {
     #[error("it ends too early")]
@@ -103,7 +103,7 @@ pub(crate) enum CodecError {
     Full,
 }
 
-/// How messages are written: big-endian, a member in 13 bytes where it has an IPv4 address.
+/// The wire format of messages. It is big-endian, and a member with an IPv4 address takes 13 bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Codec;
 
@@ -148,7 +148,7 @@ fn get_node(bytes: &mut impl Buf) -> Result<Node, CodecError> {
     })
 }
 
-/// All or nothing: half a member would be read as something else.
+/// Writes all bytes or none, because a truncated member would be misread.
 fn put_whole(written: &[u8], mut buffer: impl BufMut) -> Result<(), CodecError> {
     if buffer.remaining_mut() < written.len() {
         return Err(CodecError::Full);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_no_part_of_it_is() {
+    fn messages_round_trip_and_truncated_ones_are_refused() {
         let (here, there) = (node("10.0.0.1:21211", 11211), node("[fd00::1]:21212", 0));
         let probe_number = 7;
         let messages = [

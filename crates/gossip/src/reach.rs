@@ -1,4 +1,4 @@
-//! Where a member listens: at the address by which the others reach it.
+//! Binds a member's gossip socket to the address at which other members can reach it.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,20 +13,20 @@ use tracing::warn;
 use crate::clock::Clock;
 use crate::node::{Node, gossip_port};
 
-/// How soon it is tried again to listen.
+/// Delay before a failed bind is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What a member is to the others.
+/// Whether a member is a cache server or a router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It stands for the memcached server at this address, which may be one of all addresses.
+    /// A memcached server at this address, which may be a wildcard address.
     Server(SocketAddr),
-    /// It looks for servers; its own clients use this port, 0 if that is any.
+    /// A router that discovers servers. Holds its client port, or 0 for any port.
     Router(u16),
 }
 
 impl Role {
-    /// Where its clients reach it.
+    /// The member's address for clients.
     const fn address(self) -> SocketAddr {
         match self {
             Self::Server(server) => server,
@@ -35,7 +35,8 @@ impl Role {
     }
 }
 
-/// The socket at the address by which the seeds reach us, and who we are there.
+/// Binds a socket to the address at which the seeds reach us, retrying until it works. Returns the socket and
+/// our identity.
 pub(crate) async fn listen(
     role: Role,
     seeds: &mut watch::Receiver<Vec<SocketAddr>>,
@@ -65,7 +66,7 @@ async fn bind(role: Role, seeds: &[SocketAddr]) -> Result<(UdpSocket, Node), (So
         wanted.set_ip(own_ip(seeds).map_err(|error| (wanted, error))?);
     }
     let socket = match (UdpSocket::bind(wanted).await, role) {
-        // Nobody looks for a router: it may have any port, as while it takes over from another.
+        // A router is never a seed, so any port will do. Its usual port is busy during a takeover.
         (Err(_), Role::Router(_)) => UdpSocket::bind((wanted.ip(), 0)).await,
         (bound, _) => bound,
     };
@@ -81,7 +82,7 @@ async fn bind(role: Role, seeds: &[SocketAddr]) -> Result<(UdpSocket, Node), (So
     Ok((socket, me.expect("a bound socket has a port")))
 }
 
-/// Whether the others no longer reach a member at `ip`, or never did: its machine has another address by now.
+/// Whether the machine's address has changed, so that other members cannot reach us at `ip`.
 pub(crate) fn has_moved(role: Role, ip: IpAddr, seeds: &[SocketAddr]) -> bool {
     let is_ours = || std::net::UdpSocket::bind((ip, 0)).is_ok();
     role.address().ip().is_unspecified()
@@ -89,14 +90,14 @@ pub(crate) fn has_moved(role: Role, ip: IpAddr, seeds: &[SocketAddr]) -> bool {
         && (ip.is_loopback() || !is_ours())
 }
 
-/// Our address on the way to the seeds; one that other machines reach, if any seed is elsewhere.
+/// Our source address on the route to the seeds. Prefers an address that is not loopback.
 fn own_ip(seeds: &[SocketAddr]) -> io::Result<IpAddr> {
     let towards = |seed: &SocketAddr| {
         let any = match seed {
             SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
         };
-        // Nothing is sent: the kernel says which way it would take.
+        // Connecting a UDP socket sends nothing. It only makes the kernel choose a route.
         let socket = std::net::UdpSocket::bind((any, 0))?;
         socket.connect(seed)?;
         Ok(socket.local_addr()?.ip())

@@ -1,4 +1,4 @@
-//! The list of members as operators read it: who is there, since when, and who says so.
+//! The member list for operators: each member's state, since when, and which member reported it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,23 +10,23 @@ use tracing::{info, warn};
 use crate::member::Gossip;
 use crate::node::Node;
 
-/// How a member does, as far as is known.
+/// A member's last known state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     Alive,
-    /// It did not answer, and has a moment to say that it is there.
+    /// The member missed a probe and has a short time to refute the suspicion.
     Suspected,
-    /// It is about to end, and still answers.
+    /// The member will stop soon but still serves requests.
     Leaving,
-    /// It did not answer in time, or said that it ends.
+    /// The member timed out, or announced that it stopped.
     Gone,
 }
 
 impl Standing {
-    /// All of them, in the order of their names in metrics.
+    /// All states, in the order of their metric labels.
     pub const ALL: [Self; 4] = [Self::Alive, Self::Suspected, Self::Leaving, Self::Gone];
 
-    /// As operators call it.
+    /// The state's name in metrics and the admin API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -50,25 +50,26 @@ impl Standing {
 /// Another member of the cluster, as this member sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipPeer {
-    /// Where it gossips.
+    /// The member's gossip address.
     pub address: SocketAddr,
-    /// The server that it stands for; a router stands for none.
+    /// The address of the member's cache server. `None` for a router.
     pub server: Option<SocketAddr>,
     pub standing: Standing,
-    /// Since when, in Unix time.
+    /// When the member entered this state, in Unix time.
     pub since: Duration,
-    /// The member that said so; none if we found out.
+    /// The member that reported this state. `None` if we detected it ourselves.
     pub told_by: Option<SocketAddr>,
-    /// How long a packet takes there and back, as far as coordinates tell.
+    /// The round-trip time, estimated from network coordinates.
     pub round_trip: Option<Duration>,
 }
 
-/// Everybody but this member.
+/// All members except this one.
 #[derive(Debug, Default)]
 pub(crate) struct Roster(BTreeMap<SocketAddr, GossipPeer>);
 
 impl Roster {
-    /// Takes note of what has changed, and tells the log; whether anything has. `told_by` sent what changed it.
+    /// Applies and logs membership changes, and returns whether there were any. `told_by` is the sender of
+    /// the packet that caused them.
     pub(crate) fn update(&mut self, gossip: &Gossip, told_by: Option<SocketAddr>, unix: Duration) -> bool {
         let mut has_changed = false;
         for member in gossip.others() {
@@ -109,7 +110,7 @@ impl Roster {
         has_changed
     }
 
-    /// The list, with how far away each is now.
+    /// The member list, with current round-trip estimates.
     pub(crate) fn peers(&self, gossip: &Gossip) -> Vec<GossipPeer> {
         let with_round_trip = |member: &GossipPeer| GossipPeer {
             round_trip: gossip.round_trip(member.address),

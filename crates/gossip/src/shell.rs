@@ -1,4 +1,4 @@
-//! A member on a network: its packets, its timers, and where its seeds are.
+//! Runs a member on a real network: socket I/O, timers and DNS lookups of seeds.
 
 use std::collections::HashMap;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -19,41 +19,41 @@ use crate::node::gossip_port;
 use crate::reach::{Role, has_moved, listen};
 use crate::roster::{GossipPeer, Roster};
 
-/// The port of a seed that has none: memcached's.
+/// The default port of a gossip seed, which is memcached's port.
 const DEFAULT_PORT: u16 = 11211;
-/// How often names of seeds are looked up, and how soon again when none was found.
+/// How often the host names of seeds are resolved, and how soon to retry when none resolves.
 const LOOK_UP: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
-/// Addresses that one seed may have.
+/// Maximum number of addresses used for one seed's host name.
 const SEED_ADDRESSES_MAX: usize = 16;
-/// Packets read before timers have their turn.
+/// Maximum packets read before timers get to run.
 const PACKETS_A_TURN: usize = 256;
-/// How often estimates of round trips are told anew, when nothing else has changed.
+/// How often new round-trip estimates are published when membership has not changed.
 const TELL: Duration = Duration::from_secs(5);
-/// How often a member looks whether its machine has another address or another time: it begins anew then.
+/// How often a member checks whether its address changed or its clock jumped. If so, it rejoins.
 const LOOK_AROUND: Duration = Duration::from_secs(5);
-/// Who has heard of nobody for so long says so.
+/// A member that has found no other member for this long logs a warning.
 const ALONE: Duration = Duration::from_secs(15);
-/// How often the log says that a kind of packet was refused.
+/// Minimum interval between warnings about refused packets, per reason.
 const COMPLAINT_PAUSE: Duration = Duration::from_secs(60);
 
 /// The settings with which a member joins a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipConfig {
     pub cluster: String,
-    /// The secret that all members share; empty: everybody may be one.
+    /// The secret that all members share. If it is empty, any host can join.
     pub key: Vec<u8>,
-    /// `HOST[:PORT]` of other members, as their clients know them. One that is there is enough.
+    /// `HOST[:PORT]` of other members, with their client ports. One reachable seed is enough.
     pub seeds: Vec<String>,
     pub role: Role,
 }
 
-/// What went over the network: in, and out.
+/// Network traffic counters. Index 0 is received, index 1 is sent.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pub packets: [AtomicU64; 2],
     pub bytes: [AtomicU64; 2],
-    /// Packets that nothing was made of, by [`Refused::REASONS`].
+    /// Rejected packets, by [`Refused::REASONS`].
     pub refused: [AtomicU64; Refused::REASONS.len()],
 }
 
@@ -78,13 +78,13 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Everybody else.
+    /// All other members.
     #[must_use]
     pub fn members(&self) -> Arc<Vec<GossipPeer>> {
         self.members.borrow().clone()
     }
 
-    /// Wakes when members have changed, or their round trips are told anew.
+    /// A receiver that wakes when members change or new round-trip estimates are published.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<Arc<Vec<GossipPeer>>> {
         self.members.clone()
@@ -94,19 +94,19 @@ impl Membership {
         &self.traffic
     }
 
-    /// Tells the others that this member is about to end, and still answers.
+    /// Announces that this member will stop soon but still serves requests.
     pub async fn leave(&self) {
         let _ended_already = self.orders.send(Order::Leave).await;
     }
 
-    /// Tells the others that this member ends, and waits until they have been told.
+    /// Announces that this member stops, and waits until the announcement is sent.
     pub async fn end(&self) {
         let _ended_already = self.orders.send(Order::End).await;
         self.orders.closed().await;
     }
 }
 
-/// Joins a cluster. The future keeps the membership up, and ends with it.
+/// Joins a cluster. The returned future drives the membership and completes when it ends.
 pub fn join(config: GossipConfig) -> (Membership, impl Future<Output = ()> + Send + 'static) {
     let (tell, members) = watch::channel(Arc::default());
     let (orders, ordered) = mpsc::channel(4);
@@ -128,7 +128,7 @@ async fn take_part(
     mut orders: mpsc::Receiver<Order>,
     traffic: Arc<Traffic>,
 ) {
-    // Aborted with this future.
+    // The DNS lookup task is aborted when this future is dropped.
     let mut lookups = JoinSet::new();
     let (found, mut seeds) = watch::channel(Vec::new());
     lookups.spawn(look_up(config.seeds.clone(), found));
@@ -136,7 +136,7 @@ async fn take_part(
     loop {
         let socket = tokio::select! {
             socket = listen(config.role, &mut seeds) => socket,
-            // Nobody knows of us yet.
+            // We have not joined yet, so there is nothing to announce.
             () = async { while !matches!(orders.recv().await, None | Some(Order::End)) {} } => return,
         };
         let Some((socket, me)) = socket else { return };
@@ -163,16 +163,16 @@ async fn take_part(
 
 /// Why a member stopped using its socket.
 enum Outcome {
-    /// The membership is over.
+    /// The member has stopped taking part in the cluster.
     Ended,
-    /// The machine has another address, or its clock was set.
+    /// The member must rejoin, because the machine's address changed or its clock was set.
     Rejoin,
 }
 
 struct Part {
     gossip: Gossip,
     roster: Roster,
-    /// When the log last told of each reason to refuse a packet.
+    /// When each refusal reason was last logged.
     complaints: HashMap<usize, Duration>,
     clock: Clock,
     socket: UdpSocket,
@@ -182,7 +182,7 @@ struct Part {
 }
 
 impl Part {
-    /// Handles packets, timers and orders for the member that started at `begun`.
+    /// Handles packets, timers and commands for the member that started at `begun`.
     async fn run(
         &mut self,
         role: Role,
@@ -210,7 +210,7 @@ impl Part {
                     }
                 },
                 Ok(()) = seeds.changed() => self.gossip.seeded(seeds.borrow_and_update().clone()),
-                // Who goes does not join again.
+                // A leaving member does not rejoin.
                 _ = look_around.tick(), if !is_leaving => {
                     let is_elsewhere = has_moved(role, address.ip(), &seeds.borrow());
                     if is_elsewhere || clock.now().was_set_since(begun) {
@@ -226,7 +226,7 @@ impl Part {
                 _ = self.socket.readable() => {}
                 () = sleep_until(clock.at(self.gossip.next_wakeup()).into()) => {}
             }
-            // What came in is read before anybody is judged for not having answered.
+            // Read pending packets first, so that no member times out while its reply is queued.
             self.receive();
             self.wake();
         }
@@ -234,7 +234,7 @@ impl Part {
 
     async fn send(&mut self) {
         for (to, packet) in self.gossip.take_packets() {
-            // What is lost is sent again.
+            // Ignore send errors: the protocol tolerates lost packets.
             if self.socket.send_to(&packet, to).await.is_ok() {
                 self.traffic.count(1, packet.len());
             }
@@ -263,7 +263,7 @@ impl Part {
         }
     }
 
-    /// Looks whether members have changed.
+    /// Publishes the member list if it changed or the round-trip estimates are due.
     fn look(&mut self, told_by: Option<SocketAddr>) {
         let now = self.clock.now();
         let has_changed = self.gossip.has_news() && self.roster.update(&self.gossip, told_by, now.unix);
@@ -278,7 +278,7 @@ impl Part {
         self.traffic.refused[reason].fetch_add(1, Ordering::Relaxed);
         let now = self.clock.now().monotonic;
         let last = self.complaints.get(&reason);
-        // Packets that overtake each other are no news.
+        // Reordered packets are normal and not worth a warning.
         if *why != Refused::Replayed && last.is_none_or(|last| now > *last + COMPLAINT_PAUSE) {
             self.complaints.insert(reason, now);
             warn!(%from, %why, "gossip refused");
@@ -286,7 +286,7 @@ impl Part {
     }
 }
 
-/// Keeps up to date where the seeds gossip.
+/// Resolves the seeds' gossip addresses periodically.
 async fn look_up(seeds: Vec<String>, found: watch::Sender<Vec<SocketAddr>>) {
     loop {
         let mut addresses = Vec::new();
@@ -307,7 +307,7 @@ async fn look_up(seeds: Vec<String>, found: watch::Sender<Vec<SocketAddr>>) {
             address.set_port(gossip_port(address.port()));
         }
         let pause = if addresses.is_empty() { RETRY } else { LOOK_UP };
-        // What was known stays known when nothing is found.
+        // Keep the previous addresses if the lookup finds none.
         found.send_if_modified(|known| {
             let is_news = !addresses.is_empty() && *known != addresses;
             if is_news {

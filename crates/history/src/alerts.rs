@@ -1,12 +1,13 @@
-//! Alerts that follow from the figures alone. They have the limits of the Prometheus alerts in `ops/prometheus/rules/alerts.yml`.
+//! Alerts computed from the recorded metrics. Their thresholds match the Prometheus alerts in
+//! `ops/prometheus/rules/alerts.yml`.
 
 use crate::marks::Tone;
 use crate::point::{Measure, Point};
 use crate::series::{Kind, LEVELS, Series};
 
-/// Below so many reads per second, a hit rate is chance.
+/// Below this many reads per second, the hit rate is too noisy for an alert.
 const READS_MIN: f64 = 10.0;
-/// Steps of the second level in an hour.
+/// The number of 5-minute steps in an hour.
 const HOUR: u64 = 3600 / LEVELS[1].seconds;
 
 /// The alerts of a subject that begin with its newest step. `last` has the newest step of each level.

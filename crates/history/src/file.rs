@@ -1,4 +1,4 @@
-//! A history in a file, over a restart.
+//! Saves a history to a file and loads it again, so that it survives a restart.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -10,7 +10,7 @@ use crate::History;
 
 /// Name of the file in the folder of `--persist` or `--state`.
 const NAME: &str = "history";
-/// No history is larger.
+/// The maximum size of a history file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The history in this folder; `None` if there is no file.
@@ -30,7 +30,7 @@ pub fn load(folder: &Path) -> io::Result<Option<History>> {
     History::from_bytes(&bytes).map(Some).map_err(io::Error::other)
 }
 
-/// Replaces the history in this folder in one step.
+/// Atomically replaces the history file in this folder.
 ///
 /// # Errors
 /// The file cannot be written.

@@ -15,7 +15,7 @@ use crate::{History, SUBJECTS_MAX};
 const MAGIC: &[u8] = b"hearth history\n";
 const FORMAT: u32 = 1;
 
-/// The bytes are no history that this release can read.
+/// The error for a history file that is corrupt or has an unknown format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Damaged;
 
@@ -27,7 +27,7 @@ impl std::fmt::Display for Damaged {
 
 impl std::error::Error for Damaged {}
 
-/// A text with its length in one byte.
+/// Appends a string with a one-byte length prefix.
 fn put_text(out: &mut Vec<u8>, text: &str) {
     let text = &text.as_bytes()[..text.len().min(usize::from(u8::MAX))];
     out.push(u8::try_from(text.len()).unwrap_or(u8::MAX));
@@ -38,7 +38,7 @@ fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
 }
 
-/// Takes fields off the front.
+/// A cursor that reads fields from the front of a byte slice.
 struct Fields<'b>(&'b [u8]);
 
 impl Fields<'_> {
@@ -75,7 +75,7 @@ impl Fields<'_> {
 }
 
 impl History {
-    /// For a file.
+    /// Serializes the history for saving to a file.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
@@ -105,10 +105,10 @@ impl History {
         out
     }
 
-    /// What [`to_bytes`](Self::to_bytes) made.
+    /// Parses the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
-    /// The bytes are something else, or a part of them is missing or changed.
+    /// The bytes have another format, or are truncated or corrupt.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Damaged> {
         let (content, checksum) = bytes.split_last_chunk().ok_or(Damaged)?;
         if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {

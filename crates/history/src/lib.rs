@@ -1,4 +1,4 @@
-//! Figures of the last hour, day and week, and the events that explain them. The pages of the programs draw them.
+//! Stores metrics of the last hour, day and week, and related events, for the charts on the status pages.
 //!
 //! ```text
 //! counters ─▶ Counted::rates ─▶ Point ─▶ History::record ─▶ 10 s steps ─▶ 5 min steps ─▶ 30 min steps
@@ -7,7 +7,7 @@
 //!                                                             View (JSON), to_bytes (a file)
 //! ```
 //!
-//! A history takes less than 1 MiB, whatever it is given. It has no clock: callers pass the Unix time.
+//! A history always uses less than 1 MiB. It reads no clock: callers pass the Unix time.
 
 mod file;
 mod marks;
@@ -31,10 +31,11 @@ pub use view::{Range, View};
 use marks::{MARKS_MAX, REPEAT_SECONDS, REPEATS_MAX, TEXT_LEN_MAX};
 use series::{LEVELS, Series};
 
-/// Subjects with figures: one uses 15,744 bytes. The limits table of the manual names this number.
+/// The maximum number of subjects (pools, servers and the total) in a history. Each uses 15,744 bytes. The
+/// manual's limits table quotes this number.
 pub const SUBJECTS_MAX: usize = 58;
 
-/// Figures by subject and time, and events.
+/// Time series of metrics for each pool and server, plus a list of events.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct History {
     series: Vec<Series>,
@@ -50,8 +51,8 @@ impl History {
         now / LEVELS[0].seconds != self.last[0]
     }
 
-    /// Takes the figures since the last call. If there are more subjects than fit, the first ones are kept. Marks the alerts
-    /// that begin with these figures.
+    /// Records each subject's metrics since the last call, and adds an event for each alert that starts now.
+    /// If there are too many subjects, the first ones are kept.
     pub fn record(&mut self, now: u64, points: impl IntoIterator<Item = (Subject, Point)>) {
         self.advance(now);
         let step = self.last[0];
@@ -69,7 +70,8 @@ impl History {
         }
     }
 
-    /// Where a new subject goes: at the end, or in place of the subject that has had no figures for the longest time.
+    /// Adds a series for a new subject and returns its index. If the history is full, replaces the series
+    /// that has been idle longest.
     fn place(&mut self, subject: &Subject, current: &[usize]) -> Option<usize> {
         let new = Series::new(subject.clone());
         if self.series.len() < SUBJECTS_MAX {
@@ -85,11 +87,12 @@ impl History {
         Some(index)
     }
 
-    /// Moves on to the step of `now`. Complete steps of a finer level become one step of the next level.
+    /// Advances to the time step that contains `now`. Completed steps of each level are averaged into the
+    /// next coarser level.
     fn advance(&mut self, now: u64) {
         let target = LEVELS.map(|level| now / level.seconds);
         if target[0] < self.last[0] {
-            // The clock was set back: forget what it calls the future.
+            // The clock was set back, so clear the steps that are now in the future.
             for (index, level) in LEVELS.iter().enumerate() {
                 let ahead = (target[index] + 1..=self.last[index]).take(level.steps);
                 let steps: Vec<u64> = ahead.collect();
@@ -124,7 +127,7 @@ impl History {
         self.last = target;
     }
 
-    /// Notes an event. If it occurs again and again, it is counted, not listed each time.
+    /// Records an event. Frequent repeats of an event increase its count instead of adding entries.
     pub fn mark(&mut self, at: u64, tone: Tone, text: impl Into<String>) {
         let mut text = text.into();
         text.truncate(text.floor_char_boundary(TEXT_LEN_MAX));
@@ -152,7 +155,7 @@ impl History {
         &self.marks
     }
 
-    /// The figures of one time range, to be written as JSON.
+    /// The metrics and events of one time range, ready for serializing as JSON.
     #[must_use]
     pub fn view(&self, range: Range) -> View {
         View::new(self, range)

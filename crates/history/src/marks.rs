@@ -2,25 +2,26 @@
 
 use serde::Serialize;
 
-/// Events that are kept.
+/// The maximum number of events in a history.
 pub(crate) const MARKS_MAX: usize = 256;
-/// Longest text of an event, bytes.
+/// The maximum length of an event's text, in bytes.
 pub(crate) const TEXT_LEN_MAX: usize = 200;
-/// An event that occurred so often within this time is counted from then on.
+/// After an event has occurred `REPEATS_MAX` times within this many seconds, further repeats are only
+/// counted.
 pub(crate) const REPEAT_SECONDS: u64 = 600;
 pub(crate) const REPEATS_MAX: usize = 3;
 
-/// Whether an event is good or bad news.
+/// The severity of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tone {
-    /// Such as a new configuration.
+    /// A neutral event, such as a new configuration.
     Plain,
-    /// Such as a server that answers again.
+    /// A recovery, such as a server that responds again.
     Good,
-    /// Such as a configuration with an error.
+    /// A warning, such as an invalid configuration.
     Warn,
-    /// Such as a server that does not answer.
+    /// A failure, such as a server that does not respond.
     Bad,
 }
 
@@ -33,10 +34,10 @@ impl Tone {
 pub struct Mark {
     /// Unix time.
     pub at: u64,
-    /// Good or bad news.
+    /// The event's severity.
     pub tone: Tone,
-    /// A sentence or less, for people.
+    /// A short description of the event for display.
     pub text: String,
-    /// How often it occurred from then on.
+    /// The number of occurrences that this entry stands for.
     pub times: u32,
 }

@@ -1,6 +1,6 @@
-//! The figures of one subject in one step of time, and how they are stored in 16 bits each.
+//! The metrics of one subject in one time step, and their 16-bit storage format.
 
-/// What is measured.
+/// The metrics that a history records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(usize)]
 pub enum Measure {
@@ -8,7 +8,7 @@ pub enum Measure {
     Requests = 0,
     /// Gets per second that found their item.
     Hits = 1,
-    /// Gets per second that did not.
+    /// Get misses per second.
     Misses = 2,
     /// Failed requests per second.
     Errors = 3,
@@ -16,26 +16,26 @@ pub enum Measure {
     Evictions = 4,
     /// Bytes of memory in use.
     Memory = 5,
-    /// Half of the requests took at most this time, in seconds.
+    /// The median request latency, in seconds.
     Median = 6,
-    /// 99 of 100 requests took at most this time, in seconds.
+    /// The 99th percentile of request latency, in seconds.
     Slow = 7,
 }
 
 pub(crate) const MEASURES: usize = 8;
 
-/// The smallest difference that is stored, by measure.
+/// The storage resolution of each metric.
 const UNITS: [f64; MEASURES] = [1e-3, 1e-3, 1e-3, 1e-3, 1e-3, 1024.0, 1e-7, 1e-7];
 
-/// A step without a value.
+/// The stored code for a missing value.
 pub(crate) const UNKNOWN: u16 = u16::MAX;
 /// Bits of the mantissa. Values are exact to 1 in 4096.
 const MANTISSA_BITS: u32 = 11;
 const MANTISSA: u64 = 1 << MANTISSA_BITS;
-/// Larger values are stored as this one.
+/// The largest value that can be stored. Larger values are clamped to it.
 const LARGEST: u64 = (2 * MANTISSA - 2) << 30;
 
-/// Figures by measure. A figure that is not known is NaN.
+/// One value per metric. Unknown values are NaN.
 #[derive(Debug, Clone, Copy)]
 pub struct Point([f64; MEASURES]);
 
@@ -46,20 +46,21 @@ impl Default for Point {
 }
 
 impl Point {
-    /// The same with this figure.
+    /// Returns the point with `measure` set to `value`.
     #[must_use]
     pub fn with(mut self, measure: Measure, value: f64) -> Self {
         self.0[measure as usize] = value;
         self
     }
 
-    /// A figure, if it is known.
+    /// The value of a metric, or `None` if it is unknown.
     #[must_use]
     pub fn get(&self, measure: Measure) -> Option<f64> {
         Some(self.0[measure as usize]).filter(|value| value.is_finite())
     }
 
-    /// The sum of two subjects. An unknown figure counts as zero if the other one is known. Times are not added.
+    /// Adds the metrics of two subjects. An unknown value counts as zero if the other is known. The latencies
+    /// of the sum are unknown.
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
         let mut sum = Self::default();
@@ -72,7 +73,8 @@ impl Point {
         sum
     }
 
-    /// One point for several steps: means over the steps with a value. Times count by the number of their requests.
+    /// Averages several time steps into one point, skipping unknown values. Latencies are weighted by the
+    /// request rate.
     pub(crate) fn mean(points: &[Self]) -> Self {
         let mut mean = Self::default();
         for (measure, value) in mean.0.iter_mut().enumerate() {
@@ -102,7 +104,7 @@ impl Point {
     }
 }
 
-/// A number with 5 bits of exponent and 11 of mantissa. Up to 2,047 it is exact.
+/// Packs a value into 5 bits of exponent and 11 bits of mantissa. Integers up to 2,047 are exact.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -132,21 +134,21 @@ fn unpack(code: u16) -> Option<f64> {
     }
 }
 
-/// Counters that only rise, read at one moment.
+/// A snapshot of monotonic request counters.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Counted {
     /// Requests.
     pub requests: u64,
     /// Gets that found their item.
     pub hits: u64,
-    /// Gets that did not.
+    /// Gets that missed.
     pub misses: u64,
     /// Failed requests.
     pub errors: u64,
 }
 
 impl Counted {
-    /// The rates between two moments. Counters that fell were reset: their rate is zero.
+    /// The rates between two snapshots. A counter that decreased was reset, and gets a rate of zero.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a rate needs no more than 52 bits")]
     pub fn rates(&self, before: &Self, seconds: f64) -> Point {

@@ -1,10 +1,10 @@
-//! The steps of one subject, in three levels.
+//! The time series of one subject, at three resolutions.
 
 use serde::Serialize;
 
 use crate::point::{MEASURES, Point, UNKNOWN};
 
-/// A level: so many steps of this length.
+/// One resolution of a time series: the length of a step and the number of steps kept.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Level {
     pub(crate) seconds: u64,
@@ -30,14 +30,14 @@ pub(crate) const LEVELS: [Level; 3] = [
 /// Steps of all levels.
 pub(crate) const STEPS: usize = LEVELS[0].steps + LEVELS[1].steps + LEVELS[2].steps;
 
-/// Longest name, bytes.
+/// The maximum length of a subject's name, in bytes.
 pub(crate) const NAME_LEN_MAX: usize = 255;
 
-/// What a subject is.
+/// The type of subject that a time series describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Everything that a program serves.
+    /// The total over everything that the program serves.
     All,
     /// A pool.
     Pool,
@@ -49,12 +49,12 @@ impl Kind {
     pub(crate) const ALL: [Self; 3] = [Self::All, Self::Pool, Self::Server];
 }
 
-/// Who the figures are of.
+/// The pool, server or total that a time series describes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
 pub struct Subject {
-    /// What it is.
+    /// The subject's type.
     pub kind: Kind,
-    /// Its name, from the configuration.
+    /// The name of the pool or server in the configuration.
     pub name: String,
 }
 
@@ -70,11 +70,12 @@ impl Subject {
     }
 }
 
-/// The figures of one subject. Each level is a ring: a step is at its number modulo the number of steps.
+/// The time series of one subject. Each resolution is a ring buffer, indexed by step number modulo its
+/// length.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Series {
     pub(crate) subject: Subject,
-    /// The last step of the first level that has figures.
+    /// The newest step with data, at the finest resolution.
     pub(crate) newest: u64,
     pub(crate) cells: Box<[[u16; MEASURES]]>,
 }
@@ -111,12 +112,13 @@ impl Series {
         }
     }
 
-    /// Whether it has had no figures in the last steps.
+    /// Whether the series has had no data for more than two steps.
     pub(crate) fn is_idle(&self, last: u64) -> bool {
         self.newest + 2 < last
     }
 
-    /// A step of a level from the steps of the level before, as far as they exist: `last` is the newest of those.
+    /// Computes one step of `level` by averaging the finer level's steps that are still stored. `last` is the
+    /// finer level's newest step.
     pub(crate) fn merged(&self, level: usize, step: u64, last: u64) -> Point {
         let parts = LEVELS[level].seconds / LEVELS[level - 1].seconds;
         let finer = step * parts..(step + 1) * parts;
@@ -127,7 +129,7 @@ impl Series {
 }
 
 impl Series {
-    /// The newest step of a level, from all finer steps that it has so far.
+    /// Computes the current, incomplete step of a level from the finer steps recorded so far.
     pub(crate) fn partial(&self, level: usize, last: &[u64; LEVELS.len()]) -> Point {
         let parts = LEVELS[level].seconds / LEVELS[level - 1].seconds;
         let first = last[level] * parts;

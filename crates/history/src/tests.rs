@@ -45,7 +45,7 @@ fn an_hour_becomes_steps_of_a_day_and_of_a_week() {
 }
 
 #[test]
-fn a_pause_is_a_gap_and_a_clock_that_is_set_back_goes_on() {
+fn a_pause_leaves_a_gap_and_recording_survives_a_clock_set_back() {
     let mut history = History::default();
     let mut record = |at| {
         history.record(at, [(subject("a"), point(5.0))]);
@@ -138,7 +138,7 @@ fn a_file_gives_back_the_same_history_or_none() {
 
 proptest::proptest! {
     #[test]
-    fn no_bytes_and_no_times_make_it_panic(
+    fn arbitrary_bytes_and_times_cause_no_panic(
         mut bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200),
         times in proptest::collection::vec(0_u64..u64::MAX, 0..20),
     ) {
@@ -157,7 +157,8 @@ proptest::proptest! {
 fn an_alert_is_marked_once_when_its_condition_has_lasted() {
     let mut history = History::default();
     for step in 0..500 {
-        // Errors for one minute, which is no alert. Later everything is bad for ten minutes.
+        // First one minute of errors, too short for an alert. Later, ten minutes of errors, misses and high
+        // latency.
         let is_bad = (400..460).contains(&step);
         let errors = if is_bad || (100..106).contains(&step) {
             20.0

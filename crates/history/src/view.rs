@@ -1,4 +1,4 @@
-//! A time range as the pages and `GET /history` get it.
+//! The JSON view of a time range, for the status pages and `GET /history`.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::marks::Mark;
 use crate::point::{Measure, Point};
 use crate::series::{LEVELS, Series, Subject};
 
-/// Which figures are wanted.
+/// The time range to show.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Range {
@@ -20,8 +20,8 @@ pub enum Range {
     Week,
 }
 
-/// The figures of a time range. Step `i` ends `i * step_seconds` after `first_unix`. A value is null if nothing is known, and
-/// a hit rate also if there were no gets.
+/// The metrics of a time range. Step `i` ends `i * step_seconds` after `first_unix`. Unknown values are null.
+/// The hit rate is also null if there were no gets.
 #[derive(Debug, Serialize)]
 pub struct View {
     range: Range,

@@ -9,6 +9,6 @@ pub mod text;
 pub use sasl::{Exchange, Verdict};
 pub use users::Users;
 
-/// Log line about a client whose login is refused because no login is required. Many clients then disconnect without an
-/// error message.
+/// The log message for a login that is refused because the server requires no login. Many clients then
+/// disconnect without showing an error.
 pub const UNEXPECTED: &str = "refused a login: the server has no users, so no login is required; remove the user from the client, or start the server with --accept-any-login";

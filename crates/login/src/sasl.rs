@@ -1,42 +1,42 @@
-//! SASL (RFC 4422): how a client of the binary protocol says who it is. PLAIN (RFC 4616), and CRAM-MD5 (RFC 2195) for those
-//! that ask for it by name.
+//! SASL authentication (RFC 4422) for the binary protocol. It supports PLAIN (RFC 4616), and CRAM-MD5 (RFC
+//! 2195) for clients that request it explicitly.
 
 use md5::{Digest, Md5};
 use protocol::binary::{Command, Status};
 
 use crate::Users;
 
-/// What is offered to clients that ask. Those that would choose the strongest of several would need a library of their
-/// own for CRAM-MD5, and memcached offers no other.
+/// The advertised SASL mechanisms. CRAM-MD5 is omitted, because clients that pick the strongest mechanism
+/// would need an extra library for it. memcached also advertises only PLAIN.
 const MECHANISMS: &[u8] = b"PLAIN";
 
-/// A login under way.
+/// The state of a SASL login in progress.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub enum Exchange {
-    /// Nothing was said, or the last try failed.
+    /// The client has not started a login, or its last attempt failed.
     #[default]
     NotBegun,
-    /// The client was asked for its name and password.
+    /// Waiting for the client's user name and password.
     Plain,
-    /// The client was sent this.
+    /// Waiting for the client's response to this CRAM-MD5 challenge.
     CramMd5 { challenge: String },
 }
 
-/// What a client is told.
+/// The result of one SASL step, which determines the reply to the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is in.
+    /// The login succeeded.
     Allowed,
-    /// It may try again.
+    /// The login failed. The client may try again.
     Refused,
-    /// Go on from here.
+    /// The login needs another step. The string is the challenge to send.
     Continue(String),
-    /// These are the mechanisms.
+    /// Reply with the list of supported mechanisms.
     Offered,
 }
 
 impl Verdict {
-    /// The reply that says so: its status and its value.
+    /// The status and value of the reply to the client.
     #[must_use]
     pub fn reply(&self) -> (Status, &[u8]) {
         match self {
@@ -49,7 +49,8 @@ impl Verdict {
 }
 
 impl Exchange {
-    /// Takes one of the client's steps; whatever is none is answered like SASL LIST. `users`: who may log in; `None`: anybody.
+    /// Handles one SASL command. Any command other than AUTH or STEP is answered like SASL LIST. If `users`
+    /// is `None`, all credentials are accepted.
     pub fn step(&mut self, command: &Command<'_>, users: Option<&Users>) -> Verdict {
         match *command {
             Command::SaslAuth { mechanism, data } => self.begin(mechanism, data, users),
@@ -58,7 +59,7 @@ impl Exchange {
         }
     }
 
-    /// The client names a mechanism and perhaps says what it has to say.
+    /// Handles SASL AUTH, in which the client names a mechanism and may send its credentials.
     fn begin(&mut self, mechanism: &[u8], data: &[u8], users: Option<&Users>) -> Verdict {
         *self = if mechanism.eq_ignore_ascii_case(b"PLAIN") {
             Self::Plain
@@ -66,7 +67,7 @@ impl Exchange {
             let challenge = format!("<{:x}.{:x}@hearth>", rand::random::<u64>(), rand::random::<u64>());
             Self::CramMd5 { challenge }
         } else {
-            // CRAM-MD5 begins with the server.
+            // The mechanism is unknown, or the client sent data before the server's CRAM-MD5 challenge.
             Self::NotBegun
         };
         match self {
@@ -77,7 +78,7 @@ impl Exchange {
         }
     }
 
-    /// The client answers what it was told.
+    /// Verifies the client's credentials, or its response to the challenge.
     fn go_on(&mut self, data: &[u8], users: Option<&Users>) -> Verdict {
         let is_allowed = match (std::mem::take(self), users) {
             (Self::NotBegun, _) => false,
@@ -101,7 +102,8 @@ impl Exchange {
     }
 }
 
-/// `authzid NUL user NUL password`; nobody acts for another.
+/// Parses `authzid NUL user NUL password`. Acting as another user is not allowed, so `authzid` must be empty
+/// or equal to `user`.
 fn plain(data: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut parts = data.split(|byte| *byte == 0);
     let (acts_as, user, password) = (parts.next()?, parts.next()?, parts.next()?);
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_message_has_three_parts_and_nobody_acts_for_another() {
+    fn a_plain_message_has_three_parts_and_cannot_impersonate_a_user() {
         assert_eq!(plain(b"\0me\0secret"), Some((&b"me"[..], &b"secret"[..])));
         assert_eq!(plain(b"me\0me\0secret"), Some((&b"me"[..], &b"secret"[..])));
         for bad in [
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn where_anybody_may_log_in_only_the_mechanism_matters() {
+    fn without_a_user_list_only_the_mechanism_is_checked() {
         let mut exchange = Exchange::default();
         assert_eq!(exchange.begin(b"PLAIN", b"\0who\0ever", None), Verdict::Allowed);
         assert_eq!(exchange.begin(b"GSSAPI", b"", None), Verdict::Refused);

@@ -1,16 +1,16 @@
-//! How a client of the text protocol says who it is before anything else (protocol.txt, "Authentication"): a `set` whose
+//! Login in the text protocol (protocol.txt, "Authentication"). The client's first command is a `set` whose
 //! value is `user password`.
 
 use memchr::memchr;
 
-/// More bytes than this without a line end are no login.
+/// The maximum length of an unterminated login line. Longer input closes the connection.
 const LINE_BYTES_MAX: usize = 2048;
-/// A line shorter than this, its LF apart, is no login.
+/// The minimum length of a login line, excluding the LF. A shorter line closes the connection.
 const LINE_BYTES_MIN: usize = 6;
 /// The longest `user password`.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
-/// What the bytes of a client that has not logged in come to.
+/// The result of parsing input from a client that has not logged in.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Attempt<'a> {
     /// At least this many bytes are missing.
@@ -21,18 +21,18 @@ pub enum Attempt<'a> {
         password: &'a [u8],
         consumed: usize,
     },
-    /// Something else, and what to answer.
+    /// The input is not a valid login. Send `reply` to the client.
     Refused { reply: &'static [u8], consumed: usize },
-    /// Nothing that will ever be a login.
+    /// The input can never become a login. Close the connection.
     HangUp,
 }
 
-/// What a client hears that is in now.
+/// The reply to a successful login.
 pub const STORED: &[u8] = b"STORED\r\n";
-/// What it hears that may try again.
+/// The reply to a failed login. The client may try again.
 pub const FAILED: &[u8] = b"CLIENT_ERROR authentication failure\r\n";
 
-/// Looks at the start of `input`.
+/// Parses a login attempt from the start of `input`.
 #[must_use]
 pub fn attempt(input: &[u8]) -> Attempt<'_> {
     let Some(line_end) = memchr(b'\n', input) else {
@@ -79,7 +79,7 @@ pub fn attempt(input: &[u8]) -> Attempt<'_> {
     }
 }
 
-/// The length at the end of `set <key> <flags> <exptime> <length>`; the others are anybody's.
+/// Parses the length in `set <key> <flags> <exptime> <length>`. The other fields are ignored.
 fn announced(line: &[u8]) -> Option<usize> {
     let mut words = line.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
     if !line.starts_with(b"set ") {

@@ -1,5 +1,5 @@
-//! Who may log in (`-Y FILE`): lines of `user:password`, or `user@host:password` as memcached's SASL has them, read at
-//! the start and again on SIGHUP.
+//! The users who may log in (`-Y FILE`). Each line is `user:password`, or `user@host:password` as in
+//! memcached's SASL file. The file is read at startup and on SIGHUP.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -9,10 +9,11 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use service::text_file::{self, TextError};
 
-/// The file is for a handful of services; more would be a mistake in its name. In bytes.
+/// The size limit of the users file, in bytes. It should list only a few services, so a larger file suggests
+/// a wrong path.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Those who may log in.
+/// The users who may log in, and their passwords.
 pub struct Users {
     path: PathBuf,
     known: RwLock<Arc<[User]>>,
@@ -34,16 +35,17 @@ impl User {
 }
 
 impl Users {
-    /// Where memcached's own SASL looks for users: the file to take under `-S` without `-Y`.
+    /// The path of memcached's SASL password file, from the environment. It is used with `-S` when `-Y` is
+    /// not given.
     #[must_use]
     pub fn memcacheds_file() -> Option<PathBuf> {
         std::env::var_os("MEMCACHED_SASL_PWDB").map(PathBuf::from)
     }
 
-    /// Reads the file.
+    /// Loads the users file.
     ///
     /// # Errors
-    /// It cannot be read, or is no list of users.
+    /// The file cannot be read or parsed.
     pub fn load(path: &Path) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
@@ -51,16 +53,16 @@ impl Users {
         })
     }
 
-    /// The file that they stand in.
+    /// The path of the users file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads the file again.
+    /// Reloads the users file.
     ///
     /// # Errors
-    /// It cannot be read or understood; everything is as it was.
+    /// The file cannot be read or parsed. The previous users stay in effect.
     pub fn reload(&self) -> io::Result<()> {
         let known = read(&self.path)?;
         *self.known.write() = known;
@@ -73,12 +75,12 @@ impl Users {
         self.allow_proof(name, password, <[u8]>::to_vec)
     }
 
-    /// Whether there is such a user who could make this `proof` of the password. Takes as long for a near miss as for a
-    /// far one.
+    /// Whether a user has this name, and `prove` applied to the user's password equals `proof`. The time
+    /// taken does not depend on how much of the input matches.
     pub(crate) fn allow_proof(&self, name: &[u8], proof: &[u8], prove: impl Fn(&[u8]) -> Vec<u8>) -> bool {
         let known = Arc::clone(&self.known.read());
         known.iter().fold(false, |found, user| {
-            // The host of `user@host` is the one that memcached ran on: clients say `user`.
+            // In `user@host`, the host is the machine that memcached ran on. Clients send only `user`.
             let short = user.name.iter().rposition(|byte| *byte == b'@');
             let is_named = same(&user.name, name) | short.is_some_and(|end| same(&user.name[..end], name));
             found | (is_named & same(&prove(&user.password), proof))
@@ -91,7 +93,8 @@ fn read(path: &Path) -> io::Result<Arc<[User]>> {
     File::open(path)?
         .take(FILE_BYTES_MAX + 1)
         .read_to_end(&mut bytes)?;
-    // A password may be any bytes, but a file that an editor saved as UTF-16 or with a mark is read as its text.
+    // A password may contain any bytes, but a file saved as UTF-16 or with a byte order mark is decoded as
+    // text.
     let text = match text_file::decode(bytes.clone(), FILE_BYTES_MAX) {
         Ok(text) => text.into_bytes(),
         Err(TextError::NotText { .. }) => bytes,
@@ -100,7 +103,7 @@ fn read(path: &Path) -> io::Result<Arc<[User]>> {
     parse(&text).map_err(io::Error::other)
 }
 
-/// Blank lines are passed over; the last line may lack its end.
+/// Parses `user:password` lines. Blank lines are skipped, and the final newline is optional.
 fn parse(text: &[u8]) -> Result<Arc<[User]>, String> {
     let mut users = Vec::new();
     for (line, number) in text.split(|byte| *byte == b'\n').zip(1..) {
@@ -111,7 +114,8 @@ fn parse(text: &[u8]) -> Result<Arc<[User]>, String> {
         let colon = line.iter().position(|byte| *byte == b':');
         let colon = colon.ok_or_else(|| format!("line {number}: expected user:password"))?;
         let (name, password) = (line[..colon].trim_ascii(), &line[colon + 1..]);
-        // Blanks at the end may belong to the password, or have been left there by an editor: both may log in.
+        // Trailing spaces may be part of the password or left by an editor, so accept the password with and
+        // without them.
         let trimmed = password.trim_ascii_end();
         users.push(User::new(name, password));
         if trimmed.len() < password.len() {
@@ -124,7 +128,7 @@ fn parse(text: &[u8]) -> Result<Arc<[User]>, String> {
     Ok(users.into())
 }
 
-/// Compares without stopping at the first difference.
+/// Compares without stopping at the first difference, to prevent timing attacks.
 fn same(known: &[u8], given: &[u8]) -> bool {
     let differences = known.iter().zip(given).fold(0, |bits, (a, b)| bits | (a ^ b));
     std::hint::black_box(differences) == 0 && known.len() == given.len()
@@ -135,7 +139,7 @@ mod tests {
     use super::{Users, parse, same};
 
     #[test]
-    fn a_file_names_users_and_passwords_and_its_last_line_may_be_open() {
+    fn a_users_file_is_parsed_with_or_without_a_final_newline() {
         let users = parse(b"foo:bar\r\n\nbaaaz:quux:colon").unwrap();
         assert_eq!(users.len(), 2);
         assert_eq!(&*users[1].password, b"quux:colon");

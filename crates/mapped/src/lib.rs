@@ -11,16 +11,16 @@ use std::sync::Arc;
 use memmap2::{MmapMut, MmapOptions};
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// A piece of memory, aligned to pages and zero where nothing was written. Pages never touched are not resident.
+/// A page-aligned region of mapped memory. Unwritten bytes are zero, and untouched pages are not resident.
 #[derive(Debug)]
 pub struct Region {
     bytes: MmapMut,
-    /// Keeps the file's lock for as long as its bytes can be reached.
+    /// Keeps the backing file open and locked for as long as the region exists.
     _file: Option<Arc<File>>,
 }
 
 impl Region {
-    /// New memory that only this process uses.
+    /// Maps a zeroed region of anonymous memory that is private to this process.
     ///
     /// # Errors
     /// If the system has no memory.
@@ -46,17 +46,19 @@ impl DerefMut for Region {
     }
 }
 
-/// A file that only this process uses. It stays locked until the `MappedFile` and all its regions are dropped. Regions
-/// are taken from the start of the file on and never overlap.
+/// An exclusively locked file from which memory regions are mapped. It stays locked until the `MappedFile`
+/// and all its regions are dropped. Regions are mapped consecutively from the start of the file, and never
+/// overlap.
 #[derive(Debug)]
 pub struct MappedFile {
     file: Arc<File>,
-    /// Bytes handed out as regions.
+    /// The bytes of the file mapped so far, which is the offset of the next region.
     mapped_bytes: u64,
 }
 
 impl MappedFile {
-    /// Locks a file. It must be open for reading and writing, and only its owner may have write permission.
+    /// Locks a file for mapping. The file must be open for reading and writing, and only its owner may have
+    /// write permission.
     ///
     /// # Errors
     /// If another process has locked it.
@@ -90,16 +92,16 @@ impl MappedFile {
         Self::new(File::options().read(true).write(true).open(path)?)
     }
 
-    /// The length of the file.
+    /// Returns the current length of the mapped file in bytes.
     ///
     /// # Errors
-    /// If the system cannot read it.
+    /// If the file's metadata cannot be read.
     pub fn len_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
 
-    /// Reserves memory for these bytes. Without this, the system may have no memory when a page is first used, and then
-    /// it kills the process.
+    /// Allocates file system space for a byte range of the file. Without this, the first access to a mapped
+    /// page kills the process if the file system is full.
     ///
     /// # Errors
     /// If the file system is full.
@@ -107,10 +109,10 @@ impl MappedFile {
         Ok(fallocate(&*self.file, FallocateFlags::empty(), from, len_bytes)?)
     }
 
-    /// Maps the next bytes of the file as a region. A shorter file becomes longer.
+    /// Maps the next `len_bytes` of the file as a region, extending the file if it is too short.
     ///
     /// # Errors
-    /// If the system refuses to map them, or `len_bytes` is zero.
+    /// If the mapping fails, or `len_bytes` is zero.
     pub fn map_next(&mut self, len_bytes: usize) -> io::Result<Region> {
         let end = self.mapped_bytes + len_bytes as u64;
         if self.len_bytes()? < end {
@@ -122,11 +124,12 @@ impl MappedFile {
             unsafe_code,
             reason = "a map of a file has no safe form; this is the only one"
         )]
-        // SAFETY: the bytes of a mapping must change through it alone. In this process they do: `mapped_bytes` never
-        // goes back, so each byte is in one mapping at most, nothing here writes the file otherwise, and the lock, held
-        // by every region, keeps a second `MappedFile` of the same file from being made. Other processes that keep to
-        // the lock are kept out by it, those that do not by the file's mode; root can break this as it can write to
-        // any process. The file is not shortened while a region of it lives: only `finish` does that, which checks.
+        // SAFETY: the mapped bytes must change only through this mapping. Within this process that holds:
+        // `mapped_bytes` only grows, so each byte is in at most one mapping, and no other code here writes
+        // the file. Every region holds the file lock, which prevents a second `MappedFile` of the same file.
+        // The lock also excludes cooperating processes, and the file's mode excludes the others. Root can
+        // break this, as it can write to any process. The file is not truncated while a region exists: only
+        // `finish` truncates it, after checking that there is none.
         let bytes = unsafe { options.map_mut(&*self.file)? };
         self.mapped_bytes = end;
         Ok(Region {
@@ -135,10 +138,10 @@ impl MappedFile {
         })
     }
 
-    /// Closes the file with this length.
+    /// Sets the file's final length to `len_bytes` and closes it.
     ///
     /// # Errors
-    /// If a region of it is still in use, or the system refuses.
+    /// If a region of the file is still in use, or the length cannot be set.
     pub fn finish(self, len_bytes: u64) -> io::Result<()> {
         let file = Arc::try_unwrap(self.file)
             .map_err(|_shared| io::Error::new(io::ErrorKind::ResourceBusy, "a region is still in use"))?;
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_one_users_until_its_last_region_is_gone() {
+    fn a_file_stays_locked_until_its_last_region_is_dropped() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bytes");
         let mut file = open(&path).unwrap();

@@ -1,19 +1,20 @@
-//! Amounts as people write them, with their unit: `200ms`, `1.5h`, `64MiB`, `2.5%`. One reading for flags, configurations
-//! and scenarios, and the text that reads back as the same amount.
+//! Parses and formats amounts with units, such as `200ms`, `1.5h`, `64MiB` and `2.5%`. Flags, configuration
+//! files and scenarios all use this syntax.
 
 use std::time::Duration;
 
-/// What a kind of amount is measured in.
+/// The units of one kind of amount: time, size or share.
 struct Units {
     kind: &'static str,
     example: &'static str,
-    /// What a bare number most likely lacks.
+    /// The unit to suggest when a number has none.
     usual: &'static str,
-    /// Names and sizes, in the smallest. Those it is written with come first, the largest at the top.
+    /// Each unit's name and its size in the smallest unit. The units used for output come first, largest
+    /// first.
     names: &'static [(&'static str, u64)],
 }
 
-/// In nanoseconds.
+/// Time units, in nanoseconds.
 const TIME: Units = Units {
     kind: "time",
     example: "200ms",
@@ -30,7 +31,7 @@ const TIME: Units = Units {
     ],
 };
 
-/// In bytes. All are powers of 1024, as memcached and Docker read them.
+/// Size units, in bytes. All are powers of 1024, as in memcached and Docker.
 const SIZE: Units = Units {
     kind: "size",
     example: "64MiB",
@@ -49,7 +50,7 @@ const SIZE: Units = Units {
         ("GB", 1 << 30),
         ("MB", 1 << 20),
         ("kB", 1 << 10),
-        // As Kubernetes writes them.
+        // The spellings that Kubernetes uses.
         ("Ti", 1 << 40),
         ("Gi", 1 << 30),
         ("Mi", 1 << 20),
@@ -57,7 +58,7 @@ const SIZE: Units = Units {
     ],
 };
 
-/// In thousandths.
+/// The percent unit, in thousandths.
 const SHARE: Units = Units {
     kind: "share",
     example: "10%",
@@ -65,10 +66,10 @@ const SHARE: Units = Units {
     names: &[("%", 10)],
 };
 
-/// A time with its unit.
+/// Parses a duration with its unit.
 ///
 /// # Errors
-/// It has none, or is no time: in words for who wrote it. So with the others.
+/// A message for the user if the unit is missing or the text is not a duration.
 pub fn time(text: &str) -> Result<Duration, String> {
     TIME.read(text).map(Duration::from_nanos)
 }
@@ -141,7 +142,7 @@ impl Units {
     }
 }
 
-/// `number`, which may have a fraction, times `size`, rounded.
+/// Multiplies the decimal `number`, which may have a fraction, by `size` and rounds the result.
 fn times(number: &str, size: u64) -> Option<u64> {
     let number = number.replace('_', "");
     let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_an_amount_is_said_in_words() {
+    fn errors_explain_what_is_wrong_with_an_amount() {
         for (text, says) in [
             ("64", "`64MiB`"),
             ("1x", "no unit of size"),

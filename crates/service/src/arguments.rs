@@ -1,19 +1,20 @@
-//! Command lines as people, charts and unit files write them, turned into what clap reads.
+//! Repairs command lines from people, Helm charts and systemd units so that clap can parse them. It handles:
 //!
 //! - A flag and its value in one argument: `"-m 256"`, `"--extended=modern,track_sizes"`, `"-m 64 -c 1024"`.
-//! - An argument that is empty, because a variable was.
-//! - A value with blanks, a carriage return or one pair of quotes around it.
-//! - The long dash that word processors and web pages make of `-` or `--`, and `_` for `-` within a name: `–m 64`, `--max_item_size`.
+//! - An empty argument, such as one from an unset variable.
+//! - A value surrounded by spaces, a carriage return or one pair of quotes.
+//! - A typographic dash instead of `-` or `--`, and `_` instead of `-` in a flag name: `–m 64`,
+//!   `--max_item_size`.
 //!
-//! A value of its own is never split, so JSON and lists with blanks stay whole.
+//! A value that is a separate argument is never split, so JSON and lists with spaces stay intact.
 
 use std::borrow::Cow;
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, Command};
 
-/// The same command line as clap reads it. `command` is the program's own, as `CommandFactory::command()` returns it;
-/// `arguments` begins with the program's name.
+/// Returns the command line in a form that clap accepts. `command` comes from the program's
+/// `CommandFactory::command()`. `arguments` starts with the program name.
 #[must_use]
 pub fn normalize(command: Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     normalize_with(command, arguments, |_flag| false)
@@ -51,12 +52,13 @@ pub fn normalize_with(
 }
 
 struct Reader<'a> {
-    /// The program, or the subcommand that was reached.
+    /// The command whose flags apply: the program, or the current subcommand.
     command: &'a Command,
     read: Vec<OsString>,
     /// How many more arguments may be values of the last flag.
     values_expected: usize,
-    /// Whether what follows belongs to somebody else: after `--`, or another program's command line.
+    /// Whether the remaining arguments pass through unchanged, because they follow `--` or are another
+    /// program's command line.
     takes_rest: bool,
 }
 
@@ -74,7 +76,7 @@ impl Reader<'_> {
                     self.values_expected = values_expected;
                     self.read.extend(words.into_iter().map(OsString::from));
                 }
-                // A negative number, or a mistake that clap explains.
+                // Not a known flag: either a negative number, or a mistake that clap will report.
                 None => self.value(trimmed),
             }
             return;
@@ -82,7 +84,8 @@ impl Reader<'_> {
         self.value(trimmed);
     }
 
-    /// A flag with `-` where it has another dash or `_`. A value of the last flag stays as it is.
+    /// Replaces typographic dashes and underscores in a flag's name with `-`. A flag's value is left
+    /// unchanged.
     fn with_usual_dashes<'t>(&self, text: &'t str) -> Cow<'t, str> {
         const LONG_DASHES: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
         if self.values_expected > 0 {
@@ -104,7 +107,7 @@ impl Reader<'_> {
         text.into()
     }
 
-    /// A value of the last flag, a subcommand, or an argument without a flag.
+    /// Handles an argument that is not a flag: a flag's value, a subcommand or a positional argument.
     fn value(&mut self, trimmed: &str) {
         if self.values_expected > 0 {
             self.values_expected -= 1;
@@ -122,7 +125,8 @@ impl Reader<'_> {
         self.read.push(unquoted(trimmed).into());
     }
 
-    /// An argument that begins with a flag, and how many values that flag still expects. `None` for an unknown flag.
+    /// Splits an argument that starts with a flag into words. Also returns how many values the last flag
+    /// still expects. `None` for an unknown flag.
     fn flags(&self, text: &str) -> Option<(Vec<String>, usize)> {
         let (flag, name, value) = self.split(text)?;
         let Some(value) = value else {
@@ -132,7 +136,7 @@ impl Reader<'_> {
             return Some(several);
         }
         if values(flag) == 0 {
-            // Such as `--daemon=yes`: clap explains it.
+            // A value for a flag that takes none, such as `--daemon=yes`. Leave it for clap to report.
             return (!text.contains(char::is_whitespace)).then(|| (vec![text.to_owned()], 0));
         }
         if flag.get_num_args().is_some_and(|count| count.min_values() > 1) {
@@ -142,7 +146,8 @@ impl Reader<'_> {
         Some((vec![format!("{name}={}", unquoted(value))], 0))
     }
 
-    /// `-m 64 -c 1024` in one argument: each word is a known flag or the value of the one before it.
+    /// Splits one argument that holds several flags, such as `-m 64 -c 1024`. Each word must be a known flag
+    /// or a flag's value.
     fn several(&self, text: &str) -> Option<(Vec<String>, usize)> {
         let mut words = Vec::new();
         let (mut flags, mut expected) = (0, 0);
@@ -163,7 +168,7 @@ impl Reader<'_> {
         (flags > 1).then_some((words, expected))
     }
 
-    /// The flag that an argument begins with, its name as written, and the value behind it.
+    /// Splits an argument into the flag it starts with, the flag's name as written, and the attached value.
     fn split<'t>(&self, text: &'t str) -> Option<(&Arg, &'t str, Option<&'t str>)> {
         if text.starts_with("--") {
             let end = name_end(text);
@@ -196,7 +201,7 @@ impl Reader<'_> {
         })
     }
 
-    /// By its whole name, or by the beginning of it where the program allows that.
+    /// Finds a long flag by its full name, an alias or an unambiguous prefix.
     fn long(&self, name: &str) -> Option<&Arg> {
         let names = |flag: &Arg| {
             let aliases = flag.get_all_aliases().unwrap_or_default();
@@ -232,14 +237,14 @@ fn name_end(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
-/// What stands behind a flag's name: `=VALUE`, ` VALUE`, ` = VALUE` or `VALUE`.
+/// Extracts the value from the text after a flag's name: `=VALUE`, ` VALUE`, ` = VALUE` or `VALUE`.
 fn value_in(rest: &str) -> Option<&str> {
     let rest = rest.trim();
     let value = rest.strip_prefix('=').map(str::trim_start);
     (!rest.is_empty()).then(|| value.unwrap_or(rest))
 }
 
-/// Without the one pair of quotes around it that a chart or a unit file kept.
+/// Strips one pair of surrounding quotes, which Helm charts and systemd units often leave in.
 fn unquoted(value: &str) -> &str {
     let inner = ['"', '\''].into_iter().find_map(|quote| {
         let inner = value.strip_prefix(quote)?.strip_suffix(quote)?;
@@ -345,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clap_reads_already_stays_as_it_is() {
+    fn a_valid_command_line_is_left_unchanged() {
         for words in [
             &["-p", "-1", "-m=5", "--port=7", "-vvd"][..],
             &["--config", r#"{"a": "b c", "d": -1}"#],

@@ -1,4 +1,5 @@
-//! `/metrics`, as Prometheus reads it. Nothing is registered for good: a scrape reads the figures and records them anew.
+//! Renders `/metrics` in the Prometheus text format. There is no global registry: each scrape reads the
+//! current values into a new recorder.
 
 use std::fmt::{Display, Write as _};
 
@@ -7,17 +8,18 @@ use axum::response::{IntoResponse, Response};
 use metrics::{Key, Label, Level, Metadata, Recorder as _};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
-/// Where the figures come from: the recorder asks, and nobody filters by it.
+/// Placeholder metadata that the recorder's API requires. Nothing filters on it.
 const ORIGIN: Metadata<'static> = Metadata::new("service", Level::INFO, None);
 
-/// A scrape, metric by metric.
+/// Builds the response to one Prometheus scrape, one metric at a time.
 pub struct Exposition {
     recorder: PrometheusRecorder,
-    /// The metric that was begun: its name, kind and help.
+    /// The name, type and help text of the current metric.
     begun: (String, String, String),
-    /// What a recorder does not take: histograms that are counted already, counters of fractions.
+    /// Rendered text for samples that the recorder does not support: pre-aggregated histograms and fractional
+    /// counters.
     counted: String,
-    /// Metrics that have another name now: the one before, and the one now.
+    /// Renamed metrics, as pairs of (old name, new name).
     renamed: &'static [(&'static str, &'static str)],
 }
 
@@ -36,7 +38,8 @@ impl Default for Exposition {
 }
 
 impl Exposition {
-    /// A scrape that tells some metrics by their former names, too: pairs of that and the one now.
+    /// Creates a response that also exports renamed metrics under their old names. `renamed` has pairs of
+    /// (old name, new name).
     #[must_use]
     pub fn with_former_names(renamed: &'static [(&'static str, &'static str)]) -> Self {
         Self {
@@ -56,7 +59,7 @@ impl Exposition {
         self.begun = (name.to_owned(), kind.to_owned(), help.to_owned());
     }
 
-    /// A sample of the metric that was begun.
+    /// Adds a sample to the current metric.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         let value = value.to_string();
         let key = || {
@@ -72,7 +75,7 @@ impl Exposition {
         }
     }
 
-    /// Writes a sample down as it is.
+    /// Renders a sample directly as text, bypassing the recorder.
     fn write(&mut self, name: &str, labels: Labels<'_>, value: &str) {
         let (metric, kind, help) = std::mem::take(&mut self.begun);
         if !help.is_empty() {
@@ -94,13 +97,13 @@ impl Exposition {
         let _ = writeln!(self.counted, " {value}");
     }
 
-    /// A metric of one sample.
+    /// Adds a metric with a single unlabelled sample.
     pub fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.metric(name, kind, help);
         self.sample(name, &[], value);
     }
 
-    /// The samples of one histogram: `buckets` has upper bounds, and how many are not above each.
+    /// Adds the samples of one histogram. `buckets` yields (upper bound, cumulative count).
     pub fn histogram(
         &mut self,
         name: &str,
@@ -118,7 +121,7 @@ impl Exposition {
         self.sample(&format!("{name}_count"), labels, count);
     }
 
-    /// What was recorded.
+    /// Renders all metrics in the Prometheus text format.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = self.recorder.handle().render() + &self.counted;
@@ -127,7 +130,7 @@ impl Exposition {
         text
     }
 
-    /// The lines of `text` that tell a renamed metric, by its former name.
+    /// Returns a copy of the lines of each renamed metric in `text`, under the metric's old name.
     fn former(&self, text: &str) -> String {
         let mut lines = String::new();
         let split = |line| -> (&str, &str, &str) {
@@ -144,7 +147,7 @@ impl Exposition {
             .map(split)
             .filter(|(_, name, _)| is_renamed(name))
             .collect();
-        // The lines of one metric have to stand together, and a metric may have had several names.
+        // Prometheus requires a metric's lines to be adjacent, and a metric may have several old names.
         for (former, now) in self.renamed {
             for (about, _, rest) in renamed.iter().filter(|(_, name, _)| name == now) {
                 let _ = match *about {
@@ -194,7 +197,7 @@ mod tests {
     use super::Exposition;
 
     #[test]
-    fn a_renamed_metric_is_told_by_its_former_name_too() {
+    fn a_renamed_metric_is_also_exported_under_its_old_name() {
         let mut page = Exposition::with_former_names(&[("t_old", "t_new")]);
         page.metric("t_new", "gauge", "Things.");
         page.sample("t_new", &[("pool", "a b")], 3);
@@ -236,7 +239,7 @@ t_seconds_count{pool="a\"\\\n"} 4
     }
 
     #[test]
-    fn a_metric_is_a_line_of_source() {
+    fn the_metrics_macro_writes_help_type_and_samples() {
         let mut page = Exposition::default();
         crate::metrics! { page;
             gauge "t_up" = 1, "Up.";

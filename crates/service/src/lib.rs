@@ -16,14 +16,14 @@ pub mod text_file;
 
 pub mod admin;
 
-/// What the pages of the programs are made of.
+/// The building blocks of the status pages.
 pub use {charts, history};
 
 pub use nearest::{did_you_mean, nearest};
 pub use open_files::raise_open_files;
 pub use print::print;
 
-/// Advice for an address that a program cannot listen on. It follows the text of the error.
+/// A hint to append to the error message when the program cannot listen on an address.
 pub fn listening_advice(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {

@@ -1,9 +1,10 @@
-//! What is wrong with a command line, in one line. clap's message has a usage block, and the words of Rust's parsers.
+//! Shortens a clap error to one line. It drops the usage block and rewords the messages of Rust's number and
+//! address parsers.
 
 use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Words of Rust's parsers, and what they mean for somebody who typed the value.
+/// Error messages of Rust's parsers, each with a replacement that users understand.
 const PARSERS: [(&str, &str); 6] = [
     ("invalid digit found in string", "expected a whole number"),
     (
@@ -25,7 +26,7 @@ const PARSERS: [(&str, &str); 6] = [
     ),
 ];
 
-/// The mistake, and clap's tip if it has one.
+/// Formats a command line error as one line, including clap's tip if there is one.
 #[must_use]
 pub fn mistake(error: &Error) -> String {
     let text = error.to_string();
@@ -39,7 +40,7 @@ pub fn mistake(error: &Error) -> String {
     told.trim_start_matches("error: ").to_owned()
 }
 
-/// The word without a flag that no program expects here, if that is the mistake.
+/// Returns the unexpected positional argument, if that is what caused the error.
 #[must_use]
 pub fn stray_word(error: &Error) -> Option<&str> {
     match error.get(ContextKind::InvalidArg) {
@@ -63,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_in_one_line_and_in_plain_words() {
+    fn an_error_is_reported_in_one_plain_line() {
         let told = super::mistake(&error(&["program", "--port", "x"]));
         assert!(told.contains("'x'") && told.contains("whole number"), "{told}");
         assert!(!told.contains('\n') && !told.contains("--help"), "{told}");
     }
 
     #[test]
-    fn a_word_without_a_flag_is_known() {
+    fn an_unexpected_positional_argument_is_detected() {
         assert_eq!(super::stray_word(&error(&["program", "a.json"])), Some("a.json"));
         assert_eq!(super::stray_word(&error(&["program", "--prt", "1"])), None);
         assert_eq!(super::stray_word(&error(&["program", "--port", "x"])), None);

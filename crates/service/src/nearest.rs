@@ -1,9 +1,9 @@
-//! "Did you mean": the word somebody most likely meant.
+//! "Did you mean" suggestions for misspelled names.
 
-/// Likeness below which two words have nothing to do with each other (Jaro-Winkler, from 0 to 1).
+/// The minimum Jaro-Winkler similarity (from 0 to 1) for a suggestion.
 const ALIKE: f64 = 0.75;
 
-/// The one of `known` that is most like `word`, letter case aside; none if nothing is.
+/// The entry of `known` that is most similar to `word`, ignoring case. `None` if no entry is similar enough.
 pub fn nearest<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
     let word = word.to_lowercase();
     let likeness = |known: &str| strsim::jaro_winkler(&word, &known.to_lowercase());
@@ -15,7 +15,7 @@ pub fn nearest<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) -> Opti
         .map(|(_, known)| known)
 }
 
-/// What to say behind an unknown word: ``did you mean `ketama`?``, or all there is when nothing is like it.
+/// The hint for an unknown name: ``did you mean `ketama`?``, or the list of valid names if none is similar.
 #[must_use]
 pub fn did_you_mean(word: &str, known: &[&str]) -> String {
     if known.is_empty() {
@@ -32,7 +32,7 @@ mod tests {
     use super::did_you_mean;
 
     #[test]
-    fn a_slip_finds_its_word_and_nonsense_finds_the_list() {
+    fn a_typo_gets_a_suggestion_and_other_words_get_the_list() {
         let known = ["ketama", "jump"];
         assert_eq!(did_you_mean("Ketma", &known), "did you mean `ketama`?");
         assert_eq!(did_you_mean("xyz", &known), "expected one of: ketama, jump");

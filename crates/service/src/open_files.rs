@@ -1,8 +1,9 @@
-//! How many files a process may have open, and so how many connections.
+//! Raises the process's limit on open files, which also limits its connections.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit of open files to `wanted`, as far as the hard limit allows. How many there may be from now on.
+/// Raises the soft limit on open files to `wanted`, as far as the hard limit allows. Returns the resulting
+/// limit.
 ///
 /// Shells and containers start programs with a soft limit of 1024, whatever the hard limit is.
 pub fn raise_open_files(wanted: u64) -> u64 {

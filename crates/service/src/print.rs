@@ -1,11 +1,11 @@
-//! What a program answers on its standard output.
+//! Writes a program's output to stdout.
 
 use std::io::{self, Write as _};
 
-/// Writes an answer. Whoever read it may have seen enough (`--help | head`): that is no failure.
+/// Writes `text` to stdout. A broken pipe, as in `--help | head`, is not an error.
 ///
 /// # Errors
-/// It could not be written for another reason, such as a full disk.
+/// Writing failed for another reason, such as a full disk.
 pub fn print(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

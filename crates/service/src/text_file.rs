@@ -1,42 +1,42 @@
-//! Text files as people and editors save them: UTF-8 or UTF-16, with or without a byte-order mark, with the line ends of
-//! any system.
+//! Reads text files in UTF-8 or UTF-16, with or without a byte-order mark, and with any style of line ending.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The largest file of settings that the programs read, bytes. A list of 100,000 servers takes 2 MB.
+/// The size limit for configuration files, in bytes. A list of 100,000 servers takes 2 MB.
 pub const MAX_CONFIG_BYTES: u64 = 16 << 20;
 
-/// Why a file is not the text that was expected. The message does not name the file.
+/// Why a file cannot be read as text. The message does not include the file name.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TextError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It is larger than allowed.
+    /// The file exceeds the size limit.
     #[error("the file is larger than {}, the limit", crate::amount::bytes_text(*.max_bytes))]
     TooLarge {
-        /// The limit, bytes.
+        /// The size limit, in bytes.
         max_bytes: u64,
     },
-    /// It holds bytes that are no text.
+    /// The file contains bytes that are not valid text.
     #[error("line {line}: {what} at byte {position}; save the file as UTF-8 text")]
     NotText {
-        /// What was found.
+        /// A description of the invalid bytes.
         what: String,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Where in the file, from 1.
+        /// The byte position in the file, starting at 1.
         position: usize,
     },
-    /// It is another kind of file.
+    /// The file has another format, such as gzip or zip.
     #[error("the file is {0}; expected a text file")]
     Other(&'static str),
 }
 
-/// The text of a file of at most `max_bytes`, without a byte-order mark and with `\n` at the end of lines. Reads pipes, too.
+/// Reads a text file or pipe of at most `max_bytes`. Removes any byte-order mark and converts line endings to
+/// `\n`.
 pub fn read(path: &Path, max_bytes: u64) -> Result<String, TextError> {
     let mut bytes = Vec::new();
     File::open(path)?
@@ -45,7 +45,7 @@ pub fn read(path: &Path, max_bytes: u64) -> Result<String, TextError> {
     decode(bytes, max_bytes)
 }
 
-/// As [`read`], of bytes that came another way.
+/// Like [`read`], for bytes that are already in memory.
 pub fn decode(bytes: Vec<u8>, max_bytes: u64) -> Result<String, TextError> {
     if bytes.len() as u64 > max_bytes {
         return Err(TextError::TooLarge { max_bytes });
@@ -57,7 +57,8 @@ pub fn decode(bytes: Vec<u8>, max_bytes: u64) -> Result<String, TextError> {
         [b'P', b'K', 3, 4, ..] => return Err(TextError::Other("a zip archive or an office document")),
         [0xFF, 0xFE, ref rest @ ..] => utf16(rest, 2, u16::from_le_bytes)?,
         [0xFE, 0xFF, ref rest @ ..] => utf16(rest, 2, u16::from_be_bytes)?,
-        // Without a mark: every text begins with a character of ASCII, whose other byte is zero.
+        // Detect UTF-16 without a byte-order mark: assume that the first character is ASCII, so one of its
+        // two bytes is zero.
         [1..=0xFF, 0, ..] => utf16(&bytes, 0, u16::from_le_bytes)?,
         [0, 1..=0xFF, ..] => utf16(&bytes, 0, u16::from_be_bytes)?,
         _ => utf8(bytes)?,
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named_with_its_place() {
+    fn invalid_text_is_reported_with_its_position() {
         let mut cut = utf16("a\nb", u16::to_le_bytes);
         cut.pop();
         for (bytes, says) in [

@@ -1,6 +1,6 @@
-//! Reads numbers and texts from the front of a slice.
+//! A cursor that reads integers and strings from the front of a byte slice.
 
-/// What has not been read yet. Every method returns `None` at the end.
+/// The unread bytes. Every method returns `None` if too few are left.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bytes<'a>(pub &'a [u8]);
 
@@ -23,7 +23,7 @@ impl<'a> Bytes<'a> {
         Some(u32::from_le_bytes(self.take(4)?.try_into().ok()?))
     }
 
-    /// A number of up to 8 bytes, the lowest first.
+    /// Reads a little-endian number of up to 8 bytes.
     pub(super) fn uint(&mut self, count: usize) -> Option<u64> {
         Some(
             self.take(count)?
@@ -33,7 +33,7 @@ impl<'a> Bytes<'a> {
         )
     }
 
-    /// The same, the highest first.
+    /// Reads a big-endian number of up to 8 bytes.
     pub(super) fn big(&mut self, count: usize) -> Option<u64> {
         Some(
             self.take(count)?
@@ -42,7 +42,7 @@ impl<'a> Bytes<'a> {
         )
     }
 
-    /// A length-encoded number.
+    /// Reads a length-encoded integer of the MySQL protocol.
     pub(super) fn length(&mut self) -> Option<u64> {
         match self.u8()? {
             short @ 0..=250 => Some(u64::from(short)),
@@ -53,7 +53,7 @@ impl<'a> Bytes<'a> {
         }
     }
 
-    /// A text with its length in one byte.
+    /// Reads a string that is prefixed with a one-byte length.
     pub(super) fn short_text(&mut self) -> Option<String> {
         let length = usize::from(self.u8()?);
         Some(String::from_utf8_lossy(self.take(length)?).into_owned())

@@ -1,4 +1,5 @@
-//! Compressed parts of the log: `log_bin_compress` in MariaDB, `binlog_transaction_compression` in MySQL.
+//! Decompresses binlog events. The settings are `log_bin_compress` in MariaDB and
+//! `binlog_transaction_compression` in MySQL.
 
 use std::io::Read as _;
 
@@ -7,14 +8,14 @@ use ruzstd::decoding::StreamingDecoder;
 
 use super::bytes::Bytes;
 
-/// Largest transaction of MySQL that is compressed, and largest event of MariaDB: `max_allowed_packet`.
+/// Size limit for a decompressed MySQL transaction or MariaDB event. It is the highest `max_allowed_packet`.
 const BYTES_MAX: u64 = 1 << 30;
 
-/// A part of an event, as `binlog_buf_compress` of MariaDB writes it: a mark, the length, and the text.
+/// Decompresses data written by MariaDB's `binlog_buf_compress`: a header byte, the length, and zlib data.
 pub(super) fn inflated(body: &[u8]) -> Option<Vec<u8>> {
     let mut body = Bytes(body);
     let mark = body.u8()?;
-    // The highest bit is set. The next three name the method, of which there is one.
+    // The top bit is always set. The next three bits select the algorithm, and zlib is the only one.
     if mark & 0xF0 != 0x80 {
         return None;
     }
@@ -24,7 +25,7 @@ pub(super) fn inflated(body: &[u8]) -> Option<Vec<u8>> {
     read.is_ok().then_some(text)
 }
 
-/// The events of a transaction, as MySQL's `Transaction_payload_event` contains them.
+/// Returns the decompressed events inside MySQL's `Transaction_payload_event`.
 pub(super) fn transaction(body: &[u8]) -> Option<Vec<u8>> {
     const END: u64 = 0;
     const METHOD: u64 = 2;
@@ -32,7 +33,7 @@ pub(super) fn transaction(body: &[u8]) -> Option<Vec<u8>> {
     const NONE: u64 = 255;
     let mut body = Bytes(body);
     let mut method = NONE;
-    // Each field has a type, a length and a value.
+    // Each header field of the event has a type, a length and a value.
     loop {
         let field = body.length()?;
         if field == END {

@@ -1,34 +1,35 @@
-//! Numbers of transactions, which mean the same on every server that replicates them.
+//! Global transaction IDs (GTIDs), which identify a transaction on every server that replicates it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a transaction: `0-1-42` in MariaDB, `3E11FA47-71CA-11E1-9E33-C80AA9429562:23` in MySQL.
+/// A global transaction ID (GTID): `0-1-42` in MariaDB, `3E11FA47-71CA-11E1-9E33-C80AA9429562:23` in MySQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gtid {
-    /// The domain in MariaDB, the server's UUID in MySQL. Numbers of one source only grow.
+    /// The replication domain in MariaDB, or the server's UUID in MySQL. Transaction numbers only grow within
+    /// one source.
     pub source: u128,
-    /// The server that carried it out first. 0 in MySQL.
+    /// The ID of the server that first executed the transaction. 0 in MySQL.
     pub server: u32,
-    /// The number.
+    /// The sequence number.
     pub number: u64,
 }
 
-/// Sources above this are UUIDs.
+/// The largest MariaDB replication domain. A larger GTID source is a MySQL UUID.
 const DOMAIN_MAX: u128 = u32::MAX as u128;
 
 impl Gtid {
-    /// Reads a number as the database writes it.
+    /// Parses a GTID in MySQL's or MariaDB's notation.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if let Some((uuid, numbers)) = text.split_once(':') {
-            // Each tag has its own numbers.
+            // Tagged GTIDs are rejected, because each tag numbers its transactions separately.
             let has_tag = numbers
                 .bytes()
                 .any(|byte| byte.is_ascii_alphabetic() || byte == b'_');
-            // Ranges such as 1-23:25-30 mean their end.
+            // For ranges such as 1-23:25-30, use the last number.
             let number = numbers.rsplit([':', '-']).next().filter(|_| !has_tag)?;
             let digits: String = uuid.chars().filter(|letter| *letter != '-').collect();
             let is_uuid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -50,13 +51,13 @@ impl Gtid {
     }
 }
 
-/// The last transaction of each source. All earlier ones are meant, too.
+/// The last transaction of each source. Each entry also covers all earlier transactions of its source.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Gtids(BTreeMap<u128, Gtid>);
 
 impl Gtids {
-    /// Reads a list as the database writes it. `None` if a part of it is not known.
+    /// Parses a comma-separated list of GTIDs. Returns `None` if any of them is not recognized.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut all = Self::default();
@@ -66,29 +67,29 @@ impl Gtids {
         Some(all)
     }
 
-    /// Adds a later transaction.
+    /// Records a GTID as the latest transaction of its source.
     pub fn add(&mut self, gtid: Gtid) {
         self.0.insert(gtid.source, gtid);
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The last transaction of each source.
+    /// Returns the latest GTID of each source.
     pub fn iter(&self) -> impl Iterator<Item = Gtid> {
         self.0.values().copied()
     }
 
-    /// The list as a replica of MySQL sends it: see `Gtid_set::encode` in its source.
+    /// Encodes the GTID set as a MySQL replica sends it. See `Gtid_set::encode` in MySQL's source.
     #[must_use]
     pub fn encoded(&self) -> Vec<u8> {
         let mut out = (self.0.len() as u64).to_le_bytes().to_vec();
         for gtid in self.0.values() {
             out.extend(gtid.source.to_be_bytes());
-            // One range, from 1 up to its end.
+            // Each source has one interval of transaction numbers, from 1 to its latest transaction.
             for number in [1, 1, gtid.number + 1] {
                 out.extend(number.to_le_bytes());
             }
@@ -111,7 +112,7 @@ impl From<Gtids> for String {
     }
 }
 
-/// As the database writes it.
+/// Uses the database's own format.
 impl fmt::Display for Gtids {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, gtid) in self.0.values().enumerate() {

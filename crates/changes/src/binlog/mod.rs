@@ -17,31 +17,31 @@ use bytes::Bytes;
 pub use gtid::{Gtid, Gtids};
 use value::Kind;
 
-/// The header of each event.
+/// Size of an event's header.
 const HEADER_BYTES: usize = 19;
-/// Types of MariaDB's compressed events: a statement, and rows.
+/// The event type codes of MariaDB's compressed statement and row events.
 const COMPRESSED_QUERY: u8 = 165;
 const COMPRESSED_ROWS: RangeInclusive<u8> = 166..=171;
-/// Tables whose columns are remembered. The server sends them again before each change.
+/// Maximum number of cached table maps. The server sends a table map again before each change.
 const TABLES_MAX: usize = 10_000;
 
 /// A column as `information_schema` describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Column {
-    /// Its name.
+    /// The column's name.
     pub name: String,
-    /// Its type, such as `int(10) unsigned`.
+    /// The column's SQL type, such as `int(10) unsigned`.
     pub column_type: String,
-    /// The character set of a text.
+    /// The character set of a text column.
     pub charset: String,
 }
 
-/// A table as the log describes it before each change.
+/// A table map event, which describes a table's columns. The binlog has one before each row change.
 #[derive(Debug)]
 struct TableMap {
     table: Table,
     kinds: Vec<Kind>,
-    /// Names, if `binlog_row_metadata` is `FULL`.
+    /// Column names, if `binlog_row_metadata` is `FULL`.
     names: Vec<String>,
 }
 
@@ -52,7 +52,7 @@ enum RowsKind {
     Delete,
 }
 
-/// Changed rows of one table. Their values can be read when the columns are known.
+/// The undecoded changed rows of one table. Decoding them needs the table's column definitions.
 #[derive(Debug)]
 pub struct Rows {
     map: Arc<TableMap>,
@@ -60,58 +60,59 @@ pub struct Rows {
     body: Vec<u8>,
 }
 
-/// What an event means.
+/// A decoded binlog event.
 #[derive(Debug)]
 pub enum Event {
-    /// The next event is in this file.
+    /// The binlog continues in the named file.
     File {
-        /// Its name.
+        /// The name of the binlog file.
         name: String,
-        /// The position of the next event.
+        /// The offset of the next event in that binlog file.
         position: u64,
     },
     /// A transaction begins.
     Gtid {
-        /// Its number.
+        /// The transaction's GTID.
         gtid: Gtid,
-        /// When it was committed, in microseconds of Unix time. MariaDB does not say it.
+        /// The commit time, in microseconds of Unix time. MariaDB does not provide it.
         committed_us: Option<u64>,
     },
-    /// The changes of a transaction follow.
+    /// A `BEGIN` statement: the row changes of a transaction follow.
     Begin,
-    /// It ends.
+    /// The transaction ends.
     Commit,
-    /// Rows were changed.
+    /// Rows of a table were inserted, updated or deleted.
     Rows(Rows),
     /// All rows of a table were deleted.
     Truncate(Table),
-    /// Tables may have other columns now. It is a transaction of its own.
+    /// A DDL statement, which may have changed a table's columns. It is a transaction of its own.
     Definition,
-    /// Events one behind the other.
+    /// The concatenated events of a compressed transaction, already decompressed.
     Compressed(Vec<u8>),
-    /// The log contains a change in a form that cannot be read. What to set in the database.
+    /// A change in an unsupported format. Holds the database setting that fixes this.
     Unreadable(&'static str),
-    /// Nothing about rows.
+    /// An event that changes no rows.
     Other,
 }
 
-/// Reads events one after the other.
+/// Decodes binlog events in order, and remembers the table maps that row events refer to.
 #[derive(Debug, Default)]
 pub struct Decoder {
     tables: HashMap<u64, Arc<TableMap>>,
 }
 
-/// What stands in the header of an event.
+/// The header fields of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     /// When the statement began, in seconds of Unix time.
     pub unix_seconds: u32,
     kind: u8,
-    /// The position behind the event. 0 if the event is not in the file.
+    /// The binlog file offset just after this event. 0 if the event is not stored in the file.
     pub next_position: u32,
 }
 
-/// The event without its checksum. Servers differ in which events have one, so it is calculated.
+/// Strips the checksum from an event. Servers differ in which events have one, so it is detected by computing
+/// the CRC.
 fn without_checksum(event: &[u8]) -> &[u8] {
     match event.split_last_chunk::<4>() {
         Some((rest, checksum)) if crc32fast::hash(rest).to_le_bytes() == *checksum => rest,
@@ -120,7 +121,8 @@ fn without_checksum(event: &[u8]) -> &[u8] {
 }
 
 impl Decoder {
-    /// Reads an event, which may contain others. `None` if it has another form than expected.
+    /// Decodes a binlog event. A compressed transaction yields all the events inside it. Returns `None` if
+    /// the event is malformed.
     pub fn events(&mut self, event: &[u8]) -> Option<Vec<(Header, Event)>> {
         let (header, outer) = self.event(event)?;
         let Event::Compressed(events) = outer else {
@@ -171,7 +173,8 @@ impl Decoder {
                 bytes.u8()?;
                 let source = u128::from_be_bytes(bytes.take(16)?.try_into().ok()?);
                 let number = bytes.uint(8)?;
-                // A type and two numbers that replicas need. The highest bit of the time says that another one follows.
+                // Skip a type byte and two sequence numbers that only replicas need. The timestamp's top bit
+                // flags a second timestamp.
                 let committed_us = bytes
                     .take(17)
                     .and_then(|_| bytes.uint(7))
@@ -226,7 +229,7 @@ impl Decoder {
             let length = usize::try_from(bytes.length()?).ok()?;
             let mut value = Bytes(bytes.take(length)?);
             match field {
-                // Which numbers are unsigned, from the highest bit on.
+                // A bitmap of the unsigned numeric columns, most significant bit first.
                 1 => {
                     for (number, kind) in kinds.iter_mut().filter(|kind| kind.is_number()).enumerate() {
                         let byte = value.0.get(number / 8)?;
@@ -260,13 +263,13 @@ impl Decoder {
             let length = usize::from(bytes.u16()?);
             bytes.take(length.checked_sub(2)?)?;
         }
-        // The last event of a statement may name no table.
+        // The last row event of a statement may refer to no table map.
         let Some(map) = self.tables.get(&id) else {
             return Some(Event::Other);
         };
         let (map, mut body) = (Arc::clone(map), bytes.0.to_vec());
         if COMPRESSED_ROWS.contains(&event) {
-            // The number of columns, and which of them the rows have, are not compressed.
+            // The column count and the bitmaps of present columns are not compressed.
             let bits = map.kinds.len().div_ceil(8);
             bytes.length()?;
             bytes.take(if kind == RowsKind::Update { 2 * bits } else { bits })?;
@@ -277,7 +280,7 @@ impl Decoder {
     }
 }
 
-/// A statement in the log. With `binlog_format = ROW`, these are definitions and the limits of transactions.
+/// Parses a statement event. With `binlog_format = ROW`, these are DDL and transaction boundaries.
 fn query(body: &[u8], event: u8) -> Option<Event> {
     let mut bytes = Bytes(body);
     bytes.take(8)?;
@@ -334,19 +337,20 @@ impl Rows {
         &self.map.table
     }
 
-    /// How many columns the table had.
+    /// The number of columns that the table had when the event was logged.
     #[must_use]
     pub fn column_count(&self) -> usize {
         self.map.kinds.len()
     }
 
-    /// Whether the log contains the names of the columns.
+    /// Whether the binlog contains the names of the table's columns.
     #[must_use]
     pub fn has_names(&self) -> bool {
         self.map.names.len() == self.map.kinds.len()
     }
 
-    /// The changes. `columns` are those of the table, as far as they are known. `None` if the event has another form than expected.
+    /// Decodes the event's row changes. `columns` holds the table's column definitions, as far as they are
+    /// known. Returns `None` if the event is malformed.
     #[must_use]
     pub fn changes(&self, columns: &[Column]) -> Option<Vec<Change>> {
         let mut bytes = Bytes(&self.body);
@@ -432,7 +436,7 @@ mod tests {
         }
     }
 
-    /// An update of one row, as MariaDB 10.11 writes it.
+    /// The test data is an update of one row, as MariaDB 10.11 logs it.
     #[test]
     fn rows_are_read() {
         let hex = |text: &str| -> Vec<u8> {

@@ -1,19 +1,19 @@
-//! The values of a row, printed as the database prints them.
+//! Decodes the column values of binlog rows into the text that the database prints for them.
 
 use super::Column;
 use super::bytes::Bytes;
 use crate::row::Value;
 
-/// The type of a column in the log.
+/// A column's type, as a binlog table map describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Kind {
     code: u8,
-    /// What the type needs besides: lengths, or the digits of a number.
+    /// Type parameters: lengths, or the precision of a number.
     metadata: u16,
     pub is_unsigned: bool,
 }
 
-// Codes of types, by their names in MySQL's `field_types.h`.
+// Column type codes, named as in MySQL's `field_types.h`.
 const TINY: u8 = 1;
 const SHORT: u8 = 2;
 const LONG: u8 = 3;
@@ -32,7 +32,7 @@ const BIT: u8 = 16;
 const TIMESTAMP2: u8 = 17;
 const DATETIME2: u8 = 18;
 const TIME2: u8 = 19;
-/// MariaDB's compressed columns.
+/// The type codes of MariaDB's compressed columns.
 const BLOB_COMPRESSED: u8 = 140;
 const VARCHAR_COMPRESSED: u8 = 141;
 const VECTOR: u8 = 242;
@@ -45,11 +45,11 @@ const VAR_STRING: u8 = 253;
 const STRING: u8 = 254;
 const GEOMETRY: u8 = 255;
 
-/// Digits that a group of bytes holds in a decimal number, by the number of bytes.
+/// Bytes that a group of decimal digits takes, indexed by the number of digits.
 const DIGITS_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
 impl Kind {
-    /// A type, and the metadata that belongs to it.
+    /// Builds a column type from its code, and reads the type's metadata from the table map.
     pub(super) fn read(code: u8, metadata: &mut Bytes<'_>) -> Option<Self> {
         let is_unsigned = false;
         let (code, metadata) = match code {
@@ -61,7 +61,7 @@ impl Kind {
                 let (real, length) = (metadata.u8()?, u16::from(metadata.u8()?));
                 match real {
                     ENUM | SET => (real, length),
-                    // Two bits of a long length are hidden in the type.
+                    // For long strings, MySQL stores the two high bits of the length in the type byte.
                     _ => (STRING, length | u16::from((real & 0x30) ^ 0x30) << 4),
                 }
             }
@@ -74,7 +74,7 @@ impl Kind {
         })
     }
 
-    /// Whether the table's metadata says if it is unsigned.
+    /// Whether the type is numeric, and so has a bit in the table map's signedness bitmap.
     pub(super) const fn is_number(self) -> bool {
         matches!(
             self.code,
@@ -82,7 +82,7 @@ impl Kind {
         )
     }
 
-    /// The next value.
+    /// Decodes the next column value of a row.
     pub(super) fn value(self, bytes: &mut Bytes<'_>, column: &Column) -> Option<Value> {
         let printed = match self.code {
             TINY => self.int(bytes, 1, column)?,
@@ -110,7 +110,7 @@ impl Kind {
                     self.fraction(bytes)?
                 )
             }
-            // Times as the session prints them are not known here.
+            // Skip these time types: how the session would print them is unknown here.
             TIMESTAMP2 => return self.skip(bytes, 4 + self.fraction_bytes()),
             TIME2 => return self.skip(bytes, 3 + self.fraction_bytes()),
             TIMESTAMP => return self.skip(bytes, 4),
@@ -161,7 +161,7 @@ impl Kind {
         Some(Value::Text(printed.into_bytes()))
     }
 
-    /// Leaves out a value that no key can be made of.
+    /// Skips a value that cannot be used in a key.
     fn skip(self, bytes: &mut Bytes<'_>, length: usize) -> Option<Value> {
         bytes.take(length)?;
         Some(Value::NotLogged)
@@ -180,7 +180,7 @@ impl Kind {
         usize::from(self.metadata).div_ceil(2)
     }
 
-    /// The fraction of a second, with its point.
+    /// Decodes the fractional seconds of a time value, formatted with the leading decimal point.
     fn fraction(self, bytes: &mut Bytes<'_>) -> Option<String> {
         let digits = usize::from(self.metadata);
         let number = bytes.big(self.fraction_bytes())?;
@@ -191,8 +191,8 @@ impl Kind {
         Some(format!(".{}", all.get(..digits)?))
     }
 
-    /// Groups of nine digits in four bytes each. The highest bit is set in numbers from zero on, and all bits of a negative number
-    /// are inverted.
+    /// Decodes a MySQL `DECIMAL`, which stores each group of nine digits in four bytes. The highest bit is
+    /// set unless the number is negative. All bits of a negative number are inverted.
     fn decimal(self, bytes: &mut Bytes<'_>) -> Option<String> {
         let [precision, scale] = self.metadata.to_be_bytes().map(usize::from);
         let whole = precision.checked_sub(scale)?;
@@ -227,7 +227,7 @@ impl Kind {
     }
 }
 
-/// A text in UTF-8, as clients ask for it.
+/// Converts a text column to UTF-8, which clients use in keys.
 fn text(bytes: &[u8], column: &Column) -> Value {
     Value::Text(match column.charset.as_str() {
         _ if column.column_type == "uuid" && bytes.len() == 16 => {
@@ -244,7 +244,7 @@ fn text(bytes: &[u8], column: &Column) -> Value {
     })
 }
 
-/// The choices of `enum('a','b')`.
+/// Returns the allowed values of a column type such as `enum('a','b')`.
 fn choices(column_type: &str) -> Vec<String> {
     let list = column_type
         .split_once('(')
@@ -276,7 +276,7 @@ mod tests {
             (VARCHAR, &[10, 0], "", b"\x03a'b", "a'b"),
             (VARCHAR, &[0, 4], "", b"\x01\0x", "x"),
             (STRING, &[0xFE, 40], "", b"\x02ab", "ab"),
-            // Examples of MySQL's `decimal2bin`.
+            // These decimals are the examples from MySQL's `decimal2bin`.
             (
                 NEWDECIMAL,
                 &decimal,

@@ -1,4 +1,4 @@
-//! A connection for who asks and waits: in batches, if there is much to ask.
+//! An async connection that sends requests, singly or in batches, and waits for the replies.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,21 +16,21 @@ use crate::placeholder::without_placeholders;
 use crate::reply::{ReplyFormat, ReplyKind};
 use crate::version::Version;
 
-/// The longest line taken that is no reply: a key of 250 bytes, each written as three, and what is told of it.
+/// The maximum length of a line in a key listing. It fits a percent-encoded key of 250 bytes plus its
+/// metadata.
 const LINE_LEN_MAX: usize = 4096;
-/// Room for what the server says, each time that it is listened to.
+/// Buffer space reserved before each read from the server.
 const READ_BYTES: usize = 64 * 1024;
 
-/// One connection: TCP, TLS or a unix socket. Once something on it failed, or took longer than its patience, it is of no
-/// more use.
+/// A connection over TCP, TLS or a unix socket. It must not be used again after an error or a timeout.
 #[derive(Debug)]
 pub struct Connection<S = TcpStream> {
     stream: S,
-    /// Requests that have not left.
+    /// Encoded requests that have not been sent yet.
     out: BytesMut,
     input: BytesMut,
     pipeline: Pipeline<ReplyFormat, ()>,
-    /// How long the server may be silent while something is expected of it.
+    /// The timeout for each read and write.
     patience: Duration,
 }
 
@@ -42,12 +42,12 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// What it is made of: VALUE or STAT and an END, or the one there is.
+    /// The parts of the reply: VALUE or STAT entries followed by END, or a single response.
     pub fn responses(&self) -> impl Iterator<Item = Response<'_>> {
         responses(&self.bytes)
     }
 
-    /// An error for who expected another.
+    /// Builds an "unexpected reply" error from this reply.
     #[must_use]
     pub fn unexpected(&self) -> io::Error {
         violation(&format!("unexpected reply {:?}", self.bytes))
@@ -59,7 +59,7 @@ fn violation(what: &str) -> io::Error {
 }
 
 impl Connection {
-    /// Connects by TCP, which may take as long as any reply.
+    /// Connects over TCP. The timeout `patience` applies to connecting and to later reads and writes.
     pub async fn open(address: impl ToSocketAddrs, patience: Duration) -> io::Result<Self> {
         let stream = timeout(patience, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
@@ -68,7 +68,7 @@ impl Connection {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Speaks over `stream` with a server that may be silent for `patience` where something is expected of it.
+    /// Wraps an open `stream`. `patience` is the timeout for each read and write.
     #[must_use]
     pub fn over(stream: S, patience: Duration) -> Self {
         Self {
@@ -80,8 +80,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Puts a request, which must be one that gets a reply, behind those that were queued before. It leaves when a reply
-    /// is waited for.
+    /// Queues a request, which must be one that gets a reply. Queued requests are sent when the caller waits
+    /// for a reply.
     pub fn queue(&mut self, request: &Request<'_>) {
         let expect = ReplyFormat::of(request).expect("a request that gets a reply");
         if let Request::Get(get) = request {
@@ -96,14 +96,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.pipeline.push(expect, ());
     }
 
-    /// Queues a request that has been spelled already, and is answered by a reply of this format.
+    /// Queues an already encoded request whose reply has the format `expect`.
     pub fn queue_spelled(&mut self, request: &[u8], expect: ReplyFormat) {
         self.out.extend_from_slice(request);
         self.pipeline.push(expect, ());
     }
 
-    /// Queues the delete of a key of any bytes. False, with nothing queued, if no request can name it: then no server
-    /// holds it.
+    /// Queues a delete for a text or binary key. Returns false and queues nothing if the protocol cannot
+    /// express the key. No server can hold such a key.
     pub fn queue_delete(&mut self, key: &[u8]) -> bool {
         let Ok(key) = Key::new(key) else { return false };
         if key.is_text() {
@@ -120,7 +120,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         true
     }
 
-    /// The reply to the oldest request without one.
+    /// Waits for the reply to the oldest outstanding request.
     pub async fn reply(&mut self) -> io::Result<Reply> {
         self.flush().await?;
         loop {
@@ -150,7 +150,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.reply().await
     }
 
-    /// Waits for the replies to all that was queued; the first that is not one of `good` is an error, once all have come.
+    /// Waits for the replies to all queued requests. Then returns an error for the first reply whose kind is
+    /// not in `good`.
     pub async fn expect(&mut self, good: &[ReplyKind]) -> io::Result<()> {
         let mut bad = None;
         while !self.pipeline.is_empty() {
@@ -162,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         bad.map_or(Ok(()), |reply| Err(reply.unexpected()))
     }
 
-    /// What the server is, if it is a memcached or speaks like one.
+    /// Requests the server's version. Returns `None` if the reply is not a memcached version number.
     pub async fn version(&mut self) -> io::Result<Option<Version>> {
         let reply = self.ask(&Request::Version).await?;
         Ok(reply.bytes.strip_prefix(b"VERSION ").and_then(Version::read))
@@ -189,13 +190,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Sends a command that is answered by lines of any number, to be read with [`Connection::line`]: a list of keys.
+    /// Sends a command whose reply has any number of lines, such as a key listing. Read them with
+    /// [`Connection::line`].
     pub async fn ask_for_lines(&mut self, command: &[u8]) -> io::Result<()> {
         self.out.extend_from_slice(command);
         self.flush().await
     }
 
-    /// The next line, without its end.
+    /// Reads the next line and strips its line ending.
     pub async fn line(&mut self) -> io::Result<BytesMut> {
         let mut searched = 0;
         loop {

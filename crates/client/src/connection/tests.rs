@@ -1,4 +1,4 @@
-//! Over a stream in memory, with a server that reads what is expected and answers what is written down.
+//! Tests of `Connection` against a scripted server on an in-memory stream.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use crate::ReplyKind;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A connection, and a server that answers each of `said` once its request has come. It then stays silent.
+/// Connects to a fake server that expects each request in `said` and sends the paired reply. After that the
+/// server stays silent.
 fn before(said: &'static [(&'static str, &'static str)]) -> Connection<DuplexStream> {
     patient(PATIENCE, said)
 }
@@ -31,7 +32,7 @@ fn patient(patience: Duration, said: &'static [(&'static str, &'static str)]) ->
 }
 
 #[tokio::test]
-async fn what_was_queued_leaves_together_and_is_answered_in_order() {
+async fn queued_requests_are_sent_together_and_answered_in_order() {
     let mut connection = before(&[(
         "delete a\r\nmd YSBi b\r\nflush_all\r\n",
         "DELETED\r\nNF\r\nOK\r\n",
@@ -46,7 +47,7 @@ async fn what_was_queued_leaves_together_and_is_answered_in_order() {
 }
 
 #[tokio::test]
-async fn an_unwanted_reply_is_told_once_all_have_come() {
+async fn an_unexpected_reply_is_reported_after_all_replies_arrive() {
     let mut connection = before(&[
         ("delete a\r\ndelete b\r\n", "SERVER_ERROR no\r\nDELETED\r\n"),
         ("get a\r\n", "VALUE a 0 1\r\nx\r\nEND\r\n"),
@@ -77,7 +78,7 @@ async fn statistics_and_lists_are_read_however_long() {
 }
 
 #[tokio::test]
-async fn a_server_that_says_nothing_is_not_waited_for_longer_than_it_may_take() {
+async fn a_request_to_a_silent_server_times_out() {
     let mut connection = patient(Duration::from_millis(1), &[]);
     let error = connection.ask(&Request::Version).await.expect_err("silence");
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);

@@ -1,9 +1,14 @@
-//! Which reply answers which request. Sans-io: no socket and no clock; it is told the bytes and the time.
+//! Matches replies to requests. This module does no I/O and reads no clock: the caller passes in the bytes
+//! and the time.
 //!
-//! A server answers in the order it was asked, so the queue of what was asked is all the state there is. Three things
-//! keep a reply from ever reaching the wrong request: a reply must be of a kind that can answer the request at the
-//! head of the queue, each VALUE must name a key that this request asked for (in order), and a request whose time is
-//! up stays in the queue, given up, until its late reply has passed by. Anything else breaks the connection.
+//! A server replies in request order, so the only state is the queue of outstanding requests. Three rules
+//! keep a reply from reaching the wrong request:
+//!
+//! - A reply must be of a kind that is valid for the request at the head of the queue.
+//! - Each VALUE must name a key of that request, in request order.
+//! - A request that timed out stays in the queue until its late reply has arrived.
+//!
+//! Any other input makes the connection unusable.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,7 +19,7 @@ use protocol::{Response, ResponseDecoder, ResponseStep};
 use crate::placeholder::is_placeholder;
 use crate::reply::{ReplyFormat, ReplyKind};
 
-/// What is kept of a request until its reply comes: whom that is for, and what may answer.
+/// The caller's data for an outstanding request: who receives the reply, and which reply format is expected.
 pub trait Tag: Copy {
     fn expect(&self) -> ReplyFormat;
 }
@@ -30,66 +35,68 @@ impl Tag for ReplyFormat {
 pub struct Entry<T, At> {
     pub tag: T,
     pub sent_at: At,
-    /// How many bytes of the notes are about it.
+    /// The length of this request's note (its list of keys) in the notes buffer.
     note_len: u32,
 }
 
-/// Where in a reply one VALUE block stands, and which of the keys asked for it answers.
+/// The position of a VALUE block in a reply, and the requested key that it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValueAt {
-    /// Counted from 0 in the order asked.
+    /// The index of the key in the request, starting at 0.
     pub key: u32,
     pub start: u32,
     pub end: u32,
 }
 
 impl ValueAt {
-    /// Where in the reply it is.
+    /// The byte range of the VALUE block in the reply.
     #[must_use]
     pub const fn range(&self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
 }
 
-/// What the bytes hold.
+/// The result of parsing the bytes received from a server.
 #[derive(Debug)]
 pub enum ParsedReply<'a, T, At> {
-    /// The whole reply to the oldest request; `body` are its exact bytes. [`Pipeline::take_values`] tells its blocks.
+    /// The complete reply to the oldest request. `body` is its raw bytes. [`Pipeline::take_values`] returns
+    /// its VALUE blocks.
     Reply {
         entry: Entry<T, At>,
-        /// Its time was up: the reply is for nobody.
+        /// The request has timed out, so the reply must be discarded.
         given_up: bool,
         kind: ReplyKind,
         body: &'a [u8],
     },
-    /// The reply goes on behind the bytes there are.
+    /// The reply is incomplete. More bytes must be read.
     NeedMore { additional: usize },
-    /// These bytes answer nothing that was asked. The connection is of no more use.
+    /// The bytes are not a valid reply to the oldest request. The connection must be closed.
     Broken(&'static str),
 }
 
-/// The requests under way on one connection, oldest first. `At` is any kind of time: it is only compared.
+/// The outstanding requests on one connection, oldest first. `At` can be any ordered timestamp type.
 #[derive(Debug)]
 pub struct Pipeline<T, At> {
     entries: VecDeque<Entry<T, At>>,
-    /// What has to be remembered of each request, in the same order: the keys of retrievals, separated by blanks.
+    /// One note per request, in queue order. The note of a retrieval is its keys, separated by spaces.
     notes: Notes,
     decoder: ResponseDecoder,
-    /// How much of the reply at the head has been understood already.
+    /// How many bytes of the current reply have been parsed.
     scanned: usize,
     values: Vec<ValueAt>,
-    /// The reply at the head has a placeholder, which nobody must see.
+    /// The current reply contains a placeholder, which must be hidden from the client.
     has_placeholder: bool,
-    /// Where in the head's note the next VALUE's key is looked for, and how many keys stand before it.
+    /// The offset in the oldest request's key list at which to search for the next VALUE's key, and the
+    /// number of keys before it.
     note_at: usize,
     keys_passed: u32,
-    /// How many entries at the head were given up, and the length of their notes.
+    /// The number of timed-out entries at the head of the queue, and the total length of their notes.
     given_up: usize,
     given_up_notes: usize,
 }
 
 impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
-    /// One that takes values up to `reply_len_bytes`.
+    /// Creates a pipeline that accepts values of up to `reply_len_bytes`.
     #[must_use]
     pub fn new(reply_len_bytes: usize) -> Self {
         Self {
@@ -110,7 +117,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.entries.len()
     }
 
-    /// What was asked and has no reply yet, oldest first.
+    /// The tags of the outstanding requests, oldest first.
     pub fn tags(&self) -> impl Iterator<Item = &T> {
         self.entries.iter().map(|entry| &entry.tag)
     }
@@ -119,7 +126,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.entries.is_empty()
     }
 
-    /// Where the note of the next request is written, before [`Pipeline::push`].
+    /// The buffer for the next request's note (its keys). Write the note before calling [`Pipeline::push`].
     pub fn note(&mut self) -> &mut Vec<u8> {
         &mut self.notes.bytes
     }
@@ -129,8 +136,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.notes.bytes.len() - self.notes.end
     }
 
-    /// Remembers a request whose bytes were just queued. Everything written to [`Pipeline::note`] since the last push
-    /// is about it.
+    /// Records a request that was just queued for sending. The bytes written to [`Pipeline::note`] since the
+    /// last push become its note.
     #[inline]
     pub fn push(&mut self, tag: T, now: At) {
         let note_len = self.notes.end();
@@ -141,8 +148,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         });
     }
 
-    /// Looks for the reply to the oldest request in `input`, which starts at the first byte not yet answered for.
-    /// After a reply the caller drops `body.len()` bytes.
+    /// Parses the reply to the oldest request from `input`, which must start at the first unconsumed byte.
+    /// After a complete reply, the caller must drop `body.len()` bytes.
     pub fn next<'a>(&mut self, input: &'a [u8]) -> ParsedReply<'a, T, At> {
         let Some(entry) = self.entries.front() else {
             return ParsedReply::Broken("bytes nobody asked for");
@@ -168,7 +175,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
                         self.values.pop();
                         self.has_placeholder = true;
                     }
-                    // Behind the last value, and mostly there is one, the decoder need not look again.
+                    // Fast path: most replies have one value, so check for END here and skip another decoder
+                    // call.
                     if input[self.scanned..].get(..END.len()) != Some(END) {
                         continue;
                     }
@@ -202,8 +210,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         }
     }
 
-    /// Whether a placeholder stands in the bytes of the reply just returned. Its kind and its values are told without it; the bytes
-    /// have to go through [`crate::without_placeholders`] before anybody sees them.
+    /// Whether the last returned reply contains a placeholder. The reply's kind and values already exclude
+    /// it, but its bytes must go through [`crate::without_placeholders`] before they are forwarded.
     #[inline]
     pub const fn has_placeholder(&self) -> bool {
         self.has_placeholder
@@ -216,20 +224,21 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.values.len()
     }
 
-    /// The VALUE blocks of the reply just returned; [`Pipeline::reply_done`] has to follow.
+    /// Takes the VALUE blocks of the last returned reply. Call [`Pipeline::reply_done`] afterwards.
     #[inline]
     pub fn take_values(&mut self) -> Vec<ValueAt> {
         std::mem::take(&mut self.values)
     }
 
-    /// The reply just returned has been dealt with: the room of its VALUE blocks serves the next.
+    /// Finishes a reply and hands back its vector of VALUE blocks, so that the next reply reuses the
+    /// allocation.
     #[inline]
     pub fn reply_done(&mut self, mut values: Vec<ValueAt>) {
         values.clear();
         self.values = values;
     }
 
-    /// The same where nobody asks for them: how many there were.
+    /// Finishes a reply whose VALUE blocks the caller does not need. Returns their number.
     #[inline]
     pub fn clear_values(&mut self) -> usize {
         let count = self.values.len();
@@ -237,7 +246,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         count
     }
 
-    /// Notes a VALUE block from `start`; false if its key is none of those still expected.
+    /// Records a VALUE block that begins at `start`. Returns false if its key is not among the request's
+    /// remaining keys.
     #[inline]
     fn value(&mut self, key: &[u8], note_len: u32, start: usize) -> bool {
         let note = self.notes.head(note_len);
@@ -266,7 +276,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         false
     }
 
-    /// The request at the head, and whether it was given up.
+    /// Removes the oldest request. Also returns whether it had timed out.
     #[inline]
     fn pop(&mut self) -> Option<(Entry<T, At>, bool)> {
         let entry = self.entries.pop_front()?;
@@ -296,19 +306,19 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         Some((&entry.tag, self.notes.head(entry.note_len)))
     }
 
-    /// When the request was sent whose reply comes next, whether somebody waits for it or not.
+    /// When the oldest outstanding request was sent, even if it has timed out.
     #[must_use]
     pub fn head_sent_at(&self) -> Option<At> {
         self.entries.front().map(|entry| entry.sent_at)
     }
 
-    /// When the oldest request still waited for was sent.
+    /// When the oldest request that has not timed out was sent.
     pub fn oldest(&self) -> Option<At> {
         self.entries.get(self.given_up).map(|entry| entry.sent_at)
     }
 
-    /// Gives up the oldest request still waited for, if it was queued before `before`: its late reply will be dropped.
-    /// The request, its place in the queue and its note.
+    /// Times out the oldest live request if it was queued at or before `before`. Its late reply will be
+    /// discarded. Returns the request's queue position, entry and note.
     pub fn give_up(&mut self, before: At) -> Option<(usize, Entry<T, At>, &[u8])> {
         let entry = *self.entries.get(self.given_up)?;
         if entry.sent_at > before {
@@ -320,8 +330,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         Some((self.given_up - 1, entry, self.notes.slice(start, entry.note_len)))
     }
 
-    /// Forgets those given up from place `from` on, because they are not going to be sent: no reply will come. How many
-    /// these were.
+    /// Removes the timed-out requests from position `from` onwards, because they will never be sent and so
+    /// get no reply. Returns how many were removed.
     pub fn take_back(&mut self, from: usize) -> usize {
         if from >= self.given_up || from == 0 && self.scanned > 0 {
             return 0;
@@ -340,8 +350,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         count
     }
 
-    /// Starts anew because the connection is gone: each request still waited for, with its note. Nothing that was half
-    /// understood on the old connection is left for the next.
+    /// Resets the pipeline after the connection is lost. Calls `each` with the entry and note of every
+    /// request that has not timed out. A partly parsed reply is discarded.
     pub fn abandon(&mut self, mut each: impl FnMut(Entry<T, At>, &[u8])) {
         let gone = std::mem::replace(self, Self::new(self.decoder.reply_len_bytes()));
         let mut start = 0;
@@ -354,7 +364,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
     }
 }
 
-/// Bytes in the order of the entries; the front is dropped as replies come.
+/// A buffer with the notes of all outstanding requests, in queue order. Notes are dropped from the front as
+/// replies arrive.
 #[derive(Debug, Default)]
 struct Notes {
     bytes: Vec<u8>,
@@ -364,7 +375,7 @@ struct Notes {
 }
 
 impl Notes {
-    /// Dropped bytes that are carried along before they are moved out.
+    /// The number of consumed bytes that may accumulate before the buffer is compacted.
     const SLACK: usize = 64 * 1024;
 
     #[inline]

@@ -1,9 +1,9 @@
-//! What was asked and what came back, as tables.
+//! Table-driven tests of matching replies to requests.
 
 use super::{ParsedReply, Pipeline, Tag};
 use crate::reply::ReplyFormat;
 
-/// A request by its number.
+/// A tag that identifies a request by its number.
 #[derive(Debug, Clone, Copy)]
 struct Numbered(usize, ReplyFormat);
 
@@ -13,11 +13,11 @@ impl Tag for Numbered {
     }
 }
 
-/// What each request expects, and its keys.
+/// The expected reply format and the keys of each request.
 type Asked<'a> = &'a [(ReplyFormat, &'a str)];
 
-/// Asks each of `asked` (what it expects and its keys), then feeds `bytes` in pieces of `step`. One word per reply:
-/// its number, kind and which keys it answered; then how it ended.
+/// Pushes the requests in `asked`, then feeds in `bytes` in pieces of `step` bytes. Returns one word per
+/// reply (request number, kind and indexes of the keys found), followed by the error, if any.
 fn replies(asked: &[(ReplyFormat, &str)], bytes: &str, step: usize) -> String {
     let mut flight = Pipeline::new(1 << 20);
     for (number, (expect, keys)) in asked.iter().enumerate() {
@@ -82,7 +82,7 @@ fn replies_find_their_requests_in_any_split() {
             "SERVER_ERROR out of memory\r\nSTORED\r\n",
             "0:remote_error[] 1:stored[]",
         ),
-        // From here on: replies that would otherwise reach somebody they are not for.
+        // The remaining cases are replies that must be rejected, or they would reach the wrong client.
         (
             &[(Retrieval, "a")],
             "VALUE b 0 1\r\nx\r\nEND\r\n",
@@ -156,7 +156,7 @@ fn a_late_reply_is_dropped_and_the_next_one_still_finds_its_request() {
 }
 
 #[test]
-fn what_is_taken_back_leaves_the_others_their_replies() {
+fn removing_unsent_requests_keeps_the_other_replies_matched() {
     let mut flight = Pipeline::new(1 << 20);
     for (number, key) in ["a", "bb", "ccc", "dddd"].into_iter().enumerate() {
         flight.note().extend_from_slice(key.as_bytes());
@@ -191,7 +191,7 @@ fn what_is_taken_back_leaves_the_others_their_replies() {
 }
 
 #[test]
-fn when_the_connection_is_gone_each_request_still_waited_for_is_told_once() {
+fn a_lost_connection_reports_each_live_request_once() {
     let mut flight = Pipeline::new(1 << 20);
     for (number, key) in ["a", "bb", "ccc"].into_iter().enumerate() {
         flight.note().extend_from_slice(key.as_bytes());

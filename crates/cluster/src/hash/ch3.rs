@@ -1,8 +1,8 @@
-//! Ch3, mcrouter's default: furc ("fast universal reducible consistent" hashing) over MurmurHash64A, and WeightedCh3,
-//! which lets a server refuse a share of its keys.
+//! Ch3, mcrouter's default hash: furc ("fast universal reducible consistent" hashing) over MurmurHash64A.
+//! Also WeightedCh3, in which a server rejects a share of its keys.
 //!
-//! Buckets are list positions: growing or shrinking at the end moves exactly what it must; taking a server out of the
-//! middle shifts all behind it.
+//! Buckets are list positions. Adding or removing servers at the end moves the minimum number of keys.
+//! Removing a server from the middle shifts all later servers.
 
 use super::murmur64a::{murmur64a, rehash};
 use super::spooky::spooky32;
@@ -10,9 +10,9 @@ use crate::server::Server;
 
 /// The Murmur seed mcrouter found by search for the best diffusion under rehashing.
 const SEED: u32 = 4_193_360_111;
-/// Distance between the bits of one draw.
+/// The distance in the pseudo-random bit stream between the bits that form one candidate bucket number.
 const STRIDE: u32 = 23;
-/// Draws before giving up on bucket 0.
+/// The number of candidate buckets to try before falling back to bucket 0.
 const TRIES: usize = 32;
 
 /// An endless string of pseudo-random bits made of a key: MurmurHash64A, then its rehashes, 64 bits each.
@@ -21,7 +21,8 @@ struct Bits {
     ready: usize,
 }
 
-/// One draw from the largest pool reads bits up to 23 * 24, nine words; two draws stay within these.
+/// The number of hash words to cache, enough for two attempts. One attempt in the largest pool reads up to
+/// bit 23 * 24, or nine words.
 const WORDS: usize = 18;
 
 impl Bits {
@@ -42,12 +43,12 @@ impl Bits {
             self.words[self.ready] = rehash(self.words[self.ready - 1], SEED);
             self.ready += 1;
         }
-        // Words past the kept ones are needed once in millions of keys and made anew each time.
+        // Words beyond the cache are needed once in millions of keys, so they are recomputed each time.
         (keep..wanted).fold(self.words[keep], |word, _| rehash(word, SEED))
     }
 }
 
-/// The most that [`bucket`] can tell apart.
+/// The maximum number of buckets that [`bucket`] supports.
 pub const BUCKETS_MAX: u32 = 1 << STRIDE;
 
 /// The bucket, below `servers` (at most [`BUCKETS_MAX`]), that owns `key` by mcrouter's Ch3.
@@ -79,18 +80,19 @@ pub fn bucket(key: &[u8], servers: u32) -> u32 {
     0
 }
 
-/// Ch3 whose servers take a key with the probability that is their weight.
+/// Ch3 in which a server accepts a key with a probability equal to its weight.
 #[derive(Debug, Clone)]
 pub(super) struct WeightedCh3 {
-    /// `weight * (2^32 - 1)`: a key whose 32-bit hash is below it is taken.
+    /// `weight * (2^32 - 1)` for each server. The server accepts a key whose 32-bit hash is below this
+    /// threshold.
     thresholds: Box<[u32]>,
 }
 
-/// Key, then at most two digits of salt.
+/// The size of the stack buffer for a key plus up to two digits of salt.
 const SALTED_MAX: usize = 512;
 
 impl WeightedCh3 {
-    /// Every weight is from 0 to 1.
+    /// Every server's weight must be from 0 to 1.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

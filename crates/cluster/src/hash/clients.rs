@@ -1,7 +1,7 @@
-//! How client libraries place keys by themselves, where that is no scheme of libmemcached's or a proxy's.
+//! The key placement schemes of client libraries that differ from those of libmemcached and the proxies.
 //!
-//! A server's name is what the library makes a point of: `HOST:PORT`, port 11211 included; for Java clients given host
-//! names `NAME/IP:PORT`.
+//! A server's name must be the text that the library hashes: `HOST:PORT`, even for port 11211. Java clients
+//! that are given host names use `NAME/IP:PORT`.
 
 use sha1::{Digest as _, Sha1};
 use xxhash_rust::xxh64::xxh64;
@@ -13,30 +13,33 @@ use super::twemproxy::without_default_port;
 use super::{jump, natural};
 use crate::server::Server;
 
-/// A client library's own way.
+/// The placement scheme of a client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Client {
     /// `pymemcache`: its `HashClient`, rendezvous over MurmurHash3 of `SERVER-KEY`.
     Pymemcache,
     /// `python-memcached`: 15 bits of CRC-32 modulo the servers, each listed as often as its weight says.
     PythonMemcached,
-    /// `dalli`: Ruby's; 160 SHA-1 points for a server of average weight, keys by CRC-32.
+    /// `dalli`: the Ruby client. A server of average weight has 160 SHA-1 points, and keys are hashed with
+    /// CRC-32.
     Dalli,
     /// `spymemcached`: the default of spymemcached and xmemcached, Java's `String.hashCode` modulo the servers.
     Spymemcached,
-    /// `memjs`: the same hash without its sign.
+    /// `memjs`: the absolute value of Java's `String.hashCode`, modulo the number of servers.
     Memjs,
     /// `spymemcached-ketama`: its `KetamaConnectionFactory`.
     SpymemcachedKetama,
     /// `xmemcached-ketama`: its `KetamaMemcachedSessionLocator`.
     XmemcachedKetama,
-    /// `xmemcached-ketama-nginx`: the same given `true`, nginx' `consistent`: `ketama` as long as all weights are 1.
+    /// `xmemcached-ketama-nginx`: `KetamaMemcachedSessionLocator(true)`, which matches nginx's `consistent`.
+    /// It equals `ketama` if all weights are 1.
     XmemcachedKetamaNginx,
     /// `enyim`: the default of .NET's EnyimMemcached (and of EnyimMemcachedCore with `UseLegacyNodeLocator`).
     Enyim,
     /// `enyim-ketama`: its `KetamaNodeLocator`.
     EnyimKetama,
-    /// `enyimcore`: the default of EnyimMemcachedCore. Given host names or TLS, it calls a server `Unspecified/HOST:PORT`.
+    /// `enyimcore`: the default of EnyimMemcachedCore. With host names or TLS, the library names a server
+    /// `Unspecified/HOST:PORT`.
     EnyimCore,
     /// `loki`: the clients of Loki, Mimir, Tempo and Thanos. Jump hash over XXH64, by position in the natural order of the names.
     Loki,
@@ -45,7 +48,7 @@ pub enum Client {
 }
 
 impl Client {
-    /// All of them, by name.
+    /// All client schemes with their configuration names.
     pub(super) const ALL: &[(&str, Self)] = &[
         ("pymemcache", Self::Pymemcache),
         ("python-memcached", Self::PythonMemcached),
@@ -86,14 +89,15 @@ impl Client {
     }
 }
 
-/// Servers made ready for a client's lookups.
+/// The precomputed lookup table for a client library's scheme.
 #[derive(Debug, Clone)]
 pub(super) enum ClientPlacement {
-    /// The hashes of `SERVER-`, to be drawn on with the key, and the servers' ranks by name, which decide a tie.
+    /// For each server, the hash state after `SERVER-`, which is continued with the key, and the server's
+    /// rank by name, which breaks ties.
     Rendezvous(Box<[(Murmur3, usize)]>),
     Slots(Box<[u32]>, fn(&[u8]) -> u32),
     Ring(HashRing<u32>, fn(&[u8]) -> u32),
-    /// The servers' positions in the order in which they are jumped over.
+    /// The list position of the server for each jump hash bucket.
     Jump(Box<[u32]>),
 }
 
@@ -118,7 +122,8 @@ impl ClientPlacement {
                 java_hash(key).cast_signed().unsigned_abs()
             }),
             Client::Dalli => {
-                // A key belongs to the last point at or before it: on the circle turned round, the first at or after.
+                // Dalli assigns a key to the last point at or before its hash. Mirroring the ring turns that
+                // into the usual first point at or after.
                 let turned = points(client, servers)
                     .into_iter()
                     .map(|(at, owner)| (!at, owner));
@@ -161,7 +166,7 @@ impl ClientPlacement {
     }
 }
 
-/// The servers in the order in which `loki` jumps over them.
+/// Sorts the servers by name in natural order, which is the bucket order of the `loki` scheme.
 pub(crate) fn in_natural_order(servers: &[Server]) -> Vec<Server> {
     let order = natural::sorted(servers.iter().map(|server| server.name.as_str()));
     order
@@ -170,7 +175,7 @@ pub(crate) fn in_natural_order(servers: &[Server]) -> Vec<Server> {
         .collect()
 }
 
-/// The list positions behind the slots of a client that goes by remainders.
+/// For a client that uses modulo hashing, the list position of the server that owns each slot.
 pub(super) fn slots(client: Client, servers: &[Server]) -> Vec<u32> {
     let listed = |(index, server): (u32, &Server)| {
         let times = match client {
@@ -182,7 +187,7 @@ pub(super) fn slots(client: Client, servers: &[Server]) -> Vec<u32> {
     (0..).zip(servers).flat_map(listed).collect()
 }
 
-/// The points of a client's ring as (position, index); none if it has no ring.
+/// The points of a client's hash ring as (position, server index). Empty if the client uses no ring.
 pub(super) fn points(client: Client, servers: &[Server]) -> Vec<(u32, u32)> {
     const MD5_EACH: u32 = 40;
     const FNV_EACH: u32 = 100;
@@ -212,7 +217,7 @@ pub(super) fn points(client: Client, servers: &[Server]) -> Vec<(u32, u32)> {
                     .for_each(|digest| add(&md5_words(format!("{name}-{digest}").as_bytes())));
             }
             Client::XmemcachedKetama => {
-                // An address without a name is written twice.
+                // For a server without a host name, xmemcached writes the IP address twice: `IP/IP:PORT`.
                 let host = name.rsplit_once(':').map_or(name.as_str(), |(host, _)| host);
                 let name = if host.contains('/') {
                     name.clone()
@@ -230,7 +235,8 @@ pub(super) fn points(client: Client, servers: &[Server]) -> Vec<(u32, u32)> {
             Client::EnyimKetama => {
                 (0..MD5_EACH).for_each(|digest| add(&md5_words(format!("{name}-{digest}").as_bytes())));
             }
-            // Its hash object begins with zeros, which its first use leaves behind.
+            // Enyim's FNV state is zero for the first point, and has the standard start value only after
+            // that.
             Client::Enyim => (0..FNV_EACH).for_each(|point| {
                 let start = if point == 0 { 0 } else { FNV_START };
                 add(&[fnv1a(start, format!("{name}-{point}").as_bytes())]);
@@ -249,14 +255,15 @@ pub(super) fn points(client: Client, servers: &[Server]) -> Vec<(u32, u32)> {
     points
 }
 
-/// Swift's search finds the point after a key, and then takes the next one.
+/// Gives each point the owner of the next point, because Swift picks the second point after a key.
 fn one_point_on(mut points: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
     points.sort_unstable();
     let owners = points.iter().map(|(_, owner)| *owner).cycle().skip(1);
     points.iter().map(|(at, _)| *at).zip(owners).collect()
 }
 
-/// Where Swift's client looks for a key. Servers see the key's MD5 in hexadecimal, which is the place by itself.
+/// A key's position on Swift's ring. Swift sends the key's MD5 in hexadecimal, so a key of that form is not
+/// hashed again.
 fn swift_position(key: &[u8]) -> u32 {
     let is_digest = key.len() == 32 && key.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     let start = str::from_utf8(&key[..key.len().min(8)]).ok();
@@ -269,8 +276,8 @@ fn md5_start(text: &[u8]) -> u32 {
     md5_words(text)[0].swap_bytes()
 }
 
-/// Enyim's search closes no circle at its lower end: a key before the first point belongs to the last one, a key after
-/// the last point to the first.
+/// Builds a ring that wraps like Enyim's search: a key before the first point belongs to the last point, and
+/// a key after the last point belongs to the first.
 fn open_ring(mut points: Vec<(u32, u32)>) -> HashRing<u32> {
     let (first, last) = (points.iter().min().copied(), points.iter().max().copied());
     if let (Some((first, first_owner)), Some((last, last_owner))) = (first, last) {

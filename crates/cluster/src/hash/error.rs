@@ -1,63 +1,63 @@
-//! What can be wrong with a topology, said so that the person who wrote it can put it right.
+//! Errors for an invalid topology, with messages that help the operator fix it.
 
 use super::kind::HashKind;
 use crate::server::Weight;
 
-/// Why no placement can be made of a topology.
+/// The reason why a topology is invalid.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum PlacementError {
-    /// Somebody has to own the keys.
+    /// The server list is empty.
     #[error("no servers")]
     NoServers,
-    /// A name is what a key's owner is known by.
+    /// Two servers have the same name. Names must be unique because they identify a key's owner.
     #[error("server name {name:?} is given twice (positions {first} and {second}, counted from 0)")]
     DuplicateName {
-        /// The name.
+        /// The duplicate name.
         name: String,
-        /// Where it was first.
+        /// The list position of the name's first occurrence.
         first: usize,
-        /// Where it was again.
+        /// The list position of the name's second occurrence.
         second: usize,
     },
-    /// An empty name names nobody.
+    /// A server has an empty name.
     #[error("server at position {position} (counted from 0) has an empty name")]
     EmptyName {
-        /// Where in the list.
+        /// The server's position in the list.
         position: usize,
     },
-    /// With every weight zero nobody owns anything.
+    /// All weights are zero, so no server would own any key.
     #[error("every server has weight 0")]
     NoWeight,
-    /// The scheme counts weight in whole points or slots.
+    /// A weight is fractional, but the hash scheme needs integer weights.
     #[error("hash {hash} takes whole weights, and server {name:?} has {weight}")]
     FractionalWeight {
-        /// The scheme.
+        /// The hash scheme.
         hash: HashKind,
-        /// The server.
+        /// The server's name.
         name: String,
-        /// Its weight.
+        /// The invalid weight.
         weight: Weight,
     },
-    /// The scheme takes a key with this probability.
+    /// A weight is above 1, but the hash scheme uses weights as probabilities.
     #[error("hash {hash} takes weights from 0 to 1, and server {name:?} has {weight}")]
     WeightAboveOne {
-        /// The scheme.
+        /// The hash scheme.
         hash: HashKind,
-        /// The server.
+        /// The server's name.
         name: String,
-        /// Its weight.
+        /// The invalid weight.
         weight: Weight,
     },
-    /// More servers, points or slots than the scheme can address or we would hold in memory.
+    /// The topology needs more servers, points or slots than the hash scheme or the memory limit allows.
     #[error("{given} {what} are more than hash {hash} can have ({max})")]
     TooLarge {
-        /// The scheme.
+        /// The hash scheme.
         hash: HashKind,
-        /// How many there would be.
+        /// The number that the topology needs.
         given: u64,
-        /// How many there may be.
+        /// The maximum allowed.
         max: u64,
-        /// Of what.
+        /// The unit of the count: servers, points or slots.
         what: &'static str,
     },
 }

@@ -1,19 +1,19 @@
-//! The hash stop: `user:1|#|photo` is placed by `user:1`, so that what belongs together lives together.
+//! mcrouter's hash stop: for `user:1|#|photo` only `user:1` is hashed, so related keys go to the same server.
 
 use memchr::memchr_iter;
 
 const HASH_STOP: &[u8] = b"|#|";
 
-/// The part of a key that decides where it lives: all of it, or what stands before the first `|#|`.
+/// The part of a key that is hashed: the text before the first `|#|`, or the whole key.
 ///
-/// As in mcrouter, a key that begins with the hash stop is placed by the empty string.
+/// As in mcrouter, a key that begins with the hash stop is hashed as the empty string.
 #[inline]
 pub fn hashed_part(key: &[u8]) -> &[u8] {
     if has_bar(key) { before_stop(key) } else { key }
 }
 
-/// Whether there is a `|`, which hardly any key has: many bytes at a step and without a call, for this is done for every
-/// request. The last bytes may be looked at twice.
+/// Whether the key contains `|`, which is rare. This runs for every request, so it is inlined and checks 8 or
+/// 16 bytes at a time. The last chunk may overlap the previous one.
 #[inline]
 fn has_bar(key: &[u8]) -> bool {
     const fn is_in<const N: usize>(step: &[u8; N]) -> bool {

@@ -1,12 +1,13 @@
-//! Jump consistent hash (Lamping and Veach, 2014, arXiv:1406.2294): a 64-bit key hash to one of `n` buckets.
+//! Jump consistent hash (Lamping and Veach, 2014, arXiv:1406.2294) maps a 64-bit key hash to one of `n`
+//! buckets.
 //!
-//! Buckets are positions in a list. Growing or shrinking **at the end** moves exactly the share it must; taking a
-//! server out of the middle shifts everyone behind it and moves about half of all keys.
+//! Buckets are list positions. Adding or removing servers **at the end** moves the minimum number of keys.
+//! Removing a server from the middle shifts all later servers and moves about half of all keys.
 
 /// The bucket, below `buckets`, that owns `key`. `buckets` is at least 1.
 ///
-/// Keeps the paper's arithmetic to the letter (a 64-bit linear congruential generator, one double division per jump):
-/// another rounding would be another hash.
+/// This follows the paper's arithmetic exactly (a 64-bit linear congruential generator, one double division
+/// per jump), because different rounding would place keys differently.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,8 +1,8 @@
-//! The points of ketama in its houses: libmemcached's flavours and twemproxy's.
+//! Computes the ring points for the ketama variants of libmemcached and twemproxy.
 //!
-//! What they share: point names `SERVER-0`, `SERVER-1`, ..., where a server is its name without port 11211; where
-//! weights count, each MD5 digest of a point name gives four points, and a server's number of points follows its weight
-//! over the average, in single precision.
+//! All variants name their points `SERVER-0`, `SERVER-1` and so on, and omit port 11211 from the server name.
+//! In the weighted variants, each MD5 digest of a point name yields four points. A server's point count is
+//! proportional to its weight and is computed in single precision.
 
 use super::key_hash::{KeyHash, md5_words};
 use super::twemproxy::{self, without_default_port};
@@ -11,19 +11,19 @@ use crate::server::Server;
 /// libmemcached's and twemproxy's points for a server of average weight.
 pub(super) const KETAMA_POINTS: u32 = 160;
 
-/// How a flavour makes points.
+/// How a ketama variant generates its ring points.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Points {
     /// libmemcached's `KETAMA_WEIGHTED`: MD5, `average` points for a server of average weight.
     Weighted { average: u32 },
-    /// libmemcached's `KETAMA`: 100 points a server, each the hash of a name of its own, until a weight above 1 makes
-    /// the library change over to weighted points.
+    /// libmemcached's `KETAMA`: 100 points per server, each hashed from its own name. If any weight is above
+    /// 1, the library switches to weighted points.
     PerServer { hash: KeyHash, name: PointName },
     /// twemproxy: weighted, 160 on average, in its own order of servers.
     Twemproxy,
 }
 
-/// What a point name begins with.
+/// The format of the server prefix in a ring point's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PointName {
     /// The server, without port 11211.
@@ -41,7 +41,7 @@ impl PointName {
     }
 }
 
-/// libmemcached's points per server where weights play no part.
+/// libmemcached's number of points per server in unweighted mode.
 const PER_SERVER: u32 = 100;
 
 /// The continuum of these servers: (position, index). A server of weight 0 has no points, as if it were not listed.
@@ -82,7 +82,8 @@ fn weighted<'a>(
     points
 }
 
-/// `floor(weight / total * average / 4 * live + 1e-10)` in `f32`, operation by operation as the C has it.
+/// The number of MD5 digests for a server: `floor(weight / total * average / 4 * live + 1e-10)`. It uses
+/// `f32` and the same order of operations as the original C code.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,18 +1,18 @@
-//! The 32-bit key hashes of libmemcached and twemproxy, bit for bit, oddities included.
+//! Bit-exact ports of the 32-bit key hashes of libmemcached and twemproxy, including their quirks.
 //!
-//! Both programs walk the key as C `char`, which is signed on x86-64: a byte above 127 enters `one_at_a_time`, the FNV
-//! family and `hsieh`'s tail as a number with its upper bits set. So does ours, on every platform.
+//! Both programs read the key as C `char`, which is signed on x86-64. So bytes above 127 are sign-extended in
+//! `one_at_a_time`, the FNV family and the tail of `hsieh`. This code does the same on every platform.
 
 use md5::{Digest, Md5};
 
-/// A 32-bit key hash of libmemcached and twemproxy, by their names for it.
+/// A 32-bit key hash, named as in libmemcached and twemproxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum KeyHash {
     /// `one_at_a_time`: Jenkins' one-at-a-time; libmemcached's default.
     OneAtATime,
     /// `md5`: the first four bytes of the MD5 digest, little-endian.
     Md5,
-    /// `crc16`: CRC-16/XMODEM with what is shifted out of its 16 bits left above them (twemproxy only).
+    /// `crc16`: CRC-16/XMODEM, but the result is not masked to 16 bits (twemproxy only).
     Crc16,
     /// `crc32`: 15 bits of CRC-32, `(crc >> 16) & 0x7fff` (libmemcached calls it `crc`).
     Crc32,
@@ -37,7 +37,7 @@ pub enum KeyHash {
 }
 
 impl KeyHash {
-    /// All of them.
+    /// All key hashes.
     pub const ALL: &[Self] = &[
         Self::OneAtATime,
         Self::Md5,
@@ -54,7 +54,7 @@ impl KeyHash {
         Self::Jenkins,
     ];
 
-    /// The name it is configured by.
+    /// The hash's name in configuration files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::OneAtATime => "one_at_a_time",
@@ -73,7 +73,7 @@ impl KeyHash {
         }
     }
 
-    /// The hash of that name.
+    /// Looks up a key hash by name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .iter()
@@ -245,12 +245,12 @@ fn murmur3(key: &[u8]) -> u32 {
     Murmur3::new(seed).over(key).finish()
 }
 
-/// MurmurHash3 x86-32 of text that comes in pieces.
+/// Incremental MurmurHash3 x86-32, for input that arrives in pieces.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Murmur3 {
     hash: u32,
     len: u32,
-    /// The up to three bytes that are no block yet.
+    /// Up to three buffered bytes that do not fill a block yet.
     rest: u32,
 }
 
@@ -299,7 +299,8 @@ fn jenkins(key: &[u8]) -> u32 {
     if key.is_empty() {
         return c;
     }
-    // Every block of twelve is mixed, but the last one, whole or not, is finished instead.
+    // All 12-byte blocks but the last go through lookup3's mix step. The last block goes through its final
+    // step.
     let last = (key.len() - 1) / 12 * 12;
     let add = |block: &[u8], a: &mut u32, b: &mut u32, c: &mut u32| {
         for (word, bytes) in [a, b, c].into_iter().zip(block.chunks(4)) {

@@ -1,4 +1,4 @@
-//! The names of the schemes: what a config file says, and what it is told when it says something else.
+//! Parses and prints the names of the hash schemes, and suggests a valid name for an unknown one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,28 +9,29 @@ use super::clients::Client;
 use super::ketama::{KETAMA_POINTS, PointName, Points};
 use super::key_hash::KeyHash;
 
-/// A name that is none of our hashes.
+/// The error for an unknown hash name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown hash {name:?}: did you mean {nearest:?}? valid: {valid}")]
 pub struct UnknownHash {
-    /// What was written.
+    /// The name that was given.
     pub name: String,
-    /// The valid name closest to it.
+    /// The most similar valid name.
     pub nearest: String,
     /// Every valid form, comma-separated.
     pub valid: String,
 }
 
-/// How keys are placed on servers.
+/// The hash scheme that places keys on servers.
 ///
-/// Written `NAME` or `NAME:OPTION`; [`HashKind::FORMS`] lists them all. A default option is not printed, so a scheme
-/// has one spelling and [`Topology::checksum`](crate::Topology::checksum) may read it.
+/// The syntax is `NAME` or `NAME:OPTION`, and [`HashKind::FORMS`] lists all forms. A default option is not
+/// printed, so each scheme has one canonical spelling, which
+/// [`Topology::checksum`](crate::Topology::checksum) relies on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
 pub enum HashKind {
-    /// `rendezvous`: highest random weight, by server name. A server that comes or goes moves its own share and nothing
-    /// else; weights are exact. The default; costs a few nanoseconds per server.
+    /// `rendezvous`, the default: highest random weight hashing by server name. Adding or removing a server
+    /// moves only that server's keys, and weights are exact. A lookup costs a few nanoseconds per server.
     #[default]
     Rendezvous,
     /// `ring` or `ring:POINTS`: XXH3 points on a circle, by server name; for pools too large for rendezvous. POINTS is
@@ -66,19 +67,20 @@ pub enum HashKind {
     Ch3,
     /// `WeightedCh3`: Ch3 that accepts a server with probability weight (0 to 1), else tries another. By list position.
     WeightedCh3,
-    /// `ConstShard`: mcrouter's for keys that carry their server's list position, `any:17:any`; others go by Ch3.
+    /// `ConstShard`: mcrouter's scheme for keys that contain their server's list position, as in
+    /// `any:17:any`. Other keys use Ch3.
     ConstShard,
     /// `Crc32`: mcrouter's `(crc32 & 0x7fffffff) % servers`.
     Crc32,
-    /// `mcrouter-rendezvous`: mcrouter's `Rendezvous`, server names for its `tags`.
+    /// `mcrouter-rendezvous`: mcrouter's `Rendezvous`, with the server names as its `tags`.
     McrouterRendezvous,
-    /// `mcrouter-weighted-rendezvous`: mcrouter's `WeightedRendezvous`, server names for its `tags`.
+    /// `mcrouter-weighted-rendezvous`: mcrouter's `WeightedRendezvous`, with the server names as its `tags`.
     McrouterWeightedRendezvous,
-    /// A client library's own way, by its name: `pymemcache`, `dalli`, ...
+    /// The scheme of a client library, named after the library: `pymemcache`, `dalli`, ...
     Client(Client),
 }
 
-/// Clients whose way has another name here.
+/// Aliases: clients and proxies, each with the name of the hash scheme that it uses.
 const ALSO: &[(&str, &str)] = &[
     ("gomemcache", "modulo:crc32a"),
     ("mcrouter", "Ch3"),
@@ -93,9 +95,10 @@ const ALSO: &[(&str, &str)] = &[
     ("xmemcached", "spymemcached"),
 ];
 
-/// Points of a server of weight 1 on our own ring: shares within about 8 % of even (see `predict::ring_share_cv`).
+/// The default number of `ring` points for a server of weight 1. It keeps shares within about 8 % of even
+/// (see `predict::ring_share_cv`).
 pub(crate) const RING_POINTS: u32 = 160;
-/// More points than this make a ring slower, not more even.
+/// The maximum number of points per server. More would slow the ring down without improving the balance.
 const POINTS_MAX: u32 = 10_000;
 
 impl HashKind {
@@ -154,8 +157,8 @@ impl HashKind {
             .map(|form| form.split('[').next().unwrap_or(form))
     }
 
-    /// Whether owners follow server names rather than list positions: only then may a server leave the middle of the
-    /// list at the cost of its own keys alone.
+    /// Whether the scheme places keys by server name rather than list position. Only then does removing a
+    /// server from the middle of the list move just that server's keys.
     pub const fn is_by_name(self) -> bool {
         match self {
             Self::Rendezvous
@@ -177,7 +180,8 @@ impl HashKind {
         }
     }
 
-    /// Whether a server owns keys by its place in the list alone, so that it may stand there twice for two shares: mcrouter's.
+    /// Whether this is one of mcrouter's schemes that use only the list position. With these, a server may be
+    /// listed twice to get two shares.
     pub const fn is_by_place(self) -> bool {
         matches!(
             self,
@@ -202,8 +206,8 @@ impl HashKind {
         }
     }
 
-    /// Whether server weights have any effect. Where they have none they are ignored, as the originals do; a config
-    /// check may want to say so.
+    /// Whether the scheme uses server weights. Other schemes ignore them, like the original implementations.
+    /// A configuration check can use this to warn about ignored weights.
     pub const fn uses_weights(self) -> bool {
         match self {
             Self::Rendezvous
@@ -265,7 +269,7 @@ impl FromStr for HashKind {
 
     fn from_str(text: &str) -> Result<Self, UnknownHash> {
         let text = text.trim();
-        // People write `ketama` as `Ketama`, and `Ch3` as `ch3`.
+        // Ignore case, because people write `Ketama` for `ketama` and `ch3` for `Ch3`.
         let lower = text.to_ascii_lowercase();
         let (name, option) = match lower.split_once(':') {
             Some((name, option)) => (name, Some(option)),
@@ -358,7 +362,7 @@ fn bad_points(text: &str, name: &str, step: u32, default: u32) -> UnknownHash {
     }
 }
 
-/// The candidate with the fewest typos, letter case aside.
+/// The candidate with the smallest edit distance to `name`, ignoring case.
 fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> String {
     let name = name.to_ascii_lowercase();
     candidates
@@ -449,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_name_is_told_the_nearest_valid_one() {
+    fn the_error_for_an_unknown_name_suggests_the_nearest_valid_one() {
         for (written, nearest) in [
             ("rendevous", "rendezvous"),
             ("ketma", "ketama"),

@@ -1,4 +1,5 @@
-//! mcrouter's `Rendezvous` and `WeightedRendezvous`: names by MurmurHash64A, draws by CityHash's 128-to-64 mixer.
+//! mcrouter's `Rendezvous` and `WeightedRendezvous`. Names are hashed with MurmurHash64A, and scores come
+//! from CityHash's 128-to-64 mixer.
 
 use super::murmur64a::murmur64a;
 use super::rendezvous::ln;
@@ -32,7 +33,8 @@ impl McrouterRendezvous {
         }
     }
 
-    /// The highest draw **as a double**, as mcrouter compares them; of two equal ones the later server.
+    /// Returns the server with the highest score. As in mcrouter, scores are compared **as doubles**, and the
+    /// later server wins a tie.
     #[expect(clippy::cast_precision_loss, reason = "mcrouter compares doubles")]
     fn owner_among_equals(&self, key: u64) -> usize {
         let mut best = (-1.0, 0);
@@ -53,8 +55,9 @@ impl McrouterRendezvous {
         for (index, &(name, weight)) in self.servers.iter().enumerate() {
             let drawn = draw(name, key) & ((1 << BITS) - 1);
             let u = drawn.cast_signed() as f64 / SCALE;
-            // A draw of zero has no logarithm; mcrouter's arithmetic gives it a score of zero. And -ln(u) >= 1 - u, so a
-            // server that would not win even with that needs none: a margin for rounding included.
+            // Skip the logarithm when the server cannot win. A hash of zero gets a score of zero in mcrouter.
+            // Also, -ln(u) >= 1 - u gives an upper bound for the score, which is applied with a margin for
+            // rounding.
             if drawn == 0 || weight < best.0 * (1.0 - u) * (1.0 - 1e-12) {
                 continue;
             }

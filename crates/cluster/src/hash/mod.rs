@@ -1,4 +1,5 @@
-//! From a topology and a key to the owner: one file per scheme, one door ([`placement::Placement`]).
+//! Maps a key to its owner in a topology. Each hash scheme has its own file, and [`placement::Placement`] is
+//! the entry point.
 
 use kind::HashKind;
 use topology::Topology;
@@ -56,7 +57,7 @@ pub(crate) fn point_counts(topology: &Topology) -> Vec<f64> {
     }
 }
 
-/// The list positions behind a modulo's slots, in slot order.
+/// For a modulo scheme, the list position of the server that owns each slot.
 pub(crate) fn slot_owners(topology: &Topology) -> Vec<usize> {
     match topology.hash {
         HashKind::ModuloTwemproxy(_) => twemproxy::slots(&topology.servers)

@@ -1,7 +1,7 @@
-//! `hash % slots`, in three houses: libmemcached's modula (a slot per server, weights ignored), twemproxy's modula (in
-//! its own order, as many slots as the weight says) and mcrouter's Crc32.
+//! Three variants of `hash % slots`: libmemcached's modula (one slot per server, weights ignored),
+//! twemproxy's modula (sorted servers, one slot per unit of weight) and mcrouter's Crc32.
 //!
-//! One server more or less moves nearly every key. It is here because people come from it.
+//! Adding or removing a server moves nearly every key. These schemes exist for users who migrate from them.
 
 use super::key_hash::KeyHash;
 
@@ -10,7 +10,7 @@ pub(super) fn crc32(key: &[u8], servers: u32) -> u32 {
     (crc32fast::hash(key) & 0x7fff_ffff) % servers
 }
 
-/// Slots in order and the hash that picks one.
+/// A modulo table: the owner of each slot, and the key hash that selects a slot.
 #[derive(Debug, Clone)]
 pub(super) struct Modulo {
     hash: KeyHash,
@@ -18,7 +18,8 @@ pub(super) struct Modulo {
 }
 
 impl Modulo {
-    /// `servers` as (index, number of slots), in slot order; at least one slot in all.
+    /// `servers` yields (server index, number of slots) in slot order. There must be at least one slot in
+    /// total.
     pub(super) fn new(hash: KeyHash, servers: impl IntoIterator<Item = (u32, u32)>) -> Self {
         let slots = servers
             .into_iter()

@@ -1,5 +1,5 @@
-//! The natural order of names, in which `cache-9` comes before `cache-10`: as the Go package `natsort` sorts, which the clients of Loki
-//! and its relatives use.
+//! Natural sort order, in which `cache-9` comes before `cache-10`. It matches the Go package `natsort`, which
+//! the clients of Loki and related projects use.
 
 use std::cmp::Ordering;
 
@@ -33,7 +33,8 @@ fn is_number(part: &str) -> bool {
     part.starts_with(|first: char| first.is_ascii_digit())
 }
 
-/// A number or the text before the next one, and what follows. Empty at the end.
+/// Splits `text` after its leading run of digits or of non-digits. Both parts are empty at the end of the
+/// text.
 fn next_part(text: &str) -> (&str, &str) {
     let number = is_number(text);
     let end = text.find(|next: char| next.is_ascii_digit() != number);

@@ -1,4 +1,4 @@
-//! The one door: a topology made ready to answer "who owns this key" once per request.
+//! The entry point for key placement: builds a lookup structure from a topology and finds each key's owner.
 
 use std::collections::HashMap;
 
@@ -41,11 +41,12 @@ enum Scheme {
     Client(ClientPlacement),
 }
 
-/// The most points or slots one placement may hold: 64 MiB of them, and any sane pool has a hundredth.
+/// The maximum number of points or slots in a placement. They take 64 MiB. Realistic pools need about 1 % of
+/// that.
 const POINTS_MAX: u64 = 1 << 22;
 
 impl Placement {
-    /// Checks the topology and builds what its scheme looks keys up in.
+    /// Validates the topology and builds the lookup structure for its hash scheme.
     pub fn new(topology: &Topology) -> Result<Self, PlacementError> {
         let servers = &topology.servers;
         check_names(topology)?;
@@ -100,7 +101,8 @@ impl Placement {
         self.owner_of_part(hashed_part(key))
     }
 
-    /// The owner of a key whose hash stop was already dealt with (or has a salt appended): all of `part` is hashed.
+    /// Finds the owner by hashing all of `part`. Use this for a key that is already cut at its hash stop, or
+    /// has a salt appended.
     #[inline]
     pub fn owner_of_part(&self, part: &[u8]) -> usize {
         match &self.scheme {
@@ -130,13 +132,13 @@ impl Placement {
         &self.names
     }
 
-    /// The scheme.
+    /// The hash scheme.
     pub fn hash(&self) -> HashKind {
         self.hash
     }
 
-    /// The share of the keyspace each server owns, in list order, if this is a ring: measured on its arcs, not
-    /// estimated. `None` for other schemes, whose shares follow weights (or are even) and need no measuring.
+    /// For a ring scheme, each server's exact share of the keyspace in list order, computed from the ring's
+    /// arcs. `None` for other schemes, whose shares are even or follow the weights.
     pub fn ring_shares(&self) -> Option<Vec<f64>> {
         match &self.scheme {
             Scheme::Ring(ring) => Some(ring.shares(self.names.len())),
@@ -201,14 +203,14 @@ fn check_weights(topology: &Topology) -> Result<(), PlacementError> {
             _ => {}
         }
     }
-    // WeightedCh3 takes no notice: like the original it gives up after 32 refusals and names a server all the same.
+    // WeightedCh3 allows all weights to be zero. Like mcrouter, it picks a server anyway after 32 rejections.
     if hash != HashKind::WeightedCh3 && topology.servers.iter().all(|server| server.weight.get() == 0.0) {
         return Err(PlacementError::NoWeight);
     }
     Ok(())
 }
 
-/// The number of servers, if the scheme can address them.
+/// Checks the topology against the scheme's size limit, and returns the number of servers.
 fn check_size(topology: &Topology) -> Result<u32, PlacementError> {
     let servers = &topology.servers;
     let each = |points: u32| servers.len() as u64 * u64::from(points);

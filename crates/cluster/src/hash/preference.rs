@@ -1,10 +1,12 @@
-//! In which order a key prefers servers of which each may have it: rendezvous hashing, asked for more than its winner.
+//! Ranks all servers for a key by rendezvous hashing, for cases where any of several servers may hold the
+//! key.
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::rendezvous::mix;
 
-/// Servers by name, ready to be ranked for a key. A server that comes or goes changes no other's place before it.
+/// Ranks named servers for a key. Adding or removing a server does not change the relative order of the
+/// others.
 #[derive(Debug, Clone)]
 pub struct Preference(Box<[u64]>);
 
@@ -14,8 +16,8 @@ impl Preference {
         Self(names.into_iter().map(|name| xxh3_64(name.as_bytes())).collect())
     }
 
-    /// How much `key` prefers each server, in list order. The first choice is the one that has it by
-    /// [`HashKind::Rendezvous`](crate::HashKind::Rendezvous).
+    /// Each server's score for `key`, in list order. The server with the highest score is the key's owner
+    /// under [`HashKind::Rendezvous`](crate::HashKind::Rendezvous).
     pub fn draws(&self, key: &[u8]) -> impl Iterator<Item = u64> {
         let key = xxh3_64(key);
         self.0.iter().map(move |seed| mix(key ^ seed))

@@ -1,27 +1,28 @@
-//! Weighted rendezvous hashing (highest random weight: Thaler and Ravishankar 1998; weights: Schindelhauer and
-//! Schomaker 2005), by server name.
+//! Weighted rendezvous hashing by server name (highest random weight: Thaler and Ravishankar 1998; weights:
+//! Schindelhauer and Schomaker 2005).
 //!
-//! Every server draws a number for the key from its name; the best one owns it. The draw of one server does not know
-//! the others, so a server that comes or goes moves exactly the keys it wins or had won, wherever it stands in the list.
+//! Each server gets a pseudo-random number, its "draw", from its name and the key. The server with the best
+//! draw owns the key. Draws are independent, so adding or removing a server moves only that server's keys,
+//! wherever it is in the list.
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::server::Server;
 
-/// One server's part of a draw.
+/// The per-server inputs to the rendezvous score.
 #[derive(Debug, Clone, Copy)]
 struct Contender {
     /// XXH3-64 of the server's name.
     seed: u64,
-    /// 1 / weight; infinite for a server of weight 0, which loses every draw.
+    /// 1 / weight. It is infinite for a server of weight 0, so that server never wins a key.
     inverse_weight: f64,
 }
 
-/// The contenders, in list order.
+/// The rendezvous lookup structure, with one entry per server in list order.
 #[derive(Debug, Clone)]
 pub(super) struct Rendezvous {
     contenders: Box<[Contender]>,
-    /// With equal weights the largest draw wins and no logarithm is needed.
+    /// All weights are equal, so the largest hash wins and no logarithm is needed.
     equal: bool,
 }
 
@@ -47,7 +48,8 @@ impl Rendezvous {
         }
     }
 
-    /// The server with the largest draw. No two servers draw the same for one key, because [`mix`] is a bijection.
+    /// Returns the server with the largest hash for this key. There are no ties, because [`mix`] is a
+    /// bijection.
     fn owner_among_equals(&self, key: u64) -> usize {
         let mut best = (0, 0);
         for (index, contender) in self.contenders.iter().enumerate() {
@@ -59,14 +61,16 @@ impl Rendezvous {
         best.1
     }
 
-    /// The server whose time `-ln(u) / weight` is the least, `u` being its draw as a fraction: exponential clocks, of
-    /// which server `i` rings first with probability `weight[i] / sum`.
+    /// Returns the server with the smallest "time" `-ln(u) / weight`, where `u` is its hash for the key as a
+    /// fraction. These times are exponentially distributed, so server `i` wins with probability
+    /// `weight[i] / sum`.
     ///
-    /// A logarithm is rarely needed. With `x = 1 - u`, `-ln(u) = x + x^2 / 2 + x^3 / 3 + ...` is at least its first two
-    /// terms and at most those and `x^3 / 3(1 - x)`; winners have small `x`, so that their latest time comes before the
-    /// earliest of all others but for one key in hundreds.
+    /// Cheap bounds usually avoid the logarithm. With `x = 1 - u`, `-ln(u) = x + x^2 / 2 + x^3 / 3 + ...`.
+    /// The first two terms are a lower bound, and adding `x^3 / 3(1 - x)` gives an upper bound. The winner's
+    /// `x` is small, so for all but one key in hundreds its upper bound is below every other server's lower
+    /// bound.
     fn owner_by_weight(&self, key: u64) -> usize {
-        // Times are not negative, so their bits sort as they do, and integers need no care for NaN.
+        // Non-negative floats sort like their bit patterns, and comparing integers avoids NaN handling.
         let (mut least, mut next, mut winner) = (u64::MAX, u64::MAX, 0);
         for (index, contender) in self.contenders.iter().enumerate() {
             let earliest = contender.earliest(key).to_bits();
@@ -81,7 +85,8 @@ impl Rendezvous {
         }
     }
 
-    /// Of two that ring together the larger draw wins, as it does among equals.
+    /// The slow path, which computes the exact logarithms. On a tie the larger hash wins, as it does with
+    /// equal weights.
     #[cold]
     fn owner_by_times(&self, key: u64) -> usize {
         let times = self
@@ -100,7 +105,7 @@ impl Contender {
         mix(key ^ self.seed)
     }
 
-    /// `1 - u`: the complement of a draw's bits is the complement of the fraction, exactly.
+    /// Computes `1 - u` exactly, by inverting the hash's bits before converting them to a fraction.
     fn rest(&self, key: u64) -> f64 {
         fraction(!self.draw(key))
     }
@@ -111,7 +116,7 @@ impl Contender {
     }
 
     fn latest(&self, key: u64) -> f64 {
-        /// Rounding here and in [`Contender::time`] is far below this.
+        /// A safety factor that is far larger than the rounding errors here and in [`Contender::time`].
         const MARGIN: f64 = 1.0 + 1e-12;
         let x = self.rest(key);
         x * (1.0 + x * (0.5 + x / (3.0 * (1.0 - x)))) * self.inverse_weight * MARGIN
@@ -129,11 +134,11 @@ pub(super) fn mix(mut x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// A draw as a number strictly between 0 and 1, exactly: 52 bits and a half.
+/// Converts a hash to a fraction strictly between 0 and 1 without rounding: (top 52 bits + 0.5) / 2^52.
 #[expect(clippy::cast_precision_loss, reason = "52 bits fit a double")]
 fn fraction(draw: u64) -> f64 {
     const SCALE: f64 = 1.0 / (1_u64 << 52) as f64;
-    // Through a signed number: the conversion of an unsigned one takes several instructions.
+    // Convert through `i64`, because converting a `u64` to a float takes several instructions.
     ((draw >> 12).cast_signed() as f64 + 0.5) * SCALE
 }
 
@@ -174,19 +179,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_logarithm_is_the_logarithm(x in 1e-300..1e300_f64) {
+        fn ln_matches_the_standard_library(x in 1e-300..1e300_f64) {
             prop_assert!((ln(x) - x.ln()).abs() <= 2.0 * f64::EPSILON * x.ln().abs(), "{} {}", ln(x), x.ln());
         }
 
         #[test]
-        fn near_one_too(x in 1e-16..0.5_f64) {
+        fn ln_matches_the_standard_library_near_one(x in 1e-16..0.5_f64) {
             let x = 1.0 - x;
             prop_assert!((ln(x) - x.ln()).abs() <= 2.0 * f64::EPSILON * x.ln().abs(), "{} {}", ln(x), x.ln());
         }
 
-        /// The short road and the long one lead to the same server.
+        /// The fast path with bounds picks the same server as the exact computation.
         #[test]
-        fn bounds_decide_as_times_do(keys in vec(any::<u64>(), 200), weights in vec(0.0..100.0_f64, 1..40)) {
+        fn bounds_pick_the_same_server_as_exact_logarithms(keys in vec(any::<u64>(), 200), weights in vec(0.0..100.0_f64, 1..40)) {
             let servers: Vec<Server> = weights
                 .iter()
                 .enumerate()
@@ -199,7 +204,7 @@ mod tests {
         }
 
         #[test]
-        fn equal_weights_are_no_weights(key: Vec<u8>, weight in 0.001..1000.0_f64, servers in 1..40_u32) {
+        fn equal_weights_place_keys_like_no_weights(key: Vec<u8>, weight in 0.001..1000.0_f64, servers in 1..40_u32) {
             let servers: Vec<Server> = (0..servers)
                 .map(|index| Server::weighted(format!("n{index}"), Weight::new(weight).unwrap()))
                 .collect();

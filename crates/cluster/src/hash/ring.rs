@@ -1,4 +1,4 @@
-//! Points on a circle: a key belongs to the first point at or after its hash, and past the last point to the first.
+//! A hash ring. A key belongs to the first point at or after its hash, wrapping around after the last point.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -24,20 +24,21 @@ impl Position for u64 {
     }
 }
 
-/// Sorted points and whose they are.
+/// The sorted points of a hash ring, and the server that owns each point.
 #[derive(Debug, Clone)]
 pub(super) struct HashRing<P> {
     points: Box<[P]>,
     owners: Box<[u32]>,
     /// How many of the highest bits index `sectors`.
     sector_bits: u32,
-    /// The circle in equal sectors, about one per point: where each begins in `points`, and their number at the end.
+    /// An index that splits the ring into equal sectors, about one per point. Each entry is the sector's
+    /// first index in `points`. The last entry is the number of points.
     sectors: Box<[u32]>,
 }
 
 impl<P: Position> HashRing<P> {
-    /// `points` as (position, server); at least one and no more than 2^31. Of two points at one position the first given
-    /// wins, as a stable sort of the originals' continuum has it.
+    /// Builds a ring from 1 to 2^31 points given as (position, server). If two points have the same position,
+    /// the first one wins, as with a stable sort in the original implementations.
     pub(super) fn new(mut points: Vec<(P, u32)>) -> Self {
         points.sort_by_key(|&(position, _)| position);
         points.dedup_by_key(|&mut (position, _)| position);
@@ -67,7 +68,7 @@ impl<P: Position> HashRing<P> {
                 .iter()
                 .take_while(|&&point| point < hash)
                 .count();
-        // Past the last point comes the first.
+        // Wrap around after the last point.
         let at = if at == self.points.len() { 0 } else { at };
         self.owners[at] as usize
     }
@@ -105,9 +106,9 @@ impl<P: Copy> HashRing<P> {
     }
 }
 
-/// Our own ring. Point `i` of a server is `mix(seed + (i + 1) * 0x9e3779b97f4a7c15)`, the SplitMix64 sequence from the
-/// XXH3-64 of its name. A server has `points` times its weight of them, whatever the others have, so that changing one
-/// weight moves keys to or from that server alone.
+/// The points of Hearth's `ring` scheme. Point `i` of a server is `mix(seed + (i + 1) * 0x9e3779b97f4a7c15)`,
+/// the SplitMix64 sequence seeded with the XXH3-64 of its name. A server has `points` times its weight
+/// points, regardless of the other servers. So changing one weight moves keys only to or from that server.
 pub(super) fn own_points(servers: &[Server], points: u32) -> Vec<(u64, u32)> {
     const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut ring = Vec::new();
@@ -167,10 +168,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sectors_find_what_a_search_finds(
+        fn the_sector_index_agrees_with_a_linear_search(
             points in vec((any::<u32>(), 0..5_u32), 1..200), narrow: bool, hashes in vec(any::<u32>(), 100),
         ) {
-            // Points crowded into one sector are the worst a ring can have.
+            // Also test the worst case, in which all points fall into one sector.
             let points: Vec<_> = points.into_iter().map(|(at, owner)| (if narrow { at >> 16 } else { at }, owner)).collect();
             let ring = HashRing::new(points.clone());
             for hash in hashes.into_iter().chain(points.iter().map(|point| point.0)) {

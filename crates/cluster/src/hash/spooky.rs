@@ -1,8 +1,9 @@
-//! SpookyHash V2 (Bob Jenkins, public domain), 64 bits of it: WeightedCh3 draws acceptance with their lower half.
+//! The first 64 bits of SpookyHash V2 (Bob Jenkins, public domain). WeightedCh3 uses the lower 32 to decide
+//! whether a server accepts a key.
 
-/// "Not zero, odd, and not a regular mix of ones and zeros."
+/// SpookyHash's constant, chosen to be "not zero, odd, and not a regular mix of ones and zeros".
 const CONSTANT: u64 = 0xdead_beef_dead_beef;
-/// Messages shorter than two blocks take a shorter road.
+/// Messages shorter than two blocks use SpookyHash's short variant.
 const SHORT_BELOW: usize = 2 * BLOCK;
 const BLOCK: usize = 96;
 
@@ -15,7 +16,7 @@ pub(super) fn spooky32(message: &[u8], seed: u32) -> u32 {
     hash(message, u64::from(seed)) as u32
 }
 
-/// The first 64-bit word, both seeds being 0: with which mcrouter chooses by a client's address.
+/// The first 64-bit word of SpookyHash with both seeds 0. mcrouter uses it to route by client address.
 #[must_use]
 pub fn spooky64(message: &[u8]) -> u64 {
     hash(message, 0)

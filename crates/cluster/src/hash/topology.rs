@@ -1,5 +1,5 @@
-//! Who is in the cluster: named, weighted servers in an order, the hash that places keys on them, and an epoch.
-//! Knows names only; where a name is reached is the router's business.
+//! A pool's topology: an ordered list of named, weighted servers, a hash scheme and an epoch. It has no
+//! addresses: the router maps names to addresses.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
@@ -9,23 +9,23 @@ use crate::server::Server;
 
 /// The servers of one pool and how keys are placed on them.
 ///
-/// The order of `servers` matters to the schemes that address by index (`jump`, `modulo`, `Ch3`, `Crc32`,
-/// `WeightedCh3`) and to nobody else.
+/// The order of `servers` matters only for the schemes that use list positions (`jump`, `modulo`, `Ch3`,
+/// `Crc32`, `WeightedCh3`).
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Topology {
-    /// Raised by whoever changes the topology; the higher epoch is the newer one.
+    /// A version number that increases with each change of the topology.
     #[serde(default)]
     pub epoch: u64,
-    /// The scheme.
+    /// The hash scheme.
     #[serde(default)]
     pub hash: HashKind,
-    /// The list, in order.
+    /// The servers, in list order.
     pub servers: Vec<Server>,
 }
 
 impl Topology {
-    /// Epoch 0 of these servers under this hash.
+    /// Creates a topology with epoch 0.
     pub fn new(hash: HashKind, servers: impl IntoIterator<Item = Server>) -> Self {
         Self {
             epoch: 0,
@@ -63,7 +63,8 @@ mod tests {
         Topology::new(HashKind::Rendezvous, ["n1", "n2", "n3"].map(Server::new))
     }
 
-    /// Frozen, from another implementation (Python's struct and xxhash): routers of different builds compare these.
+    /// The expected values come from an independent implementation (Python's struct and xxhash). They must
+    /// never change, because routers of different releases compare checksums.
     #[test]
     fn the_checksum_is_the_same_everywhere_and_always() {
         assert_eq!(three().checksum(), 0x1b29_3115_4972_84f2);
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_sees_whatever_decides_placement_and_nothing_else() {
+    fn the_checksum_covers_exactly_the_fields_that_affect_placement() {
         let base = three();
         let change = |change: &dyn Fn(&mut Topology)| {
             let mut changed = base.clone();
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_nobody_could_place_by_is_refused() {
+    fn an_invalid_topology_is_refused() {
         let refused = |hash: &str, servers: &[(&str, f64)]| {
             let server = |&(name, weight): &(&str, f64)| Server::weighted(name, Weight::new(weight).unwrap());
             Placement::new(&Topology::new(hash.parse().unwrap(), servers.iter().map(server))).unwrap_err()

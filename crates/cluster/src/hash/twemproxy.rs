@@ -1,9 +1,9 @@
-//! What twemproxy does to its list of servers before it places a key.
+//! Reproduces how twemproxy sorts and names its servers before placing keys.
 
 use crate::server::Server;
 
-/// The servers in twemproxy's order, with their positions in ours: it sorts its list by name, shorter names first, and
-/// the order of the config file is forgotten. The name that counts leaves out the port when it is 11211.
+/// The servers in twemproxy's order, each with its position in our list. twemproxy ignores the configured
+/// order and sorts by name length, then by name. Port 11211 is not part of the name.
 pub(super) fn in_order(servers: &[Server]) -> impl Iterator<Item = (u32, &Server)> {
     let mut sorted: Vec<(u32, &Server)> = (0..).zip(servers).collect();
     sorted.sort_by_key(|(_, server)| {

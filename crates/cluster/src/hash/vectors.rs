@@ -1,4 +1,5 @@
-//! Our placements against those of the original programs. The files and how each was made: `vectors/README.md`.
+//! Compares our key placement with test vectors from the original programs. `vectors/README.md` says how each
+//! file was made.
 
 use std::collections::HashMap;
 
@@ -48,7 +49,7 @@ fn server((name, weight): (String, f64)) -> Server {
     Server::weighted(name, Weight::new(weight).unwrap())
 }
 
-/// A placement with servers as (name, weight).
+/// One test vector: a hash scheme, servers as (name, weight), and the expected owner of each key.
 #[derive(Deserialize)]
 struct Picks {
     hash: String,
@@ -57,7 +58,7 @@ struct Picks {
     picks: Vec<usize>,
 }
 
-/// Compares every placement of a file of [`Picks`]; the number of keys compared.
+/// Checks every [`Picks`] line in a file. Returns the number of keys checked.
 fn check_file(file: &str) -> usize {
     lines::<Picks>(file)
         .map(|line| {
@@ -74,19 +75,19 @@ fn nutcracker_sends_every_key_where_we_do() {
 }
 
 #[test]
-fn pylibmc_and_php_ask_the_servers_we_name() {
+fn pylibmc_and_php_pick_the_same_servers() {
     let checked = check_file(include_str!("vectors/client-pylibmc.jsonl"))
         + check_file(include_str!("vectors/client-php.jsonl"));
     assert_eq!(checked, 13 * 200);
 }
 
 #[test]
-fn clients_of_loki_ask_the_servers_we_name() {
+fn loki_clients_pick_the_same_servers() {
     assert_eq!(check_file(include_str!("vectors/loki.jsonl")), 5 * 64);
 }
 
 #[test]
-fn swift_asks_the_servers_we_name() {
+fn swift_picks_the_same_servers() {
     assert_eq!(check_file(include_str!("vectors/swift.jsonl")), 14 * 64);
 }
 
@@ -152,7 +153,7 @@ fn every_client_finds_its_keys_where_it_put_them() {
     assert_eq!(checked, 67 * 115);
 }
 
-/// A line of libmemcached.jsonl: hash values or picks.
+/// A line of libmemcached.jsonl, with either expected hash values or expected owners.
 #[derive(Deserialize)]
 struct Libmemcached {
     hash: Option<String>,
@@ -267,7 +268,7 @@ struct JumpLine {
 }
 
 #[test]
-fn the_papers_own_code_jumps_as_we_do() {
+fn jump_hash_matches_the_reference_implementation() {
     for line in lines::<JumpLine>(include_str!("vectors/jump.jsonl")) {
         for (&key, &pick) in line.keys.iter().zip(&line.picks) {
             assert_eq!(jump::bucket(key, line.buckets), pick, "{key} of {}", line.buckets);
@@ -321,7 +322,7 @@ mod published_by_mcrouter {
         Placement::new(&Topology::new(hash, servers)).unwrap()
     }
 
-    /// Every byte once, from 128 up (as C's signed chars count) and the other way round.
+    /// Two keys that contain every byte value once: in ascending order as signed C chars, and reversed.
     fn longest_keys() -> [Vec<u8>; 2] {
         let up: Vec<u8> = (128..=255).chain(0..=127).collect();
         let down = up.iter().rev().copied().collect();

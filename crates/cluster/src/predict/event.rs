@@ -1,15 +1,17 @@
-//! What an event does to hit rate and backing store, in closed form.
+//! Closed-form formulas for how cache loss and mass expiry affect the hit rate and the backing store.
 
-/// Hit rate when a request-weighted share `cold` of the keys has the hit rate `cold_hit_rate` and the rest `warm`.
+/// The overall hit rate when a request-weighted share `cold` of the keys has the hit rate `cold_hit_rate`,
+/// and the rest is warm.
 ///
-/// `(1 - f) * warm + f * cold(t)`: keys that kept their server are untouched by those that did not. With `cold(t)` the
-/// curve after a full flush of the same workload it holds on real traces within 0.4 points over 20,000 requests.
+/// The formula is `(1 - f) * warm + f * cold(t)`, because keys that kept their server are unaffected. If
+/// `cold(t)` is measured after a full flush of the same workload, it matches real traces within 0.4
+/// percentage points over 20,000 requests.
 pub fn mixture(cold: f64, warm_hit_rate: f64, cold_hit_rate: f64) -> f64 {
     (1.0 - cold) * warm_hit_rate + cold * cold_hit_rate
 }
 
-/// How many times its usual load the backing store gets in the first moment after a share `cold` of requests lost its
-/// keys: `1 + f * h / (1 - h)`. The better the cache, the worse the fall; infinite for a hit rate of 1.
+/// The factor by which the load on the backing store rises right after a share `cold` of the requests lost
+/// its keys: `1 + f * h / (1 - h)`. It grows with the warm hit rate, and is infinite for a hit rate of 1.
 pub fn amplification(cold: f64, warm_hit_rate: f64) -> f64 {
     if cold == 0.0 {
         1.0
@@ -18,11 +20,13 @@ pub fn amplification(cold: f64, warm_hit_rate: f64) -> f64 {
     }
 }
 
-/// The most misses in one second when `keys` items filled together expire together, each asked for
-/// `rate_per_key` times a second, their TTL being `ttl` seconds moved by a uniform share of up to `jitter` either way.
+/// The peak number of misses in one second when `keys` items that were stored together expire. Each key is
+/// read `rate_per_key` times per second. The TTL is `ttl` seconds, varied uniformly by up to the fraction
+/// `jitter` in either direction.
 ///
-/// Without jitter every key asked for within the second misses: `N (1 - e^-r)`. With jitter the expiries spread over
-/// `W = 2 j T` seconds and the misses come at `N / W * (1 - e^-rW)`: those due, less the few of them never asked for.
+/// Without jitter, every key that is read in that second misses: `N (1 - e^-r)`. With jitter, the expiries
+/// spread over `W = 2 j T` seconds, and the miss rate is `N / W * (1 - e^-rW)`. The last factor excludes keys
+/// that are not read in the window.
 pub fn expiry_peak(keys: f64, rate_per_key: f64, ttl: f64, jitter: f64) -> f64 {
     let at_once = keys * -(-rate_per_key).exp_m1();
     let window = 2.0 * jitter * ttl;
@@ -33,30 +37,34 @@ pub fn expiry_peak(keys: f64, rate_per_key: f64, ttl: f64, jitter: f64) -> f64 {
     }
 }
 
-/// Misses per second of the same keys once their expiries have spread out for good: each lives `ttl` seconds and then
-/// waits `1 / rate_per_key` for the request that fills it again.
+/// Steady-state misses per second once the expiry times have spread out. Each key lives for `ttl` seconds,
+/// then waits `1 / rate_per_key` for the request that refills it.
 pub fn expiry_steady(keys: f64, rate_per_key: f64, ttl: f64) -> f64 {
     keys / (ttl + rate_per_key.recip())
 }
 
-/// Reads of the backing store for one expiry of a key asked for `rate` times a second and fetched in `fetch` seconds,
-/// when nothing keeps concurrent misses apart: the first, and all who come while it is under way. A lease makes it 1.
+/// The number of backing store reads caused by one expiry of a key that is read `rate` times per second and
+/// takes `fetch` seconds to load. Without leases, every miss during the first fetch also reads the store.
+/// With leases, the number is 1.
 pub fn herd(rate: f64, fetch: f64) -> f64 {
     1.0 + rate * fetch
 }
 
-/// Whether a cold cache can keep itself cold: the metastable failure of Bronson et al. (HotOS 2021) and Huang et al.
-/// (OSDI 2022).
+/// Predicts whether a cold cache overloads its backing store so that it never warms up. This is the
+/// metastable failure of Bronson et al. (HotOS 2021) and Huang et al. (OSDI 2022).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Overload {
-    /// The store's capacity over its load when warm; below 1 it is overloaded even then.
+    /// The backing store's capacity divided by its load with a warm cache. Below 1, the store is always
+    /// overloaded.
     pub margin_warm: f64,
-    /// The store's capacity over its load when cold; below 1 the queue grows for as long as the cache stays cold.
+    /// The backing store's capacity divided by its load with a cold cache. Below 1, its queue grows while the
+    /// cache is cold.
     pub margin_cold: f64,
 }
 
 impl Overload {
-    /// For a store that completes `capacity` reads a second behind a cache asked `rate` times a second.
+    /// Computes the margins for a store that handles `capacity` reads per second, behind a cache that gets
+    /// `rate` requests per second.
     pub fn new(capacity: f64, rate: f64, warm_hit_rate: f64, cold_hit_rate: f64) -> Self {
         let margin = |hit_rate: f64| capacity / (rate * (1.0 - hit_rate));
         Self {
@@ -65,8 +73,9 @@ impl Overload {
         }
     }
 
-    /// Fine while warm, overloaded when cold: `R (1 - h_warm) < C < R (1 - h_cold)`. Stuck there if replies that come
-    /// after the client gave up do not fill the cache and nothing bounds the queue.
+    /// Whether the store copes with a warm cache but not with a cold one:
+    /// `R (1 - h_warm) < C < R (1 - h_cold)`. The overload is permanent if the store's queue is unbounded and
+    /// replies after the client's timeout do not fill the cache.
     pub fn is_vulnerable(self) -> bool {
         self.margin_warm > 1.0 && self.margin_cold < 1.0
     }
@@ -84,8 +93,9 @@ mod tests {
         );
     }
 
-    /// The first 20,000 requests after an event on the first million requests of Twitter's cluster 52, simulated with
-    /// one LRU per node: (n, share gone cold, hit rate). The warm and the cold rates are that trace's.
+    /// The expected values are hit rates in the first 20,000 requests after a resize, simulated with one LRU
+    /// per node on the first million requests of Twitter's cluster 52 trace. Each row is (event, cold share,
+    /// hit rate). The warm and cold hit rates come from the same trace.
     #[test]
     fn the_mixture_law_holds_on_a_real_trace() {
         let (warm, cold) = (0.8656, 0.6897);
@@ -113,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_better_the_cache_the_worse_the_fall() {
+    fn a_higher_warm_hit_rate_amplifies_the_load_more() {
         near(amplification(0.1, 0.9), 1.9, 1e-9);
         near(amplification(0.1, 0.99), 10.9, 1e-9);
         near(amplification(1.0, 0.9), 10.0, 1e-9);
@@ -122,8 +132,8 @@ mod tests {
         assert_eq!(amplification(0.1, 1.0), f64::INFINITY);
     }
 
-    /// Simulated: 20,000 keys filled together, half a request a second each, a TTL of a minute. (jitter, misses in the
-    /// worst second.)
+    /// The expected values come from a simulation of 20,000 keys stored together, each read every two
+    /// seconds, with a TTL of one minute. Each row is (jitter, misses in the worst second).
     #[test]
     fn jitter_flattens_the_expiry_peak() {
         for (jitter, simulated) in [(0.0, 7748.0), (0.05, 3060.0), (0.10, 1730.0), (0.20, 871.0)] {
@@ -137,17 +147,17 @@ mod tests {
     }
 
     #[test]
-    fn a_window_shorter_than_a_second_is_no_window() {
+    fn negligible_jitter_does_not_lower_the_peak() {
         let at_once = expiry_peak(1000.0, 0.5, 10.0, 0.0);
         near(expiry_peak(1000.0, 0.5, 10.0, 0.001), at_once, 1e-9);
     }
 
     #[test]
-    fn everybody_who_comes_during_the_fetch_fetches_too() {
+    fn every_miss_during_a_fetch_also_fetches() {
         near(herd(590.0, 0.1), 60.0, 0.01);
     }
 
-    /// 3,000 requests a second before a store that completes 300: the example of the HotOS paper.
+    /// Uses the example of the HotOS paper: 3,000 requests per second, and a backing store that handles 300.
     #[test]
     fn a_cold_cache_overloads_the_store_that_a_warm_one_spares() {
         let overload = Overload::new(300.0, 3000.0, 0.95, 0.45);

@@ -1,15 +1,15 @@
-//! The theory of what a resize costs, as pure functions: the load test draws these beside what it measures.
+//! Formulas that predict the cost of a resize. The load test plots them next to its measurements.
 //!
-//! In the order of the questions they answer:
+//! 1. Which share of the keys goes cold? See [`remapped`], or [`shares`] for a server that fails but stays in
+//!    the list. [`ring_share_cv`] gives the imbalance of a ring.
+//! 2. How do cold keys affect the hit rate ([`mixture`]) and the backing store ([`amplification`])?
+//! 3. How long does recovery take? [`Popularity`] gives the warm hit rate (Che's approximation for LRU, and a
+//!    similar one for S3-FIFO), the warm-up curve, the requests until recovery, and the total extra misses.
+//! 4. What else causes bursts of misses? See [`expiry_peak`] and [`herd`]. [`Overload`] says whether the
+//!    system recovers by itself.
 //!
-//! 1. Which share of the keys goes cold? [`remapped`], and [`shares`] for a server that is lost while its place is kept.
-//!    How even can a ring be? [`ring_share_cv`].
-//! 2. What does a cold share do to the hit rate? [`mixture`]; to the backing store? [`amplification`].
-//! 3. How long does it last? [`Popularity`]: warm hit rate (Che for an LRU, and the same way for S3-FIFO), cold curve, requests
-//!    until warm again, miss debt.
-//! 4. What else makes misses come at once? [`expiry_peak`], [`herd`]. Will it end by itself? [`Overload`].
-//!
-//! Rates are requests per second, hit rates and shares are from 0 to 1, times are in seconds unless a name says requests.
+//! Rates are in requests per second. Hit rates and shares are from 0 to 1. Times are in seconds, unless the
+//! name says requests.
 
 mod event;
 mod popularity;

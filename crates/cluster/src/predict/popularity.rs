@@ -1,9 +1,10 @@
-//! How often each key is asked for, and what follows: warm hit rate, cold curve, recovery.
+//! Predicts the warm hit rate, the warm-up curve and the recovery time from the popularity of keys.
 //!
-//! The independent reference model: every request draws its key anew. Real traces have keys that come once and never
-//! again, which no model of popularity foresees; there, take the cold curve from a flush and [`mixture`](super::mixture).
+//! It uses the independent reference model, in which every request picks its key independently. Real traces
+//! also have keys that are read only once, which this model does not capture. For those, measure the warm-up
+//! curve after a flush and use [`mixture`](super::mixture).
 
-/// Keys by how likely the next request is for them. Keys equally likely are kept as one class.
+/// The probability distribution of requests over keys. Keys with the same probability form one class.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Popularity {
     pub(super) classes: Vec<Class>,
@@ -11,18 +12,19 @@ pub struct Popularity {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Class {
-    /// That a request is for one given key of the class.
+    /// The probability that a request is for one particular key of this class.
     pub(super) probability: f64,
     pub(super) keys: f64,
-    /// Of all keys of the class together.
+    /// The total size of all keys in this class.
     bytes: f64,
 }
 
 impl Popularity {
-    /// Zipf: the key of rank `i` is asked for in proportion to `i^-alpha`; every key weighs one byte.
+    /// A Zipf distribution: the key of rank `i` is requested in proportion to `i^-alpha`. Every key counts as
+    /// one byte.
     pub fn zipf(keys: u32, alpha: f64) -> Self {
         let weights: Vec<f64> = (1..=keys).map(|rank| f64::from(rank).powf(-alpha)).collect();
-        // Smallest first: a sum of many small numbers keeps its digits.
+        // Sum the smallest weights first to limit rounding errors.
         let total: f64 = weights.iter().rev().sum();
         let class = |weight| Class {
             probability: weight / total,
@@ -34,7 +36,7 @@ impl Popularity {
         }
     }
 
-    /// From what was seen: for every key, how often it was asked for and how many bytes it takes.
+    /// Builds the distribution from observed (request count, size in bytes) pairs, one per key.
     #[expect(
         clippy::cast_precision_loss,
         reason = "counts of requests and bytes are far below 2^53"
@@ -53,7 +55,8 @@ impl Popularity {
         }
     }
 
-    /// From classes of keys alike: the weight of each key, in any unit, and how many there are. One byte each.
+    /// Builds the distribution from (weight per key, number of keys) pairs. Weights may have any unit. Every
+    /// key counts as one byte.
     pub fn from_classes(classes: impl IntoIterator<Item = (f64, f64)>) -> Self {
         let classes: Vec<(f64, f64)> = classes
             .into_iter()
@@ -70,16 +73,17 @@ impl Popularity {
         }
     }
 
-    /// Che's characteristic time of an LRU that holds `items` keys: after so many requests a key not asked for again is
-    /// gone. Infinite if all keys fit.
+    /// Che's characteristic time of an LRU that holds `items` keys: the number of requests after which an
+    /// unread key is evicted. It is infinite if all keys fit.
     ///
-    /// Solves `sum(1 - e^(-p t)) = items` (Che, Tung and Wang 2002; why it is so exact: Fricker, Robert and Roberts
-    /// 2012).
+    /// Solves `sum(1 - e^(-p t)) = items` (Che, Tung and Wang 2002). Fricker, Robert and Roberts (2012)
+    /// explain why this is so accurate.
     pub fn characteristic_time(&self, items: f64) -> f64 {
         self.time_to_fill(items, |class| class.keys)
     }
 
-    /// The same for an LRU bounded in bytes: solves `sum(size * (1 - e^(-p t))) = bytes`.
+    /// Che's characteristic time of an LRU with a capacity in bytes. Solves
+    /// `sum(size * (1 - e^(-p t))) = bytes`.
     pub fn characteristic_time_bytes(&self, bytes: f64) -> f64 {
         self.time_to_fill(bytes, |class| class.bytes)
     }
@@ -95,13 +99,13 @@ impl Popularity {
         least(|time| filled(time) >= capacity)
     }
 
-    /// Steady hit rate of an LRU with this characteristic time: `sum(p (1 - e^(-p t)))`. Sharding it evenly changes
-    /// nothing, so this serves a cluster by its total capacity.
+    /// The steady-state hit rate of an LRU with this characteristic time: `sum(p (1 - e^(-p t)))`. Even
+    /// sharding does not change it, so it also applies to a cluster's total capacity.
     pub fn hit_rate_lru(&self, characteristic_time: f64) -> f64 {
         self.hit_rate_cold(f64::INFINITY, characteristic_time)
     }
 
-    /// The ceiling: the hit rate of a cache that always holds the `items` most popular keys.
+    /// The best possible hit rate, which a cache gets by always holding the `items` most popular keys.
     pub fn hit_rate_best(&self, items: f64) -> f64 {
         let mut classes: Vec<&Class> = self.classes.iter().collect();
         classes.sort_by(|a, b| b.probability.total_cmp(&a.probability));
@@ -124,16 +128,18 @@ impl Popularity {
         })
     }
 
-    /// Hit rate `requests` after all was lost: `sum(p (1 - e^(-p min(k, t))))`, a key being back once it was asked for.
+    /// The hit rate `requests` requests after a full flush: `sum(p (1 - e^(-p min(k, t))))`. Each key is
+    /// refilled by its first request.
     pub fn hit_rate_cold(&self, requests: f64, characteristic_time: f64) -> f64 {
         let time = requests.min(characteristic_time);
         self.sum(|class| class.keys * class.probability * -(-class.probability * time).exp_m1())
     }
 
-    /// Mean hit rate of the first `requests` requests after all was lost.
+    /// The mean hit rate of the first `requests` requests after a full flush.
     pub fn hit_rate_cold_mean(&self, requests: f64, characteristic_time: f64) -> f64 {
         let rising = requests.min(characteristic_time);
-        // The integral of the curve while it rises: requests less the keys seen, each of which missed once.
+        // The hits during warm-up are the requests minus the distinct keys seen, because each key misses
+        // once.
         let hits = rising - self.sum(|class| class.keys * -(-class.probability * rising).exp_m1());
         let level = requests - rising;
         let hits = if level > 0.0 {
@@ -157,8 +163,8 @@ impl Popularity {
         if recovered(0.0) { 0.0 } else { least(recovered) }
     }
 
-    /// The reads of the backing store that the event costs in all: hits that warm keys would have had and cold ones had
-    /// not, `f * integral(h_warm - h_cold)`. If everything fits this is the number of keys lost.
+    /// The total number of extra backing store reads caused by losing a share `cold` of the keys:
+    /// `f * integral(h_warm - h_cold)`. If all keys fit in the cache, this equals the number of keys lost.
     pub fn miss_debt(&self, cold: f64, characteristic_time: f64) -> f64 {
         cold * self.sum(|class| {
             let seen = class.probability * characteristic_time;
@@ -176,7 +182,8 @@ impl Popularity {
     }
 }
 
-/// The least `x` (to six digits) for which `reached` holds, which once true stays true as `x` grows.
+/// Finds the smallest `x` for which `reached` is true, to six digits, by bisection. `reached` must be
+/// monotonic.
 fn least(reached: impl Fn(f64) -> bool) -> f64 {
     let mut high = 1.0;
     while !reached(high) {

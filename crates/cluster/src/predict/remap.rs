@@ -8,10 +8,11 @@ use crate::hash::topology::Topology;
 use crate::hash::{point_counts, slot_owners};
 use crate::server::Server;
 
-/// The expected share of keys whose owner has another name under `new` than under `old`; exact for the schemes by list
-/// position and for rendezvous, a mean over names for rings (a given ring strays from it by [`ring_share_cv`]).
+/// The expected share of keys that move to a differently named server when `new` replaces `old`. It is exact
+/// for rendezvous and for schemes that use list positions. For rings it is an average over server names, and
+/// a particular ring deviates by [`ring_share_cv`].
 ///
-/// With one server more or less, all of weight 1, it gives what is usually quoted, `n` servers before:
+/// For adding or removing one server in a pool of `n` servers of weight 1, it gives the well-known values:
 ///
 /// | scheme | add one | remove the last | remove the `m`-th (from 0) of a list that closes up |
 /// |---|---|---|---|
@@ -19,7 +20,7 @@ use crate::server::Server;
 /// | ring, ketama, rendezvous | 1/(n+1) | 1/n | 1/n |
 /// | jump, Ch3 | 1/(n+1) | 1/n | (n-1-m)/n + (1/n)(1 - 1/(n-1)) |
 ///
-/// A server that is down while its place in the list is kept loses its [`shares`] and nobody else anything.
+/// If a server is down but stays in the list, only its own keys are lost (see [`shares`]).
 pub fn remapped(old: &Topology, new: &Topology) -> f64 {
     if old.hash != new.hash {
         return 1.0 - kept_by_chance(old, new);
@@ -76,13 +77,13 @@ pub fn ring_share_cv(servers: u32, points: u32) -> f64 {
     ((servers - 1.0) / (servers * points + 1.0)).sqrt()
 }
 
-/// Coefficient of variation of a server's share of `keys` keys where the scheme itself is even (rendezvous, jump,
-/// modulo): only the luck of the draw, `sqrt((n - 1) / K)`.
+/// The coefficient of variation of a server's share of `keys` keys under an even scheme (rendezvous, jump,
+/// modulo). This is pure sampling noise: `sqrt((n - 1) / K)`.
 pub fn sampled_share_cv(servers: u32, keys: u32) -> f64 {
     (f64::from(servers - 1) / f64::from(keys)).sqrt()
 }
 
-/// Every name of either side with its server before and after.
+/// For every server name in either topology, its position in the old list and in the new list.
 fn by_name<'a>(old: &'a Topology, new: &'a Topology) -> Vec<(Option<usize>, Option<usize>)> {
     let positions: HashMap<&str, usize> = new
         .servers
@@ -108,7 +109,8 @@ fn by_name<'a>(old: &'a Topology, new: &'a Topology) -> Vec<(Option<usize>, Opti
     names
 }
 
-/// Two schemes that know nothing of each other agree by chance.
+/// The share of keys that keep their server when the hash scheme changes. Unrelated schemes agree only by
+/// chance.
 fn kept_by_chance(old: &Topology, new: &Topology) -> f64 {
     let (before, after) = (shares(old), shares(new));
     by_name(old, new)
@@ -120,9 +122,9 @@ fn kept_by_chance(old: &Topology, new: &Topology) -> f64 {
         .sum()
 }
 
-/// Server `i` wins before and after iff every other's exponential clock runs longer than its own by the larger of the
-/// two weight ratios: `1 / sum_j max(w_j / w_i, w'_j / w'_i)`. With weights unchanged, the weight of those who stayed
-/// over the weight of all who ever were.
+/// The share of keys that keep their server under rendezvous hashing. Server `i` wins a key both before and
+/// after with probability `1 / sum_j max(w_j / w_i, w'_j / w'_i)`. If no weight changes, the total is the
+/// weight of the servers that stayed divided by the weight of all old and new servers.
 fn kept_by_rendezvous(old: &Topology, new: &Topology, weight: impl Fn(&Server) -> f64) -> f64 {
     let names = by_name(old, new);
     let weights: Vec<(f64, f64)> = names
@@ -147,8 +149,9 @@ fn kept_by_rendezvous(old: &Topology, new: &Topology, weight: impl Fn(&Server) -
         .sum()
 }
 
-/// On the circle of all points of before and after, the first one at or after the key decides. If it is in both, the
-/// key stays. If it came or went, the key stays only if the next point of the other side is the same server's.
+/// The share of keys that keep their server on a ring. Merge the old and new points, and take the first point
+/// at or after the key. If that point is on both rings, the key stays. Otherwise it stays only if the other
+/// ring's next point belongs to the same server.
 fn kept_by_ring(old: &Topology, new: &Topology) -> f64 {
     let (before, after) = (point_counts(old), point_counts(new));
     let (total_before, total_after): (f64, f64) = (before.iter().sum(), after.iter().sum());
@@ -162,8 +165,9 @@ fn kept_by_ring(old: &Topology, new: &Topology) -> f64 {
     kept / all
 }
 
-/// As [`kept_by_ring`], but the second point after the key decides, and all servers have the same number of points. Each point belongs
-/// to a server that stayed, left or came, and counts for the sides that have this server.
+/// Like [`kept_by_ring`], for rings where the second point after the key decides and all servers have equally
+/// many points. Each point belongs to a server that stayed, left or joined, and exists only on the rings that
+/// have this server.
 fn kept_by_second_point(old: &Topology, new: &Topology) -> f64 {
     let (mut stayed, mut left, mut came) = (0.0, 0.0, 0.0);
     for place in by_name(old, new) {
@@ -174,16 +178,16 @@ fn kept_by_second_point(old: &Topology, new: &Topology) -> f64 {
         }
     }
     let all: f64 = stayed + left + came;
-    // The next point decides for both sides.
+    // The probability that the next point is on both the old and the new ring.
     let both = stayed / all;
-    // The next point decides for one side alone. The other side must then come to the same server by chance.
+    // If the next point is on only one ring, the other ring must reach the same server by chance.
     let old_first = (stayed / (stayed + came) + came * both) / all;
     let new_first = (stayed / (stayed + left) + left * both) / all;
     (stayed * both + left * old_first + came * new_first) / all
 }
 
-/// `h mod n` and `h mod m` are `i` and `j` together, for `i = j` modulo the greatest common divisor, once in their
-/// least common multiple.
+/// The share of keys that keep their server under modulo hashing. If `i` and `j` are congruent modulo
+/// `gcd(n, m)`, then `h mod n = i` and `h mod m = j` both hold for one in `lcm(n, m)` hashes.
 fn kept_by_modulo(old: &Topology, new: &Topology) -> f64 {
     let (before, after) = (slots(old), slots(new));
     let divisor = gcd(before.len(), after.len());
@@ -200,7 +204,7 @@ fn kept_by_modulo(old: &Topology, new: &Topology) -> f64 {
     matches / (count(before.len()) / count(divisor) * count(after.len()))
 }
 
-/// The names behind a modulo's slots, in slot order.
+/// The name of the server that owns each modulo slot.
 fn slots(topology: &Topology) -> Vec<&str> {
     slot_owners(topology)
         .into_iter()
@@ -212,8 +216,9 @@ fn gcd(a: usize, b: usize) -> usize {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 
-/// Going from `n` to `m > n` buckets a key keeps its bucket with probability n/m, else gets any of the new ones. Where
-/// servers refuse keys (WeightedCh3), the same draw decides on both sides, and a refused key is drawn again.
+/// The share of keys that keep their server under jump hash or Ch3. Going from `n` to `m > n` buckets, a key
+/// keeps its bucket with probability n/m, and otherwise gets one of the new buckets. In WeightedCh3, the same
+/// hash decides acceptance in both topologies, and a rejected key is rehashed.
 fn kept_by_jump(old: &Topology, new: &Topology, weight: impl Fn(&Server) -> f64) -> f64 {
     let (short, long) = if old.servers.len() <= new.servers.len() {
         (old, new)
@@ -235,8 +240,8 @@ fn kept_by_jump(old: &Topology, new: &Topology, weight: impl Fn(&Server) -> f64)
         .map(|(place, server)| (server.name.as_str(), place))
         .collect();
 
-    // Per draw: both accept and name one server; one accepts alone and the other, drawing on, comes to the same; and
-    // both refuse.
+    // Each attempt has three outcomes: both topologies accept the same server; one accepts and the other
+    // reaches that server in a later attempt; or both reject.
     let (mut kept, mut refused) = (0.0, 0.0);
     let mut pair = |a: &Server, b: &Server, probability: f64| {
         let (x, y) = (weight(a), weight(b));
@@ -282,8 +287,8 @@ mod tests {
     use super::ring_share_cv;
     use crate::{Placement, Server, Topology};
 
-    /// Standard deviation of a share over the mean share, and the mean of the largest share over the mean, on rings of
-    /// other names each.
+    /// Builds `rings` rings with different server names. Returns the coefficient of variation of the shares,
+    /// the mean of the largest share, and the sorted largest shares. Shares are relative to an even share.
     fn imbalance(hash: &str, servers: u32, rings: u32) -> (f64, f64, Vec<f64>) {
         let (n, rings_f) = (f64::from(servers), f64::from(rings));
         let (mut squares, mut largest) = (0.0, Vec::new());
@@ -303,8 +308,8 @@ mod tests {
         )
     }
 
-    /// Shares are Beta(V, (n-1)V) distributed, so their spread has a formula, and rings of 160 points keep the largest
-    /// share of up to 16 servers within a quarter of even in 95 of 100.
+    /// Shares are Beta(V, (n-1)V) distributed, so their spread has a formula. With 160 points and up to 16
+    /// servers, the largest share is at most 25 % above even in 95 % of the rings.
     #[test]
     fn rings_are_as_uneven_as_the_formula_says() {
         for (servers, points, mean_of_largest) in [

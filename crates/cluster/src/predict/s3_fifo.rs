@@ -1,13 +1,14 @@
-//! The warm hit rate of S3-FIFO (Yang et al., SOSP 2023), found the way Che found that of an LRU.
+//! Predicts the warm hit rate of S3-FIFO (Yang et al., SOSP 2023), with the method that Che used for LRU.
 //!
-//! A FIFO of fixed capacity keeps what enters it for a time that is nearly the same for all. Take it for the same, and keys
-//! no longer depend on one another: each goes through its own cycle, and the times follow from the queues being just full.
+//! Every item stays in a FIFO of fixed capacity for nearly the same time. If that time is assumed to be
+//! constant, keys become independent and each follows the cycle below. The times are then chosen so that each
+//! queue is exactly full.
 //!
 //! ```text
-//!            miss                asked for meanwhile
-//!   unknown ------> small (t_s) ---------------------> main, round after round of t_m;
-//!                     | not asked for                  a round in which it was asked for n times
-//!                     v                                earns min(n, 3) more; then unknown
+//!            miss                read meanwhile
+//!   unknown ------> small (t_s) ---------------------> main, in rounds of t_m;
+//!                     | not read                       n reads in a round earn
+//!                     v                                min(n, 3) more rounds; then unknown
 //!                   ghost (t_g) --- miss meanwhile ---> main
 //! ```
 
@@ -15,15 +16,16 @@ use super::Popularity;
 
 /// The small queue's share of the items.
 const SMALL_SHARE: f64 = eviction::SMALL_PERCENT as f64 / 100.0;
-/// Ghosts for each item held.
+/// The number of ghost entries per cached item.
 const GHOSTS_PER_ITEM: f64 = 1.0;
-/// The times are found when no queue is off its size by more than this; the search halves the error every few steps.
+/// The iteration stops when every queue's relative size error is below this. The error halves every few
+/// steps.
 const NEAR: f64 = 1e-6;
 const STEPS_MAX: usize = 500;
-/// So many rounds are for ever.
+/// The cap on an item's rounds in the main queue. It stands for infinity.
 const ROUNDS_MAX: f64 = 1e15;
 
-/// In requests.
+/// How long an item stays in each queue, measured in requests.
 #[derive(Debug, Clone, Copy)]
 struct Times {
     small: f64,
@@ -31,18 +33,18 @@ struct Times {
     ghost: f64,
 }
 
-/// One key from being unknown to being unknown again, on average.
+/// Averages for one key's cycle, from being unknown to the cache until it is unknown again.
 struct Cycle {
     requests: f64,
     misses: f64,
     in_main: f64,
-    /// Chance that it leaves the small queue for good.
+    /// The probability that the key is evicted from the small queue and becomes a ghost.
     becomes_ghost: f64,
 }
 
 impl Popularity {
-    /// Steady hit rate of an S3-FIFO that holds `items` keys. Like [`hit_rate_lru`](Self::hit_rate_lru), it serves a cluster by
-    /// its total capacity.
+    /// The steady-state hit rate of an S3-FIFO that holds `items` keys. Like
+    /// [`hit_rate_lru`](Self::hit_rate_lru), it also applies to a cluster's total capacity.
     pub fn hit_rate_s3_fifo(&self, items: f64) -> f64 {
         if items <= 0.0 {
             return 0.0;
@@ -63,7 +65,7 @@ impl Popularity {
                 main += class.keys * cycle.in_main / cycle.requests;
                 new_ghosts += class.keys * cycle.becomes_ghost / cycle.requests;
             }
-            // How many times larger than it is each queue should be.
+            // The ratio of each queue's target size to its current size.
             let small = SMALL_SHARE * items / small;
             let main = (1.0 - SMALL_SHARE) * items / main;
             let ghost = GHOSTS_PER_ITEM * items / (new_ghosts * times.ghost);
@@ -87,7 +89,7 @@ fn cycle(probability: f64, times: Times) -> Cycle {
     let comes_back = -(-probability * times.ghost).exp_m1();
     let reaches_main = 1.0 - becomes_ghost * (1.0 - comes_back);
     let in_main = reaches_main * rounds(probability * times.main) * times.main;
-    // Each miss was waited for, from the moment the key was lost.
+    // Before each miss, the key is absent for `1 / probability` requests on average.
     let misses = 1.0 + becomes_ghost * comes_back;
     Cycle {
         requests: times.small + in_main + misses / probability,
@@ -97,12 +99,13 @@ fn cycle(probability: f64, times: Times) -> Cycle {
     }
 }
 
-/// How often an item goes round in main, asked for `per_round` times a round on average.
+/// The expected number of rounds that an item spends in the main queue if it is read `per_round` times per
+/// round on average.
 ///
-/// It begins a round with 0, 1 or 2 rounds in hand, and at the end has one more for each request, at most 3, less the one
-/// that it then spends. With p(n) the chance of n requests and R(i) the rounds to come with i in hand:
+/// An item starts a round with 0, 1 or 2 credits. It gains one per read, up to 3, and spends one at the end
+/// of the round. Let p(n) be the probability of n reads, and R(i) the remaining rounds with i credits:
 /// `R(0) = 1 + p(1) R(0) + p(2) R(1) + p(3..) R(2)`, `R(1) = 1 + p(0) R(0) + p(1) R(1) + p(2..) R(2)`,
-/// `R(2) = 1 + p(0) R(1) + p(1..) R(2)`. It enters with none.
+/// `R(2) = 1 + p(0) R(1) + p(1..) R(2)`. An item enters with no credits.
 fn rounds(per_round: f64) -> f64 {
     let none = (-per_round).exp();
     if none * ROUNDS_MAX < 1.0 {
@@ -121,9 +124,9 @@ mod tests {
     use super::rounds;
 
     #[test]
-    fn who_is_never_asked_for_goes_round_once_and_who_often_is_for_ever() {
+    fn an_unread_item_stays_one_round_and_a_hot_item_stays_forever() {
         assert!((rounds(0.0) - 1.0).abs() < 1e-12);
-        // A rare request earns a round, and little else.
+        // At a low read rate, each read adds about one round in the main queue.
         assert!((rounds(0.01) - 1.01).abs() < 0.001, "{}", rounds(0.01));
         assert!(rounds(1.0) < rounds(2.0) && rounds(2.0) < rounds(4.0));
         assert!(rounds(20.0) > 1e12 && rounds(1e6).is_finite());

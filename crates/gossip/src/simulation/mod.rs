@@ -1,4 +1,5 @@
-//! Clusters of real members on a network that loses, delays and cuts, all drawn from a seed. `docs/how-it-works/discovery.md` has its table:
+//! Simulates clusters of real members on a network with loss, delay and partitions, driven by a random seed.
+//! This prints the table in `docs/how-it-works/discovery.md`:
 //!
 //! ```sh
 //! cargo test --release -p gossip -- --ignored --nocapture table_of_100
@@ -25,30 +26,30 @@ const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// What is wrong with a network and its members.
+/// The faults that a simulation injects: lost packets and slow members.
 #[derive(Debug, Clone, Copy, Default)]
 struct Faults {
-    /// Packets lost.
+    /// Fraction of packets that are lost.
     loss: f64,
-    /// Members that stop for a second every ten, as when memory or processors are short.
+    /// Fraction of members that stall for one second in ten, as when memory or CPU is short.
     slow: f64,
 }
 
-/// Something that happens to a member.
+/// A simulated event at a member: a packet arrives or a timer fires.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Happens {
     Packet { from: SocketAddr, packet: Vec<u8> },
     Wakeup,
 }
 
-/// A member, whatever it goes by.
+/// A simulated member, for any membership protocol.
 trait Machine {
     fn address(&self) -> SocketAddr;
     fn on_packet(&mut self, packet: &[u8], from: SocketAddr, now: Now);
     fn on_wakeup(&mut self, now: Now);
     fn next_wakeup(&self) -> Duration;
     fn take_packets(&mut self) -> Vec<(SocketAddr, Vec<u8>)>;
-    /// Whether it has heard that a member is dead.
+    /// Whether this member considers the member at `address` dead.
     fn takes_for_dead(&self, address: SocketAddr) -> bool;
 }
 
@@ -58,7 +59,7 @@ impl Machine for Gossip {
     }
 
     fn on_packet(&mut self, packet: &[u8], from: SocketAddr, now: Now) {
-        // Late ones are refused.
+        // Late packets are refused, which is expected.
         let _ = self.on_packet(packet, from, now);
     }
 
@@ -81,7 +82,7 @@ impl Machine for Gossip {
     }
 }
 
-/// Where the member of that number is.
+/// The address of member number `index`.
 fn address(index: usize) -> SocketAddr {
     let [_, high, middle, low] = u32::try_from(index).unwrap().to_be_bytes();
     SocketAddr::from(([10, high, middle, low], 21_211))
@@ -90,7 +91,7 @@ fn address(index: usize) -> SocketAddr {
 struct Simulation<M> {
     members: Vec<M>,
     is_dead: Vec<bool>,
-    /// Packets between the two halves are lost.
+    /// Whether the network is partitioned, so that packets between its two halves are lost.
     is_cut: bool,
     faults: Faults,
     now: Duration,
@@ -100,12 +101,13 @@ struct Simulation<M> {
     rng: StdRng,
     packets: u64,
     bytes: u64,
-    /// Who has died, and when each of the others knew.
+    /// The killed member, and when each other member learned of its death.
     watched: Option<(usize, HashMap<usize, Duration>)>,
 }
 
 impl Simulation<Gossip> {
-    /// `count` members that know all others, or only the address of the first.
+    /// Simulates `count` members. Each starts out knowing all the others if `know_all` is set, and otherwise
+    /// only the first member's address.
     fn new(count: usize, know_all: bool, faults: Faults, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let node = |index| Node::new(address(index), 11_211.try_into().ok(), 1).unwrap();
@@ -125,7 +127,7 @@ impl Simulation<Gossip> {
         Self::of(members, faults, rng)
     }
 
-    /// Whether everybody alive takes everybody alive for that.
+    /// Whether all live members see each other as alive.
     fn agrees(&self) -> bool {
         let alive = self.is_dead.iter().filter(|is_dead| !**is_dead).count();
         let members = self
@@ -142,7 +144,7 @@ impl Simulation<Gossip> {
         active.all(|count| count + 1 == alive)
     }
 
-    /// How long it takes until that is so; no longer than `most`.
+    /// Runs until `agrees` holds, for at most `most`, and returns the time taken.
     fn time_to_agree(&mut self, most: Duration) -> Duration {
         let began = self.now;
         while !self.agrees() && self.now < began + most {
@@ -151,7 +153,7 @@ impl Simulation<Gossip> {
         self.now - began
     }
 
-    /// How often somebody was taken for dead who was not: it takes another name then.
+    /// How often a live member was marked dead. Each time increases its generation.
     fn false_deaths(&self) -> u32 {
         self.members.iter().map(|member| member.me().generation - 1).sum()
     }
@@ -174,7 +176,7 @@ impl<M: Machine> Simulation<M> {
             bytes: 0,
             watched: None,
         };
-        // They were not started in the same moment.
+        // Stagger the members' start times.
         for index in 0..count {
             let at = Duration::from_secs_f64(simulation.rng.random_range(0.0..1.0));
             simulation.happens(index, at, Happens::Wakeup);
@@ -187,7 +189,7 @@ impl<M: Machine> Simulation<M> {
         self.events.push(Reverse((at, self.events_made, to, what)));
     }
 
-    /// When a member comes to do what is there for it at `at`.
+    /// When a member handles an event that is due at `at`, given its stalls.
     fn runs_at(&self, member: usize, at: Duration) -> Duration {
         let is_slow = (member as f64) < self.faults.slow * self.members.len() as f64;
         let second = at.as_secs();
@@ -210,7 +212,7 @@ impl<M: Machine> Simulation<M> {
             }
             let runs_at = self.runs_at(index, at);
             if runs_at > at {
-                // Whatever came in is read before timers are looked at.
+                // Deliver queued packets before timers fire.
                 let margin = Duration::from_micros(u64::from(what == Happens::Wakeup));
                 self.happens(index, runs_at + margin, what);
                 continue;
@@ -254,7 +256,7 @@ impl<M: Machine> Simulation<M> {
         }
     }
 
-    /// Notes whether this member has heard of the death that is watched.
+    /// Records when this member first considers the watched member dead.
     fn watch(&mut self, index: usize) {
         let Some((dead, known)) = &mut self.watched else {
             return;
@@ -265,7 +267,8 @@ impl<M: Machine> Simulation<M> {
         }
     }
 
-    /// How long it takes until the first, half and all of the others know that a member has died.
+    /// Kills a member. Returns how long it takes until the first, half and all of the other members know of
+    /// its death.
     fn kill(&mut self, dead: usize) -> [Duration; 3] {
         let died = self.now;
         self.is_dead[dead] = true;
@@ -308,7 +311,7 @@ fn members_that_know_one_find_all_and_notice_who_dies() {
 }
 
 #[test]
-fn halves_that_were_apart_find_together() {
+fn partitioned_halves_merge_again() {
     for seed in 0..3 {
         let mut cluster = Simulation::new(20, true, Faults::default(), seed);
         cluster.is_cut = true;
@@ -321,13 +324,13 @@ fn halves_that_were_apart_find_together() {
 }
 
 #[test]
-fn whoever_sleeps_judges_nobody() {
+fn a_stalled_member_marks_no_others_dead() {
     let mut cluster = Simulation::new(20, true, Faults { loss: 0.0, slow: 0.2 }, 1);
     cluster.run_until(seconds(300));
     assert_eq!(cluster.false_deaths(), 0);
 }
 
-/// The member of that number, which knows the first one's address, and what it sends when it begins.
+/// Starts member number `index` with member 0 as its seed. Returns the member and its first packets.
 fn start(index: usize, now: Now) -> (Gossip, Vec<(SocketAddr, Vec<u8>)>) {
     let generation = u32::try_from(now.unix.as_secs()).unwrap();
     let node = Node::new(address(index), 11_211.try_into().ok(), generation).unwrap();
@@ -343,9 +346,9 @@ const BEGIN: Now = Now {
 };
 
 #[test]
-fn what_somebody_kept_tells_a_new_start_nothing() {
+fn a_replayed_packet_adds_no_member_after_a_restart() {
     let (mut member, kept) = start(1, BEGIN);
-    // The seed is started anew, and somebody says what it was told before.
+    // The seed restarts, and packets from before the restart are replayed to it.
     let now = Now {
         monotonic: seconds(5),
         unix: UNIX + seconds(5),
@@ -355,7 +358,7 @@ fn what_somebody_kept_tells_a_new_start_nothing() {
         assert_eq!(seed.on_packet(packet, address(1), now), Ok(()));
     }
     assert_eq!(seed.others().count(), 0, "it may have gone since");
-    // If it is there it says so again, and they know each other.
+    // A live member repeats its announcement, and then both know each other.
     for _ in 0..2 {
         for (_, packet) in seed.take_packets() {
             member.on_packet(&packet, address(0), now).unwrap();
@@ -384,7 +387,7 @@ fn a_clock_that_was_set_is_noticed() {
 }
 
 #[test]
-fn strangers_leave_no_room_taken() {
+fn packets_from_wrong_addresses_do_not_fill_the_member_table() {
     let (_, packets) = start(1, BEGIN);
     let (mut seed, _) = start(0, BEGIN);
     let (_, packet) = &packets[0];
@@ -400,16 +403,16 @@ fn median(mut times: Vec<Duration>) -> f64 {
     times[times.len() / 2].as_secs_f64()
 }
 
-/// How often in an hour somebody is taken for dead who is not.
+/// How many live members are marked dead per hour.
 fn false_deaths_an_hour(count: usize, faults: Faults, time: Duration) -> f64 {
     let mut cluster = Simulation::new(count, true, faults, 9);
     cluster.run_until(time);
     f64::from(cluster.false_deaths()) * 3600.0 / time.as_secs_f64()
 }
 
-/// What docs/how-it-works/discovery.md tells of a cluster of so many members.
+/// Prints the figures in `docs/how-it-works/discovery.md` for a cluster of `count` members.
 fn tell(count: usize) {
-    // Fewer of everything where there are many members.
+    // Use fewer rounds for large clusters.
     let (rounds, deaths) = match count {
         10 => (10, 3),
         100 => (3, 10),

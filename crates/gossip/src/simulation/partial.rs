@@ -1,6 +1,6 @@
-//! What members would cost that know a few others only: a model of HyParView (Leitão et al., DSN 2007), to decide by. Each member
-//! watches a handful of neighbours, one a period as in SWIM, and tells all of them what it hears for the first time. Signatures
-//! and coordinates are there by their length alone.
+//! A model of HyParView (Leitão et al., DSN 2007), to estimate the cost of members that know only a few
+//! others. Each member probes a few neighbours, one per period as in SWIM, and forwards news to all of them.
+//! Signatures and coordinates are modelled only by their size.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::SocketAddr;
@@ -13,12 +13,12 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::{Faults, Machine, Simulation, address, seconds};
 use crate::member::{Now, PROBE_PERIOD, SUSPICION};
 
-/// Neighbours, and others that may take their places: as in the paper for ten thousand members.
+/// Sizes of the active view (neighbours) and the passive view (spares), as in the paper for 10,000 members.
 const ACTIVE: usize = 5;
 const PASSIVE: usize = 30;
-/// How often a suspected neighbour is asked again.
+/// How often a suspected neighbour is probed again.
 const AGAIN: Duration = Duration::from_millis(200);
-/// What our envelope adds to a message.
+/// Bytes that the gossip crate's packet envelope adds to a message.
 const ENVELOPE_BYTES: usize = 56;
 
 const PING: u8 = 0;
@@ -31,7 +31,7 @@ struct Member {
     active: BTreeSet<SocketAddr>,
     passive: BTreeSet<SocketAddr>,
     dead: HashSet<SocketAddr>,
-    /// The neighbour that is asked, and since when.
+    /// The neighbour that is being probed, and since when.
     asked: Option<(SocketAddr, Duration)>,
     next: Duration,
     packets: Vec<(SocketAddr, Vec<u8>)>,
@@ -48,7 +48,7 @@ impl Member {
         self.packets.push((to, packet));
     }
 
-    /// Takes note of a death, tells the neighbours, and finds another one for a neighbour that has died.
+    /// Records a death and forwards it to the neighbours. Replaces the dead member if it was a neighbour.
     fn hear_of_death(&mut self, dead: SocketAddr) {
         if dead == self.address || !self.dead.insert(dead) {
             return;
@@ -115,7 +115,7 @@ impl Machine for Member {
     }
 }
 
-/// Members whose views have settled: drawn, as the paper's are by long random walks.
+/// Builds a cluster with settled views. They are random, like those from the paper's long random walks.
 fn cluster(count: usize, faults: Faults, seed: u64) -> Simulation<Member> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut views: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); count];

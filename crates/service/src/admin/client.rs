@@ -1,4 +1,4 @@
-//! Asks another program's admin port: just enough HTTP for that.
+//! A minimal HTTP client for another program's admin port.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -6,45 +6,45 @@ use std::time::Duration;
 
 use super::{Token, TokenError};
 
-/// How long a connection may be silent, unless said otherwise.
+/// The default read and write timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Longest answer read, in bytes.
+/// The maximum size of a response, in bytes.
 const ANSWER_LEN_MAX: u64 = 1 << 20;
 
-/// Why there is no good answer.
+/// Why a request to an admin port failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// No answer at all.
+    /// No HTTP response was received.
     #[error("http://{address}{path}: {source}")]
     Io {
-        /// Who was asked.
+        /// The address of the admin port.
         address: String,
-        /// For what.
+        /// The request path.
         path: String,
-        /// What went wrong.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// An answer that is no 2xx.
+    /// The response status is not 2xx.
     #[error("http://{address}{path} answered {status}: {body}")]
     Status {
-        /// Who was asked.
+        /// The address of the admin port.
         address: String,
-        /// For what.
+        /// The request path.
         path: String,
-        /// What HTTP calls it.
+        /// The HTTP status code.
         status: u16,
-        /// What it says.
+        /// The response body.
         body: String,
     },
-    /// Our own token.
+    /// The local token file is unreadable or invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
 }
 
-/// Sends a request with a JSON `body` (empty: none) to `HOST:PORT` and returns the body of a 2xx answer. Blocks.
+/// Sends a blocking request with an optional JSON `body` to `HOST:PORT`. Returns the body of a 2xx response.
 ///
 /// # Errors
-/// No answer, or another one.
+/// There is no response, or its status is not 2xx.
 pub fn request(
     method: &str,
     address: &str,
@@ -55,10 +55,10 @@ pub fn request(
     request_within(PATIENCE, method, address, path, body, token)
 }
 
-/// The same where the answer may take longer: what was asked for has to be done first.
+/// Like `request`, with a custom read timeout for operations that take long.
 ///
 /// # Errors
-/// No answer, or another one.
+/// There is no response, or its status is not 2xx.
 pub fn request_within(
     patience: Duration,
     method: &str,
@@ -80,7 +80,7 @@ pub fn request_within(
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(patience))?;
         stream.set_write_timeout(Some(PATIENCE))?;
-        // By its address: a name is not known to be its own.
+        // Send the IP address as `Host`, because the server may not accept the host name.
         let host = stream.peer_addr()?;
         let length = body.len();
         let head =

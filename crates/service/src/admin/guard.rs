@@ -1,5 +1,5 @@
-//! Who may ask what of an admin port. A browser is the danger: it speaks to loopback and to inner networks for any page it
-//! shows, and a page may have its own name point here (DNS rebinding).
+//! Access control for the admin port. The main threat is a browser: any web page can make it send requests to
+//! loopback or internal addresses, and a page can point its own host name here (DNS rebinding).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,17 +12,18 @@ use axum::response::{IntoResponse, Response};
 
 use super::Access;
 
-/// Answered whatever name the server was asked for by: scrapers and probes go by DNS, and figures are no secret.
+/// Paths that are served for any `Host` header. Scrapers and probes use DNS names, and these paths reveal no
+/// secrets.
 const FOR_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// The rules of one listener.
+/// The access rules of one admin listener.
 pub(super) struct Guard {
     access: Access,
     /// Only this machine can connect.
     is_local: bool,
 }
 
-/// Why a request is not answered, and what to do.
+/// Why a request is refused. Most messages also say how to fix the problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum Refusal {
     #[error("requests from web pages of other sites are refused")]
@@ -67,7 +68,7 @@ impl Guard {
             .zip(secret)
             .is_some_and(|(token, secret)| token.is(secret.trim().as_bytes()));
         let for_any_host = FOR_ANY_HOST.contains(&request.uri().path());
-        // No browser leaves the host out.
+        // Browsers always send `Host`, so a request without it is not a DNS rebinding attack.
         let is_ours = host.is_none_or(|host| self.is_ours(host));
         if !is_trusted && !for_any_host && !is_ours {
             return Err(Refusal::ForeignHost);
@@ -82,8 +83,8 @@ impl Guard {
         }
     }
 
-    /// Whether a browser that was sent to this `Host` can only have been meant to reach us. A name could be anybody's, and
-    /// point here.
+    /// Whether the `Host` header is an IP address or an allowed name. Any other name could be an attacker's
+    /// domain that resolves to this server.
     fn is_ours(&self, host: &str) -> bool {
         let Ok(authority) = host.parse::<Authority>() else {
             return false;
@@ -98,13 +99,13 @@ impl Guard {
     }
 }
 
-/// Answers what the rules refuse; the rest goes on.
+/// Middleware that rejects requests that break the access rules and passes on the rest.
 pub(super) async fn admit(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
     let mut response = match guard.check(&request) {
         Ok(()) => next.run(request).await,
         Err(refusal) => refusal.into_response(),
     };
-    // Nor may a page show ours in a frame and have its buttons clicked.
+    // Forbid framing, to prevent clickjacking.
     let deny = HeaderValue::from_static("DENY");
     response.headers_mut().insert(header::X_FRAME_OPTIONS, deny);
     response
@@ -135,7 +136,7 @@ mod tests {
 
     const SECRET: &str = "0123456789abcdef";
 
-    /// `METHOD PATH`, then headers, a line each.
+    /// Checks the guard's decision on `request`, written as `METHOD PATH` followed by one header per line.
     #[track_caller]
     fn check(guard: &Guard, request: &str, expected: Result<(), Refusal>) {
         let mut lines = request.lines();

@@ -1,5 +1,6 @@
-//! The admin port: HTTP for operators, probes and Prometheus. Every program answers through [`serve`], so that no web page
-//! which somebody on this network happens to look at can read a configuration or change a cluster.
+//! The admin port: HTTP for operators, health probes and Prometheus. Every program serves it through
+//! [`serve`], which keeps web pages open in a browser on the same network from reading the configuration or
+//! changing the cluster.
 
 pub mod client;
 mod guard;
@@ -13,19 +14,21 @@ use axum::middleware::from_fn_with_state;
 
 pub use token::{Token, TokenError};
 
-/// Whom a listener answers, beyond what holds for all.
+/// The configurable access rules of an admin port.
 #[derive(Debug, Clone, Default)]
 pub struct Access {
-    /// What a change needs. Without one only a listener that no other machine can reach takes changes.
+    /// The token required for requests that change state. Without a token, only a loopback listener accepts
+    /// such requests.
     pub token: Option<Token>,
-    /// Names to be asked by, besides `localhost` and this machine's own. Addresses need no permission.
+    /// Host names accepted in the `Host` header, besides `localhost` and the machine's own name. IP addresses
+    /// are always accepted.
     pub hosts: Vec<String>,
 }
 
-/// Serves `routes` until dropped. What is no `GET` or `HEAD` counts as a change.
+/// Serves `routes` until the future is dropped. Any method other than `GET` and `HEAD` counts as a change.
 ///
 /// # Errors
-/// The listener is none that tokio can wait for.
+/// The listener cannot be registered with tokio.
 pub async fn serve(listener: TcpListener, routes: Router, access: Access) -> std::io::Result<()> {
     let address = listener.local_addr()?;
     let guard = guard::Guard::new(access, address.ip());

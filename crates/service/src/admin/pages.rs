@@ -1,4 +1,4 @@
-//! Answers that the pages of the router and of cache-node need.
+//! HTTP responses shared by the status pages of the router and cache-node.
 
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use history::{History, Range};
 use serde::{Deserialize, Serialize};
 
-/// `GET /history?range=hour`.
+/// The query parameters of `GET /history?range=hour`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
@@ -15,10 +15,10 @@ pub struct Wanted {
     range: Range,
 }
 
-/// What a handler gets of a request for the history.
+/// The parsed query of a history request, or the parse error.
 pub type HistoryQuery = Result<Query<Wanted>, QueryRejection>;
 
-/// The figures of a time range as JSON.
+/// Responds with the metrics of the requested time range as JSON.
 pub fn history(wanted: HistoryQuery, history: &History) -> Response {
     match wanted {
         Ok(Query(Wanted { range })) => json(StatusCode::OK, &history.view(range)),
@@ -29,7 +29,7 @@ pub fn history(wanted: HistoryQuery, history: &History) -> Response {
     }
 }
 
-/// An answer in JSON that browsers do not keep.
+/// A JSON response that browsers must not cache.
 pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "application/json"),
@@ -41,7 +41,7 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
     }
 }
 
-/// A page. Browsers ask for it anew each time, so that an upgraded program shows its own.
+/// An HTML response. Browsers must revalidate it each time, so that they show the new page after an upgrade.
 pub fn html(page: &'static str) -> Response {
     let headers: [(HeaderName, &str); 4] = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),

@@ -1,33 +1,34 @@
-//! The secret that changes through an admin port may need: a file's text, so that it is on no command line.
+//! The token that authorizes changes through an admin port. It is read from a file, so that it never appears
+//! on a command line.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::text_file::{self, TextError};
 
-/// Longest secret read, in bytes.
+/// The maximum length of a token, in bytes.
 const LEN_MAX: u64 = 4096;
-/// A shorter one can be guessed, in bytes.
+/// The minimum length of a token, in bytes. A shorter token could be guessed.
 const LEN_MIN: usize = 16;
 
-/// A file that holds a secret. It is read at each use, so that another secret only has to be written there.
+/// A token file. It is read on every use, so the token can be rotated by rewriting the file.
 #[derive(Debug, Clone)]
 pub struct Token {
     file: PathBuf,
 }
 
-/// Why a file is no token.
+/// Why a token file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{file}: {source}")]
     File {
         /// The file.
         file: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Anybody could guess it, or it is not a secret at all.
+    /// The token is too short, or contains spaces or unprintable characters.
     #[error(
         "{file}: a token must have {LEN_MIN} to {LEN_MAX} printable characters; create one with `openssl rand -hex 32`"
     )]
@@ -38,10 +39,10 @@ pub enum TokenError {
 }
 
 impl Token {
-    /// The token in `file`, which has to hold a good one now.
+    /// Checks that `file` contains a valid token.
     ///
     /// # Errors
-    /// It does not.
+    /// The file cannot be read, or the token is invalid.
     pub fn new(file: &Path) -> Result<Self, TokenError> {
         let token = Self {
             file: file.to_owned(),
@@ -50,10 +51,10 @@ impl Token {
         Ok(token)
     }
 
-    /// The secret as it is now.
+    /// Reads the current token from the file.
     ///
     /// # Errors
-    /// The file cannot be read any more, or holds none.
+    /// The file cannot be read, or the token is invalid.
     pub fn secret(&self) -> Result<String, TokenError> {
         let text = text_file::read(&self.file, LEN_MAX).map_err(|error| TokenError::File {
             file: self.file.clone(),
@@ -71,7 +72,7 @@ impl Token {
         Ok(secret.to_owned())
     }
 
-    /// Whether `given` is the secret. Takes as long for a near miss as for a far one.
+    /// Whether `given` equals the token. The time taken does not depend on how much of it matches.
     pub(super) fn is(&self, given: &[u8]) -> bool {
         self.secret().is_ok_and(|secret| {
             let pairs = secret.as_bytes().iter().zip(given);
@@ -86,7 +87,7 @@ mod tests {
     use super::Token;
 
     #[test]
-    fn a_token_is_a_files_text_as_it_is_now() {
+    fn a_token_is_validated_and_reread_from_its_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("token");
         assert!(Token::new(&file).is_err(), "there is no such file");
