@@ -1,5 +1,4 @@
-//! The only place that asks what time it is.
-//! Everything else is told; a test moves the clock by hand.
+//! The node's only time source. Other modules take the time as an argument, so tests can control it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use protocol::UnixSeconds;
 
-/// Whole seconds of wall time that never run backwards: the wall clock at the start plus monotonic time since, as
-/// memcached keeps it, so that a step of the wall clock expires nothing. Cheap to clone and to ask (once per batch
-/// of requests, not once per request).
+/// A clock in whole Unix seconds that never runs backwards. Like memcached, it adds monotonic time to the
+/// wall clock at startup, so a wall clock step expires no items. Cheap to clone, and cheap enough to read
+/// once per batch of requests.
 #[derive(Debug, Clone)]
 pub struct Clock(Kind);
 
@@ -23,7 +22,7 @@ enum Kind {
 }
 
 impl Clock {
-    /// The machine's clock.
+    /// Creates a clock that follows the system time.
     #[expect(
         clippy::disallowed_methods,
         reason = "this is the one place that asks for the time"
@@ -38,20 +37,20 @@ impl Clock {
         })
     }
 
-    /// A clock that stands still until [`advance`](Self::advance); clones move together.
+    /// Creates a test clock that only moves on [`advance`](Self::advance). Clones share the same time.
     #[must_use]
     pub fn manual(now: UnixSeconds) -> Self {
         Self(Kind::Manual(Arc::new(AtomicU64::new(now.0))))
     }
 
-    /// Moves a manual clock forward. The machine's clock moves by itself.
+    /// Advances a manual clock. Has no effect on the system clock.
     pub fn advance(&self, seconds: u64) {
         if let Kind::Manual(now) = &self.0 {
             now.fetch_add(seconds, Ordering::Relaxed);
         }
     }
 
-    /// The current second.
+    /// Returns the current Unix time in whole seconds.
     #[must_use]
     pub fn now(&self) -> UnixSeconds {
         match &self.0 {
@@ -66,7 +65,7 @@ impl Clock {
         }
     }
 
-    /// The same time to the millisecond, since 1970.
+    /// The current Unix time with millisecond precision.
     pub(crate) fn since_epoch(&self) -> Duration {
         match &self.0 {
             Kind::System {
@@ -78,7 +77,7 @@ impl Clock {
     }
 }
 
-/// How long something takes.
+/// Measures elapsed time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stopwatch(Instant);
 
@@ -110,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_clock_knows_the_century_and_does_not_run_backwards() {
+    fn the_system_clock_gives_a_plausible_time_and_does_not_run_backwards() {
         let clock = Clock::system();
         let first = clock.now();
         assert!(first > UnixSeconds(1_700_000_000));

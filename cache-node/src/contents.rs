@@ -1,4 +1,4 @@
-//! What the memory holds: sizes, times to live and prefixes, from a sample of the items.
+//! Estimates the distribution of item sizes, TTLs and key prefixes from a sample of the items.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -11,66 +11,66 @@ use crate::prefixes::group;
 use crate::reuse::Forecast;
 use crate::store::{ScanCursor, Seconds};
 
-/// Items that are looked at. The share of a prefix is then right to a percent.
+/// Sample size. It makes the share of a prefix accurate to one percent.
 const ITEMS_MAX: usize = 20_000;
-/// Prefixes that are listed. The others are summed up.
+/// Maximum number of prefixes listed. The rest are summed into one entry.
 const PREFIXES_SHOWN: usize = 10;
-/// A prefix with less than this share of the memory belongs to the others.
+/// A prefix with less than this share of the memory is not listed separately.
 const SHARE_MIN: f64 = 0.01;
 
-/// Ends of the classes of sizes, in bytes.
+/// Upper bounds of the size buckets, in bytes.
 const SIZES: [u64; 6] = [100, 1000, 10_000, 100_000, 1_000_000, u64::MAX];
-/// Ends of the classes of times, in seconds.
+/// Upper bounds of the time buckets, in seconds.
 const TIMES: [u64; 6] = [60, 600, 3600, 86_400, 604_800, u64::MAX];
 
-/// A class of items.
+/// One histogram bucket of items.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Class {
-    /// Its largest value; none: there is no limit.
+    /// The inclusive upper bound, or `None` if unbounded.
     pub up_to: Option<u64>,
-    /// Its share of the items.
+    /// This bucket's share of the items.
     pub items: f64,
-    /// Its share of the memory.
+    /// This bucket's share of the memory.
     pub memory: f64,
 }
 
-/// Items whose keys begin alike.
+/// Statistics for the items with one key prefix.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct PrefixShare {
-    /// None: all other keys.
+    /// The key prefix, or `None` for the entry that sums up all other keys.
     pub prefix: Option<String>,
     pub items: f64,
     pub memory: f64,
-    /// The share of its items that was never read.
+    /// The fraction of this prefix's items that were never read.
     pub unread: f64,
 }
 
-/// Shares of what was looked at.
+/// Distributions over the sampled items.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Contents {
     pub sizes: Vec<Class>,
-    /// Time that is left. The last class has no limit: items that never expire are in `never_expire`.
+    /// Buckets by remaining TTL. The last is unbounded, but items without an expiry are in `never_expire`.
     pub times_left: Vec<Class>,
     pub never_expire: Class,
     pub prefixes: Vec<PrefixShare>,
 }
 
-/// What the page and the metrics show of the memory.
+/// Memory statistics for the dashboard and the metrics.
 #[derive(Debug)]
 pub(crate) struct MemoryReport {
     pub contents: Contents,
-    /// Evicted items by the time for which they had not been used, and the median of that time in seconds.
+    /// Evicted items by idle time, and the median idle time in seconds.
     pub evicted_after: Vec<Class>,
     pub evicted_after_seconds: Option<u64>,
     pub limit_bytes: u64,
-    /// Less memory, this much, more, and twice as much.
+    /// Memory limits to forecast: a smaller one, the current one, a larger one, and double.
     pub limits_bytes: Vec<u64>,
-    /// What each of those would change, once enough requests have been seen.
+    /// The forecast for each of these limits, once enough requests have been sampled.
     pub forecast: Option<Forecast>,
 }
 
 impl MemoryReport {
-    /// `ages` are those of evicted items, in seconds.
+    /// Builds the node's memory report. `ages` are the idle times of evicted items, in seconds.
     pub(crate) fn of(node: &Node, mut ages: Vec<u64>) -> Self {
         let limit_bytes = node.memory_limit_bytes.load(Ordering::Relaxed).max(1);
         let mut limits_bytes = dashboard::memory_limits(limit_bytes).to_vec();
@@ -92,7 +92,7 @@ impl MemoryReport {
     }
 }
 
-/// One item.
+/// One sampled item.
 struct Sample {
     prefix: Box<[u8]>,
     bytes: u64,
@@ -105,7 +105,7 @@ fn share(part: u64, whole: u64) -> f64 {
     (1e4 * part as f64 / whole.max(1) as f64).round() / 1e4
 }
 
-/// Looks at the first items of the store. Their place comes from the hash of the key, so they are a fair sample.
+/// Samples the first items of a scan. Scan order follows the key hash, so the sample is unbiased.
 fn look(node: &Node) -> Contents {
     let now: Seconds = node.store.seconds(node.now());
     let (mut samples, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
@@ -197,7 +197,7 @@ fn prefixes(samples: &[Sample], all_bytes: u64) -> Vec<PrefixShare> {
         .collect()
 }
 
-/// Shares of the evicted items by the time for which they had not been used.
+/// Buckets evicted items by idle time.
 fn classes_of_times(seconds: impl Iterator<Item = u64>) -> Vec<Class> {
     let mut counts = [0; TIMES.len()];
     for time in seconds {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_fall_into_classes() {
+    fn eviction_ages_are_sorted_into_time_buckets() {
         let ages: Vec<f64> = classes_of_times([5, 60, 61, 1_000_000].into_iter())
             .iter()
             .map(|class| class.items)

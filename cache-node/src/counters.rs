@@ -1,14 +1,15 @@
-//! What a worker counts while serving. One writer per set, so that counting costs a plain addition;
-//! any thread may read and sum them. Names are memcached's (`stats`).
+//! Per-worker counters, named as in memcached's `stats`. Each set has one writer, so an increment is a plain
+//! addition. Any thread may read and sum them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that one thread raises and any thread reads.
+/// A counter that only one thread increments and any thread may read.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
-    /// Raises it. Only the thread that owns the set may call this: it is a load and a store, not an atomic add.
+    /// Increments the counter. Only the owning thread may call this: it is a load and a store, not an atomic
+    /// add.
     #[inline]
     pub(crate) fn add(&self, amount: u64) {
         self.0.store(
@@ -30,17 +31,17 @@ macro_rules! counters {
         #[repr(align(128))]
         pub(crate) struct Counters { $($(#[$doc])* pub(crate) $name: Counter,)* }
 
-        /// The sum over all workers at one moment.
+        /// A snapshot of the counters, summed over all workers.
         #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
         pub(crate) struct Totals { $($(#[$doc])* pub(crate) $name: u64,)* }
 
         impl Totals {
-            /// Adds one worker's counters.
+            /// Adds one worker's counters to these totals.
             pub(crate) fn add(&mut self, counters: &Counters) {
                 $(self.$name = self.$name.wrapping_add(counters.$name.get());)*
             }
 
-            /// What was counted after `earlier` (`stats reset`).
+            /// The counts since `earlier`, for `stats reset`.
             pub(crate) fn since(&self, earlier: &Self) -> Self {
                 Self { $($name: self.$name.wrapping_sub(earlier.$name),)* }
             }
@@ -49,18 +50,18 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Keys looked up by get, gets, and mg without T.
+    /// Number of keys looked up by `get`, `gets`, and `mg` without the `T` flag.
     cmd_get,
     get_hits,
     get_misses,
-    /// Attempts to store that got as far as memory.
+    /// Storage commands that reached the store.
     cmd_set,
     cmd_flush,
-    /// Keys touched by touch, gat, gats, and mg with T.
+    /// Number of keys touched by `touch`, `gat`, `gats`, and `mg` with the `T` flag.
     cmd_touch,
     touch_hits,
     touch_misses,
-    /// `me` requests.
+    /// Number of meta debug (`me`) requests.
     cmd_meta,
     delete_hits,
     delete_misses,
@@ -75,11 +76,11 @@ counters! {
     store_no_memory,
     bytes_read,
     bytes_written,
-    /// Times that a connection with more requests had to wait for others (`-R`).
+    /// How often a connection reached its limit of requests per turn (`-R`) and yielded to other connections.
     conn_yields,
-    /// Clients closed after `--idle-timeout`.
+    /// Number of connections closed because they were idle for longer than `--idle-timeout`.
     idle_kicks,
-    /// Clients closed because `--connection-memory` was used up.
+    /// Number of connections closed because the `--connection-memory` limit was exceeded.
     memory_kicks,
     connections_accepted,
     connections_rejected,
@@ -87,13 +88,13 @@ counters! {
     listen_disabled,
     /// Microseconds that listeners waited because the connection limit was reached.
     listen_disabled_us,
-    /// TTLs that jitter changed, and the sum of the changes in seconds.
+    /// Number of TTLs that jitter changed. The next counter sums the changes in seconds.
     ttls_moved,
     ttl_moved_seconds,
-    /// Login attempts, and refused logins.
+    /// Number of login attempts. The next counter counts the refused ones.
     auth_cmds,
     auth_errors,
-    /// Failed TLS handshakes, and TLS connections that failed later.
+    /// Number of failed TLS handshakes. The next counter counts TLS errors after the handshake.
     tls_handshake_errors,
     tls_errors,
     /// Requests that got a protocol error as their reply.

@@ -1,11 +1,11 @@
-//! What of the processor's time this process has had.
+//! CPU time used by this process.
 
 use std::time::Duration;
 
-/// CPU time of this process so far, as user and system.
+/// Returns the user and system CPU time that this process has used.
 pub(crate) fn cpu_times() -> (Duration, Duration) {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The program's name may hold blanks; fields are counted from behind it (proc(5): utime 14, stime 15).
+    // The program name may contain spaces, so count fields from its end (proc(5): utime 14, stime 15).
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let mut ticks = fields
         .split_whitespace()

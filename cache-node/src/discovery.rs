@@ -1,8 +1,8 @@
-//! `config get cluster`, by which clients of ElastiCache find the servers of a cluster: this node, and the members that it
-//! knows by gossip.
+//! `config get cluster`, the auto-discovery command of ElastiCache clients. The reply lists this node and the
+//! members known by gossip.
 //!
-//! A client takes a list over when its version is larger than the one it has. The version is the second in which this
-//! node last saw the list change, so that it never falls, also after a restart.
+//! A client adopts a list only if its version is higher than the client's current one. The version is the
+//! Unix time at which this node last saw the list change, so it never decreases, even after a restart.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -11,24 +11,24 @@ use bytes::BytesMut;
 use gossip::{GossipPeer, Standing};
 use parking_lot::Mutex;
 
-/// How long a node that has just started may know nobody of its cluster, seconds. A client that took over the list of
-/// such a node would lose all others.
+/// For this many seconds after startup, a node that knows no other member replies with an error. Otherwise a
+/// client would adopt the incomplete list and drop all other servers.
 const JOINING_SECONDS: u64 = 15;
 
-/// The list that was told last, and its version.
+/// The server list last sent to a client, and its version.
 #[derive(Debug, Default)]
 pub(crate) struct Discovery(Mutex<(Vec<SocketAddr>, u64)>);
 
-/// What a node knows when a client asks.
+/// The node's view of the cluster at the time of a request.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
-    /// This node, as the client reaches it.
+    /// This node's address as the client reaches it.
     pub(crate) own: Option<SocketAddr>,
-    /// The others of its cluster; `None` if it is in none.
+    /// The other cluster members, or `None` if the node is not in a cluster.
     pub(crate) members: Option<&'a [GossipPeer]>,
     /// Seconds since the node started.
     pub(crate) uptime: u64,
-    /// Unix time in seconds.
+    /// The current Unix time in seconds.
     pub(crate) now: u64,
 }
 
@@ -45,7 +45,8 @@ impl Discovery {
         out.extend_from_slice(reply(version, view.own.into_iter().chain(servers)).as_bytes());
     }
 
-    /// The version of this list: the present second, or one more than the last version, if it is another list.
+    /// Returns the version of this list. A changed list gets the current time or the last version plus one,
+    /// whichever is higher.
     fn version(&self, servers: &[SocketAddr], now: u64) -> u64 {
         let mut told = self.0.lock();
         if told.1 == 0 || told.0 != servers {
@@ -55,7 +56,7 @@ impl Discovery {
     }
 }
 
-/// The servers among the members that can be used, in order.
+/// The sorted server addresses of members that are alive or suspected.
 fn servers_of(members: &[GossipPeer]) -> Vec<SocketAddr> {
     let usable = members
         .iter()
@@ -66,10 +67,11 @@ fn servers_of(members: &[GossipPeer]) -> Vec<SocketAddr> {
     servers
 }
 
-/// The version on a line, then `HOST|IP|PORT` of each server.
+/// Formats the reply to `config get cluster`: a line with the list's version, then `HOST|IP|PORT` for each
+/// server.
 fn reply(version: u64, servers: impl Iterator<Item = SocketAddr>) -> String {
     let mut servers: Vec<SocketAddr> = servers.collect();
-    // The same order from every node.
+    // Sort the servers, so that every node returns the same order.
     servers.sort_unstable();
     servers.dedup();
     let mut told = format!("{version}\n");
@@ -100,7 +102,7 @@ mod tests {
         assert_eq!(discovery.version(&[], 1005), 1000);
         assert_eq!(discovery.version(&[server(1)], 1005), 1005);
         assert_eq!(discovery.version(&[server(2)], 1005), 1006);
-        // The clock was set back.
+        // The version still grows when the system clock is set back.
         assert_eq!(discovery.version(&[server(1)], 900), 1007);
         assert_eq!(Discovery::default().version(&[server(1)], 2000), 2000);
     }
@@ -115,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_just_started_does_not_answer_for_a_cluster_that_it_does_not_know() {
+    fn a_new_node_returns_an_error_until_it_has_joined_its_cluster() {
         let answer = |members, uptime| {
             let mut out = BytesMut::new();
             let view = View {

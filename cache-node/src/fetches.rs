@@ -1,5 +1,5 @@
-//! Items on flash that a client asked for. They are noted while its request is executed, read while the client waits,
-//! and taken back into memory. Then the request is executed again.
+//! Reads requested items from flash. Executing a request records which items are on flash. They are read back
+//! into memory while the client waits, and then the request is executed again.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -9,11 +9,11 @@ use flash::{Flash, Pending, Place, Read};
 
 use crate::store::{Lookup, Seconds, Store};
 
-/// The items that one connection waits for.
+/// The flash reads that one connection is waiting for.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     wanted: RefCell<Vec<Wanted>>,
-    /// Hashes of the keys that were read last. Whatever is still not in memory is a miss now.
+    /// Key hashes of the last round of flash reads. If such a key is still not in memory, it is a miss.
     tried: Vec<u64>,
 }
 
@@ -26,7 +26,7 @@ struct Wanted {
 }
 
 impl Fetches {
-    /// Notes an item that is on flash. `false` if it was tried already.
+    /// Queues a flash read for an item. Returns `false` if the read was already tried.
     pub(crate) fn want(&self, key: Lookup<'_>, place: Place) -> bool {
         if self.tried.contains(&key.hash) {
             return false;
@@ -40,12 +40,12 @@ impl Fetches {
         true
     }
 
-    /// Whether the last request has to wait for items.
+    /// Whether the last request must wait for items to be read from flash.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.wanted.borrow().is_empty()
     }
 
-    /// Starts to read what was noted. What the system has in memory is here at once.
+    /// Starts the queued reads. Data that is already in memory is restored immediately.
     pub(crate) fn begin(&mut self, store: &Store, at: Seconds, flash: &Flash) {
         self.tried.clear();
         self.wanted.get_mut().retain_mut(|wanted| {
@@ -59,13 +59,13 @@ impl Fetches {
                     wanted.pending = Some(pending);
                     true
                 }
-                // Better a miss than a long wait.
+                // The read queue is full. Prefer a miss to a long wait.
                 Read::Refused => false,
             }
         });
     }
 
-    /// Ready when nothing is left to wait for.
+    /// Ready when all reads have completed.
     pub(crate) fn poll(&mut self, store: &Store, at: Seconds, task: &mut Context<'_>) -> Poll<()> {
         let wanted = self.wanted.get_mut();
         wanted.retain_mut(|wanted| {
@@ -85,7 +85,7 @@ impl Fetches {
         }
     }
 
-    /// The requests that waited are served.
+    /// Clears the list of tried keys once the waiting requests have been served.
     pub(crate) fn forget(&mut self) {
         self.tried.clear();
     }

@@ -1,4 +1,4 @@
-//! The flash tier of a node: opened at the start, kept within the memory limit while it serves, saved at the stop.
+//! Manages a node's flash tier: opens it at startup, fits it into the memory limit, and saves it at shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,23 +11,24 @@ use crate::clock::Stopwatch;
 use crate::config::{Config, FlashFile};
 use crate::store::{Seconds, Store, StoreCounters};
 
-/// Threads that read from the drive: enough to keep an SSD busy.
+/// Number of threads that read from the flash drive. Eight are enough to keep an SSD busy.
 const READERS: usize = 8;
-/// Reads that may wait for them. Further ones are misses.
+/// Maximum number of queued flash reads. Further reads are misses.
 const READS_WAITING_MAX: usize = 1024;
-/// Share of the memory limit for items that wait to be written, and its bounds in bytes.
+/// The flash write buffer gets the memory limit divided by this number, clamped to `WRITE_BUFFER_BYTES`.
 const WRITE_BUFFER_SHARE: u64 = 16;
 const WRITE_BUFFER_BYTES: (u64, u64) = (4 << 20, 64 << 20);
-/// Share of the memory limit that the index may take.
+/// The flash index may use the memory limit divided by this.
 const INDEX_SHARE: u64 = 2;
-/// Items from which their mean size is known, and what it is taken for until then.
+/// Items needed to trust the mean item size, and the size assumed until then.
 const ITEMS_KNOWN: u64 = 1000;
 const USUAL_ITEM_BYTES: u64 = 1024;
-/// Memory for an item on flash.
+/// Bytes of index memory per item on flash.
 const INDEX_ITEM_BYTES: u64 = 11;
-/// How long nothing is stored after the drive refused a write.
+/// How long writes to flash are paused after a write error.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
-/// How long a stopping node writes items from memory to flash. Supervisors kill after 10 to 90 seconds.
+/// Time limit for copying items from memory to flash at shutdown. Process supervisors kill a stopping service
+/// after 10 to 90 seconds.
 const LAST_WRITES: Duration = Duration::from_secs(8);
 
 pub(crate) fn settings(file: &FlashFile, config: &Config) -> Settings {
@@ -45,8 +46,8 @@ pub(crate) fn settings(file: &FlashFile, config: &Config) -> Settings {
     }
 }
 
-/// Opens the flash tier. A node without a usable drive serves from memory. `saved_at`: when the items were saved that
-/// memory has already.
+/// Opens the flash tier. Without a usable drive the node serves from memory only. `saved_at` is the save time
+/// of the items that were restored into memory.
 pub(crate) fn open(config: &Config, saved_at: Option<UnixSeconds>) -> Option<Arc<Flash>> {
     let file = config.flash.as_ref()?;
     let watch = Stopwatch::start();
@@ -55,7 +56,8 @@ pub(crate) fn open(config: &Config, saved_at: Option<UnixSeconds>) -> Option<Arc
             if let (Some(saved_at), Some(mark)) = (saved_at, flash.mark())
                 && mark != saved_at.0
             {
-                // The node has served without this tier since then, and its items may be old.
+                // The node has run without the flash tier since the tier was saved, so the items on flash may
+                // be stale.
                 warn!("the items in memory are newer than those on flash: the flash tier starts empty");
                 flash.remove_all();
             }
@@ -71,8 +73,8 @@ pub(crate) fn open(config: &Config, saved_at: Option<UnixSeconds>) -> Option<Arc
     }
 }
 
-/// The memory that the flash tier leaves for the store, of a limit of so many bytes. The store never gives memory back, so
-/// the index gets its room before it is needed.
+/// The part of a memory limit of `bytes` that the flash tier leaves for the store. The store never releases
+/// memory, so memory for the flash index is reserved in advance.
 pub(crate) fn store_limit(flash: &Flash, store: &StoreCounters, bytes: u64) -> u64 {
     let figures = flash.figures();
     let mean = |bytes: u64, items: u64| (items >= ITEMS_KNOWN).then(|| bytes / items);
@@ -86,14 +88,14 @@ pub(crate) fn store_limit(flash: &Flash, store: &StoreCounters, bytes: u64) -> u
     bytes.saturating_sub(needed).max(bytes / 4)
 }
 
-/// Copies the items in memory to flash, before the node ends. Nobody may use the store any more.
+/// Copies the items in memory to flash at shutdown. The store must no longer be in use.
 pub(crate) fn take_all(store: &Store, now: Seconds) {
     if !store.write_to_flash(now, LAST_WRITES) {
         warn!("not all items in memory could be written to flash in time");
     }
 }
 
-/// Saves the index for the next start. `now` is also noted with the items that memory saves.
+/// Saves the flash index for the next start. The saved memory store carries the same timestamp `now`.
 pub(crate) fn close(flash: &Flash, now: UnixSeconds) {
     match flash.close(now.0) {
         Ok(()) => info!(

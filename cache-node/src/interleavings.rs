@@ -1,5 +1,5 @@
-//! What threads share, under every schedule that shuttle draws: no deadlock, no lost update, no value that nobody wrote.
-//! `cargo test -p cache-node --features shuttle --lib interleavings::`; a failure prints the schedule that leads to it.
+//! Concurrency tests under shuttle's random schedules: no deadlocks, lost updates or torn values. Run
+//! `cargo test -p cache-node --features shuttle --lib interleavings::`. A failure prints its schedule.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::watch::{Event, EventKinds, Watchers};
 
 const START: UnixSeconds = UnixSeconds(1_700_000_000);
 const SCHEDULES: usize = 300;
-/// Longer than what is copied in one go under a lock.
+/// A value length too long to be copied in one step under a lock.
 const LONG: usize = 140_000;
 
 fn store(shards: usize) -> Arc<Store> {
@@ -45,7 +45,7 @@ fn get(store: &Store, key: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// Whether there was something to add to.
+/// Appends to a value. Returns whether the item existed.
 fn append(store: &Store, key: &[u8], more: &[u8]) -> Result<bool, StoreError> {
     let decide = |item: Option<Item<'_>>| {
         let new = NewItem {
@@ -85,7 +85,7 @@ fn a_long_value_loses_no_append_and_no_replacement() {
             }
             replacing.join().expect("no panic");
             let value = get(&store, b"key").expect("it is there");
-            // What was appended before the replacement is gone with what it was appended to.
+            // Appends before the replacement are lost with the old value.
             assert!(value[..LONG].iter().all(|&byte| byte == b'!'));
             let rest = &value[LONG..];
             assert!([&b""[..], b"a", b"b", b"ab", b"ba"].contains(&rest), "{rest:?}");
@@ -191,7 +191,7 @@ fn batches_and_updates_over_many_shards_never_wait_for_each_other() {
 fn every_event_is_in_a_watchers_buffer_or_counted_as_lost() {
     shuttle::check_random(
         || {
-            // Room for a few lines.
+            // The watcher's buffer holds only a few event lines.
             let watchers = Arc::new(Watchers::new(200, Clock::system()));
             let keeping = watchers.subscribe(EventKinds::DELETIONS).expect("there is room");
             let tellers = [0, 1].map(|_| {
@@ -207,7 +207,7 @@ fn every_event_is_in_a_watchers_buffer_or_counted_as_lost() {
                     }
                 })
             });
-            // One comes and goes meanwhile.
+            // Another watcher subscribes and unsubscribes concurrently.
             drop(watchers.subscribe(EventKinds::DELETIONS));
             for teller in tellers {
                 teller.join().expect("no panic");

@@ -1,5 +1,5 @@
-//! How long requests take, from their first byte parsed to their reply written down, sampled: each thread times one
-//! request of every few hundred batches, so that the others pay nothing for it.
+//! Sampled request latency, from parsing the first byte to buffering the reply. Each thread times one request
+//! every few hundred batches, so other requests have no overhead.
 
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use protocol::binary::{MAGIC, Operation};
 
 use crate::counters::Counter;
 
-/// Batches of requests for each one whose first request is timed, at most.
+/// Maximum number of batches between two latency samples.
 const SAMPLE_BATCHES_MAX: u16 = 512;
-/// A thread with little to do times a request about this often. Otherwise its chart would have gaps.
+/// A lightly loaded thread samples about this often, so that the latency chart has no gaps.
 const SAMPLE_GAP: Duration = Duration::from_millis(100);
 
-/// How many batches to wait for the next sample, if the last `batches` took that long.
+/// Returns how many request batches to wait until the next latency sample, given that the last `batches`
+/// batches lasted `took`.
 pub(crate) fn batches_until_sample(batches: u16, took: Duration) -> u16 {
     let in_a_gap = u128::from(batches) * SAMPLE_GAP.as_micros() / took.as_micros().max(1);
     u16::try_from(in_a_gap)
@@ -22,11 +23,11 @@ pub(crate) fn batches_until_sample(batches: u16, took: Duration) -> u16 {
         .clamp(1, SAMPLE_BATCHES_MAX)
 }
 
-/// Buckets double from [`FIRST_NANOS`]: the last but one ends at 0.5 s.
+/// Bucket bounds double from [`FIRST_NANOS`]. The last bounded bucket ends at 0.5 s.
 const BUCKETS: usize = 22;
 const FIRST_NANOS: u64 = 250;
 
-/// What a request asks for, as far as its first bytes tell.
+/// The command type of a request, judged by its first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(usize)]
 pub(crate) enum Kind {
@@ -48,7 +49,7 @@ const KINDS: [(Kind, &str); 6] = [
 ];
 
 impl Kind {
-    /// The kind of the request at the start of `input`.
+    /// Returns the command type of the request at the start of `input`.
     pub(crate) fn of(input: &[u8]) -> Self {
         if let [MAGIC, opcode, ..] = input {
             return match Operation::from_opcode(*opcode) {
@@ -72,7 +73,7 @@ impl Kind {
     }
 }
 
-/// The samples of one thread: one writer, any reader.
+/// The latency histograms of one worker thread. Only that thread writes them, and any thread may read them.
 #[derive(Debug, Default)]
 pub(crate) struct Latency {
     kinds: [Histogram; KINDS.len()],
@@ -80,7 +81,8 @@ pub(crate) struct Latency {
 
 #[derive(Debug, Default)]
 struct Histogram {
-    /// Samples that took at most `FIRST_NANOS << index`, and longer than the bucket before; the last has no end.
+    /// Bucket `index` counts the samples above the previous bound and up to `FIRST_NANOS << index`
+    /// nanoseconds. The last bucket is unbounded.
     buckets: [Counter; BUCKETS + 1],
     nanos: Counter,
 }
@@ -100,7 +102,7 @@ fn bucket(nanos: u64) -> usize {
         .unwrap_or(BUCKETS)
 }
 
-/// Samples of all threads and kinds, by bucket.
+/// Latency sample counts per bucket, summed over all threads and command types.
 pub(crate) type Sampled = [u64; BUCKETS + 1];
 
 pub(crate) fn sampled<'l>(threads: impl Iterator<Item = &'l Latency>) -> Sampled {
@@ -112,8 +114,8 @@ pub(crate) fn sampled<'l>(threads: impl Iterator<Item = &'l Latency>) -> Sampled
     sum
 }
 
-/// The time in seconds that `share` of the samples between two moments did not exceed. Values are taken to be spread evenly
-/// within a bucket.
+/// The `share` quantile, in seconds, of the samples between two snapshots. Interpolates linearly within a
+/// bucket.
 #[expect(clippy::cast_precision_loss, reason = "an estimate")]
 pub(crate) fn quantile(now: &Sampled, before: &Sampled, share: f64) -> Option<f64> {
     let new = now
@@ -134,7 +136,7 @@ pub(crate) fn quantile(now: &Sampled, before: &Sampled, share: f64) -> Option<f6
     None
 }
 
-/// Writes the histogram over all threads.
+/// Writes the latency histogram of each command type to the metrics page, summed over all threads.
 pub(crate) fn write<'l>(threads: impl Iterator<Item = &'l Latency> + Clone, page: &mut Exposition) {
     let name = "cache_node_command_seconds";
     let help = "Time from parsing a request to writing its reply into the send buffer, in seconds. Measured for a sample of the requests.";

@@ -1,4 +1,4 @@
-//! The log: lines on stderr, as text or JSON, at a level that `verbosity` changes while the node runs.
+//! Logging to stderr as text or JSON. The `verbosity` command changes the log level at run time.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;
@@ -10,10 +10,11 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use crate::config::LogFormat;
 
-/// The level of the log that [`to_stderr`] started; a process has one log. An embedded node has none of its own.
+/// The handle that changes the level of the process-wide logger set up by [`to_stderr`]. It is unset in an
+/// embedded node.
 static LEVEL: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
 
-/// Starts the log. Another log of this process keeps its place.
+/// Sets up logging to stderr, unless the process already has a logger.
 pub(crate) fn to_stderr(verbosity: u8, format: LogFormat) {
     let (level, handle) = reload::Layer::new(level_of(verbosity));
     let lines = fmt::layer().with_writer(std::io::stderr).with_target(false);
@@ -31,10 +32,10 @@ pub(crate) fn to_stderr(verbosity: u8, format: LogFormat) {
     }
 }
 
-/// From now on, logs as `-v` given so many times.
+/// Sets the log level. `verbosity` is the number of `-v` flags.
 pub(crate) fn set_verbosity(verbosity: u8) {
     if let Some(handle) = LEVEL.get() {
-        // It fails only once the log is gone, and then there is nothing to change.
+        // Reloading fails only if the logger has been dropped.
         let _gone = handle.reload(level_of(verbosity));
     }
 }

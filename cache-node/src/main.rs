@@ -1,4 +1,4 @@
-//! The `cache-node` program. Everything it does is in the library, where `loadtest` finds it, too.
+//! The `cache-node` binary. All logic is in the library, which `loadtest` also uses.
 
 use std::process::ExitCode;
 

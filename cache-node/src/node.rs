@@ -1,5 +1,5 @@
-//! What all threads of one node share: configuration, store, counters, and who is connected.
-//! Must not know tasks or sockets; the server does.
+//! State shared by all threads of a node: configuration, store, counters and connected clients. This module
+//! must not depend on tasks or sockets.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,102 +27,102 @@ use crate::store::{EvictionListener, Store, StoreConfig};
 use crate::tls::{Tls, TlsError};
 use crate::watch::Watchers;
 
-/// One node.
+/// The state of a cache node, shared by all its threads.
 pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) store: Store,
-    /// Where items go that memory has no room for.
+    /// The flash tier, which takes items evicted from memory.
     pub(crate) flash: Option<Arc<Flash>>,
-    /// Where the store outlives this process, if it shall.
+    /// The `--persist` folder, where the store survives a restart.
     pub(crate) folder: Option<PersistDir>,
-    /// Asked by [`Node::refresh_clock`]; everybody else reads what that noted.
+    /// Read only by [`Node::refresh_clock`]. Other code uses the cached time.
     clock: Clock,
     now: AtomicU64,
     pub(crate) started: UnixSeconds,
-    /// Certificates and what goes with them, when any listener speaks TLS.
+    /// Certificates and TLS settings, if any listener uses TLS.
     pub(crate) tls: Option<Tls>,
-    /// Who may log in, when clients have to.
+    /// The user accounts, if authentication is required.
     pub(crate) users: Option<Users>,
-    /// The secret of the members of its cluster.
+    /// The shared secret of the cluster.
     pub(crate) cluster_key: Vec<u8>,
-    /// The cluster that it has joined.
+    /// Gossip membership, set once the node joins a cluster.
     pub(crate) membership: OnceLock<Membership>,
-    /// What `config get cluster` answers.
+    /// State for `config get cluster`.
     pub(crate) discovery: Discovery,
-    /// What it listens on.
+    /// The listening sockets.
     pub(crate) listeners: Vec<Listener>,
-    /// One per worker thread.
+    /// The shared state of each worker thread.
     pub(crate) workers: Box<[WorkerState]>,
-    /// Client connections now.
+    /// Number of open client connections.
     pub(crate) connections: AtomicUsize,
-    /// What all of them hold beside the store.
+    /// Memory held by all connections, outside the store.
     pub(crate) connection_memory: ConnectionMemory,
-    /// The memory limit, which `cache_memlimit` changes, in bytes.
+    /// The current memory limit in bytes. The `cache_memlimit` command changes it.
     pub(crate) memory_limit_bytes: AtomicU64,
-    /// Who watches what happens here.
+    /// Clients that are subscribed with `watch`.
     pub(crate) watchers: Arc<Watchers>,
-    /// Requests by prefix of their key, when that is wanted.
+    /// Request counts by key prefix, for `stats detail`.
     pub(crate) prefixes: Prefixes,
-    /// How soon keys are read again, for a forecast of the hit rate.
+    /// Samples how soon keys are read again, to forecast the hit rate at other memory limits.
     pub(crate) reuse: Reuse,
-    /// What `lru_crawler enable` and `disable` last said, for those who ask in `stats settings`.
+    /// Set by `lru_crawler enable` and `disable`, and reported in `stats settings`.
     pub(crate) crawler_enabled: AtomicBool,
-    /// What `verbosity` last said.
+    /// The level last set by the `verbosity` command.
     pub(crate) verbosity: AtomicU8,
-    /// Clients closed for silence; the control loop counts these, not a worker.
+    /// Connections closed by the idle timeout. The control loop counts these, not a worker.
     pub(crate) idle_kicks: AtomicU64,
-    /// Clients closed because they held most of the [`ConnectionMemory`] when there was none left.
+    /// Connections closed as the largest users when [`ConnectionMemory`] ran out.
     pub(crate) memory_kicks: AtomicU64,
-    /// Listeners that take nobody in because the limit of connections is reached.
+    /// Number of listeners paused by the connection limit.
     pub(crate) listeners_paused: AtomicUsize,
-    /// Set once the node begins to stop: health checks fail, connections end after what they were asked.
+    /// Set when shutdown begins. Health checks fail, and connections close after their pending requests.
     pub(crate) draining: AtomicBool,
-    /// Counters at the last `stats reset`.
+    /// The counter values at the last `stats reset`.
     baseline: Mutex<Totals>,
 }
 
-/// A listening socket, as `stats conns` tells it.
+/// A listening socket, as reported by `stats conns`.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    /// Its file descriptor.
+    /// The file descriptor of the listening socket.
     pub(crate) number: i32,
-    /// `tcp:ADDRESS` or `unix:PATH`.
+    /// The listen address, formatted as `tcp:ADDRESS` or `unix:PATH`.
     pub(crate) address: String,
 }
 
-/// Why a file or folder of the configuration cannot be used.
+/// Why a file or folder named in the configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// A file of TLS.
+    /// A TLS certificate or key file.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The file of users.
+    /// The file of user accounts (`-Y`) cannot be loaded.
     #[error("auth-file (-Y): {path}: {source}")]
     Users {
-        /// The file.
+        /// The path of the user accounts file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         source: io::Error,
     },
-    /// The file with the secret of the cluster.
+    /// The file with the cluster's shared secret cannot be loaded.
     #[error("cluster-key: {0}")]
     ClusterKey(#[from] TokenError),
-    /// The folder of `--persist`.
+    /// The `--persist` folder cannot be used.
     #[error(transparent)]
     Persist(#[from] PersistError),
 }
 
-/// What one worker lets the others see.
+/// The part of a worker's state that other threads can read.
 #[derive(Default)]
 pub(crate) struct WorkerState {
     pub(crate) counters: Counters,
     pub(crate) latency: Latency,
     pub(crate) clients: Clients,
-    /// How many clients it serves: who gets the next one is decided by this.
+    /// Number of clients on this worker. Used to pick the worker for a new connection.
     pub(crate) load: AtomicUsize,
 }
 
-/// What perhaps only root may read, and so is read before root is given up.
+/// Secrets from files that may be readable only by root. They are loaded before privileges are dropped.
 #[derive(Default)]
 pub(crate) struct Secrets {
     tls: Option<Tls>,
@@ -154,7 +154,7 @@ impl Secrets {
     }
 }
 
-/// The secret of a cluster's members; empty if there is none.
+/// Reads the cluster's shared secret. The result is empty if no key file is configured.
 pub(crate) fn cluster_key(gossip: &Gossip) -> Result<Vec<u8>, TokenError> {
     let secret = gossip.key_file.as_ref().map(|file| Token::new(file)?.secret());
     Ok(secret.transpose()?.unwrap_or_default().into_bytes())
@@ -177,7 +177,7 @@ impl Node {
             evict: config.evict,
             threads: config.threads,
         };
-        // Last of all that may fail: what is taken from the folder is there no more.
+        // This must be the last step that can fail, because restoring consumes the saved store.
         let (mut store, folder) = match &config.persist {
             Some(path) => {
                 let (store, folder) = persist::open(path, &store_config, now)?;
@@ -227,13 +227,14 @@ impl Node {
         Ok(node)
     }
 
-    /// Puts the store where the next start will find it, if there is such a place. Nobody may use it any more.
+    /// Saves the store to the `--persist` folder or to flash, if configured. The store must no longer be in
+    /// use.
     pub(crate) fn save(&self) -> Result<(), NodeError> {
         let wall = Clock::system().now();
         if let Some(flash) = &self.flash {
-            // A folder keeps those in memory.
+            // With `--persist`, the items in memory are saved there and not on flash.
             if self.folder.is_none() && self.store.awaits_flush() {
-                // `flush_all` with a delay: the next process would not know of it.
+                // A delayed `flush_all` is pending, and the next process would not know about it.
                 flash.remove_all();
             } else if self.folder.is_none() {
                 flash_tier::take_all(&self.store, self.store.seconds(self.now()));
@@ -255,7 +256,7 @@ impl Node {
         on_flash + self.store.counters().items
     }
 
-    /// Sets the memory limit, of which the flash tier takes what it needs.
+    /// Sets the node's memory limit, which the store shares with the flash tier's index and buffers.
     pub(crate) fn set_memory_limit(&self, bytes: u64) {
         self.memory_limit_bytes.store(bytes, Ordering::Relaxed);
         match &self.flash {
@@ -264,20 +265,20 @@ impl Node {
         }
     }
 
-    /// Gives the store the memory that the flash tier leaves.
+    /// Sets the store's limit to the node's memory limit minus the memory that the flash tier needs.
     pub(crate) fn share_memory(&self) {
         if let Some(flash) = &self.flash {
             let bytes = self.memory_limit_bytes.load(Ordering::Relaxed);
             let limit = flash_tier::store_limit(flash, &self.store.counters(), bytes);
-            // Small steps would only cost time.
+            // Skip small changes: they are not worth the cost.
             if self.store.memory_limit().abs_diff(limit) > limit / 128 {
                 self.store.set_memory_limit(limit);
             }
         }
     }
 
-    /// What other amounts of memory would change, as factors of the present one. Where most items are on flash, they change
-    /// little.
+    /// Forecasts the hit rate for multiples of the current memory limit. The more items are on flash, the
+    /// smaller the effect.
     #[expect(clippy::cast_precision_loss, reason = "ratios")]
     pub(crate) fn forecast(&self, factors: &[f64]) -> Option<Forecast> {
         let memory = self.memory_limit_bytes.load(Ordering::Relaxed).max(1) as f64;
@@ -289,7 +290,7 @@ impl Node {
         self.reuse.forecast(&factors)
     }
 
-    /// Reads certificates and users again; whatever cannot be used leaves what was there before.
+    /// Reloads certificates and users. If a file is invalid, its previous contents stay in effect.
     pub(crate) fn reload(&self) -> Result<(), NodeError> {
         if let Some(tls) = &self.tls {
             tls.refresh(self.now())?;
@@ -303,19 +304,19 @@ impl Node {
         Ok(())
     }
 
-    /// The current second, as last noted. Items expire by whole seconds; asking the system for each batch of requests
-    /// would cost more than parsing one.
+    /// The cached Unix time in seconds. Items expire by whole seconds, and reading the system clock for each
+    /// batch would cost more than parsing a request.
     #[inline]
     pub(crate) fn now(&self) -> UnixSeconds {
         UnixSeconds(self.now.load(Ordering::Relaxed))
     }
 
-    /// Notes the current second; the control loop does so several times in each.
+    /// Updates the cached time. The control loop calls this several times per second.
     pub(crate) fn refresh_clock(&self) {
         self.now.store(self.clock.now().0, Ordering::Relaxed);
     }
 
-    /// Where the client with this number comes from, as long as it is there.
+    /// The peer address of the client with this number, if it is still connected.
     pub(crate) fn peer(&self, number: i32) -> Option<Peer> {
         let mut peer = None;
         for worker in &self.workers {
@@ -328,7 +329,8 @@ impl Node {
         peer
     }
 
-    /// Counters of all workers since the start: for metrics, which must never fall.
+    /// Sums the counters of all workers since startup. Metrics use these totals because they must never
+    /// decrease.
     pub(crate) fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         self.workers
@@ -339,20 +341,20 @@ impl Node {
         totals
     }
 
-    /// Counters of all workers since the last `stats reset`.
+    /// Sums the counters of all workers since the last `stats reset`.
     pub(crate) fn totals_since_reset(&self) -> Totals {
         self.totals().since(&self.baseline.lock())
     }
 
-    /// `stats reset`.
+    /// Executes `stats reset`: later `stats` replies count from zero again.
     pub(crate) fn reset(&self) {
         let totals = self.totals();
         *self.baseline.lock() = totals;
         self.prefixes.reset();
     }
 
-    /// Keeps what a connection leaves while it waits, or takes note that it leaves nothing, and sees to it that all of them
-    /// together hold no more than they may.
+    /// Parks the buffered data of a waiting connection, or records that it has none. Closes connections if
+    /// the total exceeds the connection memory limit.
     pub(crate) fn hold_for(&self, client: &Client, kept: Option<Kept>) {
         if self.connection_memory.hold(client, kept) {
             let clients = self.workers.iter().map(|worker| &worker.clients);
@@ -361,13 +363,13 @@ impl Node {
         }
     }
 
-    /// Whether what requests do must be seen, for watchers or `stats detail`.
+    /// Whether requests must be reported to watchers or `stats detail`.
     #[inline]
     pub(crate) fn is_observed(&self) -> bool {
         self.watchers.want_requests() || self.prefixes.is_on()
     }
 
-    /// Whether a new client would be let in.
+    /// Whether the node accepts new connections.
     pub(crate) fn is_accepting(&self) -> bool {
         !self.is_draining() && self.listeners_paused.load(Ordering::Relaxed) == 0
     }
@@ -376,14 +378,14 @@ impl Node {
         self.draining.load(Ordering::Relaxed)
     }
 
-    /// Moves a test's clock forward.
+    /// Advances the manual clock of a node under test.
     #[cfg(test)]
     pub(crate) fn advance_clock(&self, seconds: u64) {
         self.clock.advance(seconds);
         self.refresh_clock();
     }
 
-    /// Seconds since the start.
+    /// Returns the seconds since the node started.
     pub(crate) fn uptime(&self) -> u64 {
         self.now().0.saturating_sub(self.started.0)
     }

@@ -1,4 +1,4 @@
-//! `stats detail`: requests counted by the part of their key before the delimiter, while somebody wants that.
+//! `stats detail`: while enabled, counts requests by the key prefix before the delimiter.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use parking_lot::Mutex;
 
-/// More prefixes than this are a mistake in the delimiter; those that come later are not counted.
+/// Further prefixes are not counted. So many prefixes suggest a wrong delimiter.
 const PREFIXES_MAX: usize = 10_000;
 
-/// The table, and whether it is kept.
+/// Request counts per prefix, and whether counting is enabled.
 #[derive(Debug)]
 pub(crate) struct Prefixes {
     is_on: AtomicBool,
@@ -25,7 +25,7 @@ struct Counts {
     deletes: u64,
 }
 
-/// What a request does to one key.
+/// The kind of access to a key that `stats detail` counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
     Get { hit: bool },
@@ -47,12 +47,12 @@ impl Prefixes {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// What was counted stays when counting stops.
+    /// Turns counting on or off. Existing counts are kept.
     pub(crate) fn turn(&self, on: bool) {
         self.is_on.store(on, Ordering::Relaxed);
     }
 
-    /// A key without the delimiter belongs to no prefix.
+    /// Counts one access under the key's prefix. A key without the delimiter is not counted.
     pub(crate) fn count(&self, key: &[u8], what: Use) {
         if !self.is_on() {
             return;
@@ -80,7 +80,7 @@ impl Prefixes {
         }
     }
 
-    /// One `PREFIX` line each.
+    /// Writes one `PREFIX` line per prefix.
     pub(crate) fn dump(&self, out: &mut BytesMut) {
         for (prefix, counts) in &*self.table.lock() {
             out.extend_from_slice(b"PREFIX ");
@@ -98,13 +98,14 @@ impl Prefixes {
         }
     }
 
-    /// `stats reset`.
+    /// Clears all prefix counts, for `stats reset`.
     pub(crate) fn reset(&self) {
         self.table.lock().clear();
     }
 }
 
-/// The first part of a key that says what it is for: up to the delimiter, or up to another usual one. Empty if there is none.
+/// The key's prefix, up to and including the delimiter or else another common separator. Empty if there is
+/// none.
 pub(crate) fn group(key: &[u8], delimiter: u8) -> &[u8] {
     let end = key.iter().position(|byte| *byte == delimiter);
     let end = end.or_else(|| key.iter().position(|byte| b":/_-.|#".contains(byte)));

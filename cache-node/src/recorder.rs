@@ -1,4 +1,4 @@
-//! Reads the counters every ten seconds, for the charts of the page.
+//! Samples the counters every ten seconds for the dashboard's charts.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -13,15 +13,15 @@ use crate::counters::Totals;
 use crate::latency::{Sampled, quantile, sampled};
 use crate::node::Node;
 
-/// How often the history is saved while the node runs. A crash loses no more than this.
+/// Seconds between saves of the dashboard history. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
-/// Ages of evicted items that are kept: those of an hour.
+/// Number of eviction age samples kept: one hour's worth.
 const AGES_MAX: usize = 360;
 
-/// The history of a node.
+/// Records the node's history for the dashboard charts.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// The folder of `--persist`.
+    /// The `--persist` folder, where the history is saved.
     folder: Option<PathBuf>,
     recorded: Mutex<Recorded>,
 }
@@ -29,13 +29,13 @@ pub(crate) struct Recorder {
 #[derive(Debug, Default)]
 pub(crate) struct Recorded {
     pub(crate) history: History,
-    /// For how many seconds evicted items had not been used.
+    /// Idle times of evicted items, in seconds.
     pub(crate) ages: VecDeque<u64>,
     before: Option<Before>,
     saved_at: u64,
 }
 
-/// The counters at the last look.
+/// The counters at the previous sample.
 #[derive(Debug, Clone, Copy)]
 struct Before {
     at: u64,
@@ -65,7 +65,7 @@ fn counted(totals: &Totals) -> Counted {
 }
 
 impl Recorder {
-    /// Goes on with the history in the folder of `--persist`, if there is one.
+    /// Continues the history saved in the `--persist` folder, if any.
     pub(crate) fn new(node: &Node) -> Self {
         let folder = node.folder.as_ref().map(|folder| folder.path().to_owned());
         let now = node.now().0;
@@ -99,7 +99,7 @@ impl Recorder {
         self.recorded.lock()
     }
 
-    /// Called every second.
+    /// Takes a sample of the counters and saves the history when each is due. Called every second.
     pub(crate) fn tick(&self, node: &Node) {
         let now = node.now().0;
         let mut recorded = self.recorded.lock();
@@ -136,7 +136,7 @@ impl Recorder {
         }
     }
 
-    /// For the next start.
+    /// Saves the history for the next start.
     pub(crate) fn save(&self, node: &Node) {
         let now = node.now().0;
         let mut recorded = self.recorded.lock();

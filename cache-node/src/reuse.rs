@@ -1,8 +1,9 @@
-//! Estimates the hit rate with more or less memory, from how soon keys are read again.
+//! Estimates the hit rate with more or less memory, from the reuse distance of keys.
 //!
-//! Only keys with a small hash are looked at (SHARDS: Waldspurger and others, FAST 2015). They are a fair sample: if the sampled
-//! keys that were used since the last read of a key take 1 MB, and one key in 256 is sampled, then a cache of 256 MB would
-//! still have had that key. When there are too many sampled keys, half of them are dropped, and so on: the memory is fixed.
+//! Only keys with a small hash are sampled (SHARDS: Waldspurger and others, FAST 2015). Suppose one key in
+//! 256 is sampled, and the sampled keys used since a key's last read take 1 MB. Then a cache of 256 MB would
+//! still have had that key. When there are too many sampled keys, the sampling rate is halved, so memory use
+//! is fixed.
 //!
 //! ```text
 //! request ─▶ wants(hash)? ─ no, 255 of 256 ─▶ nothing
@@ -16,40 +17,40 @@ use parking_lot::Mutex;
 
 use crate::prefixes::group;
 
-/// Keys that are looked at, at most. One takes about 70 bytes with its share of the tree.
+/// Maximum number of sampled keys. Each takes about 70 bytes, including its part of the tree.
 const SAMPLES_MAX: usize = 8192;
-/// Uses of sampled keys before the places in the tree are numbered anew.
+/// Accesses to sampled keys before the tree positions are renumbered.
 const PLACES: usize = 2 * SAMPLES_MAX;
-/// At first, one key in so many is looked at.
+/// The initial sampling rate is one key in this many.
 const FIRST_SHARE: u32 = 256;
-/// Prefixes with a curve of their own. Rare ones make room for others.
+/// Maximum number of prefixes with their own curve. New prefixes replace rare ones.
 const PREFIXES_MAX: usize = 16;
-/// Longest prefix, bytes.
+/// Maximum length in bytes of a key prefix that gets its own hit rate curve.
 const PREFIX_LEN_MAX: usize = 64;
-/// Buckets of a curve: eight for each doubling of the distance, from 1 KiB to 1 EiB.
+/// Number of buckets in a reuse distance histogram: eight per doubling of the distance, from 1 KiB to 1 EiB.
 const BUCKETS: usize = 400;
 const BUCKETS_PER_DOUBLING: f64 = 8.0;
 const FIRST_DISTANCE: f64 = 1024.0;
-/// Keys that a cache of so many times the present size would lose are as good as new.
+/// Keys are forgotten once a cache of this multiple of the current size would have evicted them.
 const HORIZON: f64 = 8.0;
-/// What was read an hour ago counts a quarter.
+/// Half-life of a sample's weight: a read from an hour ago counts a quarter.
 const HALF_LIFE_SECONDS: u64 = 1800;
-/// Below so many sampled gets there is no estimate.
+/// Minimum number of sampled gets for an estimate.
 const GETS_MIN: f64 = 200.0;
 
-/// What a request did with a key.
+/// Whether a request read or stored a sampled key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Touch {
     Get,
     Put,
 }
 
-/// The share of the keys that are looked at. It has a cache line of its own, because all threads read it.
+/// The hash threshold below which a key is sampled. It has its own cache line, because all threads read it.
 #[derive(Debug)]
 #[repr(align(128))]
 struct Bound(AtomicU32);
 
-/// The sampled keys and the curves.
+/// Tracks the reuse distances of a sample of keys, to forecast the hit rate at other memory limits.
 #[derive(Debug)]
 pub(crate) struct Reuse {
     bound: Bound,
@@ -58,16 +59,16 @@ pub(crate) struct Reuse {
 
 #[derive(Debug)]
 struct Sampled {
-    /// Where each key was used last, and its size.
+    /// The tree position of each key's last access, and the item size.
     keys: HashMap<u64, (usize, u32), ahash::RandomState>,
-    /// Sizes by place, as a binary indexed tree.
+    /// A binary indexed tree of item sizes, ordered by the time of each key's last access.
     tree: Vec<u64>,
     next: usize,
-    /// Bytes of items that the store holds when it is full.
+    /// The total size in bytes of the items that the store holds when it is full.
     capacity_bytes: f64,
     all: Curve,
     prefixes: Vec<(Box<[u8]>, Curve)>,
-    /// Time, gets and hits of the whole server while the curves grew. They lose weight as the curves do.
+    /// Elapsed time, gets and hits of the whole node. They decay at the same rate as the curves.
     seconds: f64,
     gets: f64,
     hits: f64,
@@ -75,23 +76,24 @@ struct Sampled {
     decayed_at: u64,
 }
 
-/// Gets by reuse distance. Each counts for all that its sample stands for.
+/// A histogram of gets by reuse distance, weighted by the inverse sampling rate.
 #[derive(Debug, Clone)]
 struct Curve {
     gets: f64,
     hits: f64,
-    /// Sampled gets, without weights.
+    /// The unweighted number of sampled gets.
     seen: f64,
     distances: Box<[f32]>,
 }
 
-/// What other amounts of memory would change.
+/// Predicted hit and miss rates for other memory limits.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Forecast {
     pub(crate) gets_per_second: f64,
-    /// The hit rate, one for each factor that was asked for.
+    /// The predicted hit rate for each requested multiple of the memory limit.
     pub(crate) hit_rates: Vec<f64>,
-    /// Misses per second, also by prefix.
+    /// The predicted misses per second for each multiple of the memory limit. `prefixes` has the same per key
+    /// prefix.
     pub(crate) misses: Vec<f64>,
     pub(crate) prefixes: Vec<(Vec<u8>, Vec<f64>)>,
 }
@@ -124,7 +126,7 @@ impl Curve {
         }
     }
 
-    /// The gets that a cache for so many bytes of items would answer, if it kept the items that were used last.
+    /// The hits that an LRU cache of `capacity` bytes would have had.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -143,15 +145,15 @@ impl Curve {
         self.distances.iter_mut().for_each(|count| *count /= 2.0);
     }
 
-    /// The store keeps better items than a cache that only goes by the last use. It is as good as a larger cache of that
-    /// kind, and stays so with another amount of memory.
+    /// The size of an LRU cache with the same hit rate as the store, which evicts better than LRU. The
+    /// forecast assumes that this size ratio also holds for other memory limits.
     fn equal_capacity(&self, capacity: f64) -> f64 {
         let sizes = (0..=16).map(|step| capacity * 2_f64.powf(f64::from(step) / 8.0));
         let mut enough = sizes.skip_while(|size| self.hits(*size) < self.hits);
         enough.next().unwrap_or(capacity)
     }
 
-    /// How many more gets would be answered with so many times the memory.
+    /// The additional hits with the memory multiplied by each factor.
     fn gained(&self, capacity: f64, factors: &[f64]) -> Vec<f64> {
         let capacity = self.equal_capacity(capacity);
         let gained = |factor: &f64| self.hits(capacity * factor) - self.hits(capacity);
@@ -163,7 +165,7 @@ impl Curve {
 }
 
 impl Reuse {
-    /// Without a page that shows it, nothing is looked at.
+    /// Sampling is disabled unless a dashboard shows the result.
     pub(crate) fn new(is_shown: bool) -> Self {
         let bound = if is_shown { u32::MAX / FIRST_SHARE } else { 0 };
         Self {
@@ -184,20 +186,21 @@ impl Reuse {
         }
     }
 
-    /// Whether a key with this hash is looked at.
+    /// Whether the key with this hash is sampled.
     #[inline(always)]
     pub(crate) fn wants(&self, hash: u64) -> bool {
         hash >> 32 < u64::from(self.bound.0.load(Ordering::Relaxed))
     }
 
-    /// Takes note of a request for a key that is looked at. `bytes`: the size of its item, if there is one.
+    /// Records a request for a sampled key. `bytes` is the size of its item, if it exists.
     pub(crate) fn note(&self, hash: u64, key: &[u8], delimiter: u8, touch: Touch, bytes: Option<u32>) {
         let mut sampled = self.sampled.lock();
         let share = f64::from(self.bound.0.load(Ordering::Relaxed).max(1)) / f64::from(u32::MAX);
         let known = sampled.keys.get(&hash).copied();
         if touch == Touch::Get {
             let distance = known.map(|(place, size)| sampled.since(place, size) / share);
-            // An item that is missing although it was used a moment ago has expired or was deleted. Memory would not help.
+            // A miss on a recently used key means that the item expired or was deleted. More memory would not
+            // make it a hit.
             let distance =
                 distance.filter(|distance| bytes.is_some() || *distance > sampled.capacity_bytes / 2.0);
             let prefix = group(key, delimiter);
@@ -206,7 +209,7 @@ impl Reuse {
                 curve.count(1.0 / share, bytes.is_some(), distance);
             }
         }
-        // A new key that is missing counts once it is stored.
+        // A miss on an unknown key has no item size, so the key is only tracked once it is stored.
         if let Some(bytes) = bytes.or(known.map(|(_, bytes)| bytes)) {
             sampled.keep(hash, bytes);
         }
@@ -221,8 +224,8 @@ impl Reuse {
         }
     }
 
-    /// Called now and then with the bytes of items that the store holds when it is full, and with the gets and hits since the
-    /// last call.
+    /// Updates the store's capacity in item bytes, and adds the gets and hits since the last call. Called
+    /// periodically.
     #[expect(clippy::cast_precision_loss, reason = "an estimate")]
     pub(crate) fn refresh(&self, now: u64, capacity_bytes: f64, gets: u64, hits: u64) {
         let mut sampled = self.sampled.lock();
@@ -245,10 +248,11 @@ impl Reuse {
         }
     }
 
-    /// What so many times the memory would change. None until enough was read.
+    /// Forecasts the effect of multiplying the memory by each factor. Returns `None` until enough gets were
+    /// sampled.
     ///
-    /// A popular key is either in the sample or not, so the sample cannot say how many gets are hits. It does say how many
-    /// more there would be, because that depends on the many rare keys.
+    /// The sample cannot give the absolute hit rate, because a hot key is either in it or not. It does give
+    /// the change in hits, which depends on the many rare keys.
     pub(crate) fn forecast(&self, factors: &[f64]) -> Option<Forecast> {
         let sampled = self.sampled.lock();
         let (all, capacity, seconds) = (&sampled.all, sampled.capacity_bytes, sampled.seconds.max(1.0));
@@ -284,7 +288,8 @@ impl Reuse {
 }
 
 impl Sampled {
-    /// The curve of a prefix. A new prefix takes the place of the rarest one.
+    /// Returns the reuse distance histogram of a key prefix. When the table is full, a new prefix replaces
+    /// the rarest one.
     fn curve(&mut self, prefix: &[u8]) -> Option<&mut Curve> {
         if prefix.is_empty() || prefix.len() > PREFIX_LEN_MAX {
             return None;
@@ -300,7 +305,7 @@ impl Sampled {
                 let curves = self.prefixes.iter().enumerate();
                 let (rarest, (_, curve)) =
                     curves.min_by(|(_, (_, one)), (_, (_, two))| one.seen.total_cmp(&two.seen))?;
-                // One that has been seen often keeps its place a while.
+                // A frequently seen prefix is not replaced at once: its counts are halved first.
                 if curve.seen > 4.0 {
                     self.prefixes[rarest].1.halve();
                     return None;
@@ -312,7 +317,8 @@ impl Sampled {
         Some(&mut self.prefixes[index].1)
     }
 
-    /// Bytes of the sampled keys that were used since this place, and of the key itself.
+    /// Returns a key's reuse distance in bytes: its own size plus that of all sampled keys used after
+    /// position `place`.
     #[expect(clippy::cast_precision_loss, reason = "an estimate")]
     fn since(&self, place: usize, size: u32) -> f64 {
         let (mut before, mut at) = (0, place + 1);
@@ -336,7 +342,7 @@ impl Sampled {
         }
     }
 
-    /// Makes this key the one that was used last.
+    /// Marks the key with this hash as the most recently used.
     fn keep(&mut self, hash: u64, bytes: u32) {
         if self.tree.is_empty() {
             self.tree = vec![0; PLACES + 1];
@@ -353,7 +359,7 @@ impl Sampled {
         self.keys.insert(hash, (place, bytes));
     }
 
-    /// Numbers the places anew. Drops keys that no cache of a size in question would have; with a `share` of 0, none.
+    /// Renumbers the tree positions. Drops keys beyond the largest forecast cache size, unless `share` is 0.
     fn renumber(&mut self, share: f64) {
         let mut keys: Vec<(u64, usize, u32)> = self
             .keys
@@ -392,14 +398,15 @@ mod tests {
     use crate::store::{Change, NewItem, Read, Seconds, Store, StoreConfig};
     use protocol::UnixSeconds;
 
-    /// The hit rate of clients that store what they miss, and what is forecast for other amounts of memory.
+    /// Simulates clients that store a key after each miss. Returns the measured hit rate and the forecast for
+    /// each memory factor.
     fn run(mebibytes: u64, factors: &[f64]) -> (f64, Vec<f64>) {
         let config = StoreConfig {
             memory_limit_bytes: mebibytes << 20,
             ..StoreConfig::default()
         };
         let store = Store::with_seeds(&config, UnixSeconds(1000), [1, 2, 3, 4]);
-        // One key in 8, because the store is small.
+        // Sample one key in 8, because the store is small.
         let reuse = Reuse::new(true);
         reuse
             .bound
@@ -442,7 +449,8 @@ mod tests {
         let forecast = reuse.forecast(factors).unwrap();
         let (all, prefix) = (forecast.misses[0], &forecast.prefixes[0]);
         assert_eq!(prefix.0, b"a:", "{forecast:?}");
-        // Keys of the smaller group are rarer.
+        // Prefix `a:` gets 90 % of the requests, but a smaller share of the misses: each `b:` key is
+        // requested less often.
         assert!((0.7..0.95).contains(&(prefix.1[0] / all)), "{forecast:?}");
         (f64::from(hits) / f64::from(gets), forecast.hit_rates)
     }
@@ -461,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_fixed_and_every_key_can_come() {
+    fn the_key_sample_stays_bounded_however_many_keys_arrive() {
         let reuse = Reuse::new(true);
         reuse.refresh(0, 1e9, 0, 0);
         let mut rng = SmallRng::seed_from_u64(3);

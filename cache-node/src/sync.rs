@@ -1,6 +1,6 @@
-//! The locks and atomics that the store and the watchers share between threads: parking_lot's and the standard library's.
-//! Under the feature `shuttle` (for tests alone) they are shuttle's, whose scheduler decides at each of them who goes
-//! on, so that a test sees thousands of interleavings and every deadlock.
+//! Locks and atomics for the store and the watchers. Normally these come from parking_lot and the standard
+//! library. The test-only feature `shuttle` swaps in shuttle's, so that tests can explore thousands of
+//! interleavings and detect deadlocks.
 
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use parking_lot::{Mutex, MutexGuard};
@@ -16,7 +16,7 @@ pub(crate) use stepped::Mutex;
 mod stepped {
     use super::MutexGuard;
 
-    /// shuttle's mutex with the face of parking_lot's.
+    /// shuttle's mutex with parking_lot's API.
     #[derive(Debug, Default)]
     pub(crate) struct Mutex<T>(shuttle::sync::Mutex<T>);
 

@@ -6,9 +6,9 @@ use protocol::{Expiry, Exptime, UnixSeconds};
 /// The direction in which jitter changes a TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum JitterMode {
-    /// Shorter or longer, equally likely.
+    /// Jitter makes a TTL shorter or longer with equal probability.
     Symmetric,
-    /// Only shorter: no item lives longer than the client asked.
+    /// Jitter only shortens a TTL, so no item lives longer than the client requested.
     #[default]
     Early,
 }
@@ -19,27 +19,29 @@ pub enum JitterMode {
 /// as the client sent them. TTLs that are too short for a change of one second also stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Jitter {
-    /// Largest change, in thousandths of the TTL (at most 1000).
+    /// The largest change of a TTL, in thousandths of that TTL (at most 1000).
     pub permille: u32,
-    /// The direction.
+    /// Whether jitter may also lengthen a TTL or only shorten it.
     pub mode: JitterMode,
 }
 
 impl Jitter {
-    /// No change.
+    /// Jitter that leaves every TTL unchanged.
     pub const NONE: Self = Self {
         permille: 0,
         mode: JitterMode::Symmetric,
     };
 
-    /// The expiry of `exptime` at `now`, changed by `draw`: a uniformly random number for this request.
+    /// Applies jitter to `exptime` and returns the item's expiry as of `now`. `draw` is a uniformly random
+    /// number for this request.
     #[inline]
     #[must_use]
     pub fn expiry(self, exptime: Exptime, now: UnixSeconds, draw: u32) -> Expiry {
         self.apply(exptime, draw).expiry(now)
     }
 
-    /// The exptime moved by `draw`: uniform over the whole seconds within reach, both ends included.
+    /// Applies jitter to an exptime. The random number `draw` picks uniformly among the whole seconds of the
+    /// jitter range, both ends included.
     #[inline]
     #[must_use]
     pub fn apply(self, exptime: Exptime, draw: u32) -> Exptime {
@@ -55,9 +57,9 @@ impl Jitter {
             JitterMode::Symmetric => 2 * reach + 1,
             JitterMode::Early => reach + 1,
         };
-        // Maps 32 random bits onto the choices without a division; the bias is below choices / 2^32.
+        // Map 32 random bits onto the possible TTLs without a division. The bias is below `choices / 2^32`.
         let pick = (i64::from(draw) * choices) >> 32;
-        // At least one second stays, and no TTL grows into the range that means a Unix time.
+        // Keep the TTL at one second or more, and below the range where an exptime means a Unix time.
         Exptime((ttl - reach + pick).clamp(1, Exptime::RELATIVE_MAX))
     }
 }
@@ -71,8 +73,8 @@ mod tests {
 
     const DRAWS: usize = 50_000;
 
-    /// Kolmogorov and Smirnov's statistic: how far the shares of TTLs up to each whole second are from those of a
-    /// uniform distribution over `first..=last`, at most.
+    /// The Kolmogorov-Smirnov statistic: the largest distance between the distribution of `ttls` and a
+    /// uniform one over `first..=last`.
     fn distance_from_uniform(ttls: &[i64], first: i64, last: i64) -> f64 {
         let mut sorted = ttls.to_vec();
         sorted.sort_unstable();
@@ -91,7 +93,7 @@ mod tests {
             .fold(0.0, f64::max)
     }
 
-    /// Farther away than this is a uniform distribution once in a thousand times.
+    /// The critical value that a uniform distribution exceeds with probability 0.001.
     fn bound(draws: usize) -> f64 {
         1.95 / f64::from(u32::try_from(draws).unwrap()).sqrt()
     }
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn ttls_are_uniform_over_all_that_is_within_reach() {
+    fn jittered_ttls_are_uniform_over_the_whole_range() {
         for (seed, ttl) in (0..).zip([20, 60, 300, 3600, 86_400, 1_000_000]) {
             for (permille, mode) in [
                 (100, JitterMode::Symmetric),
@@ -128,22 +130,22 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_tells_a_distribution_that_is_not_uniform() {
+    fn the_uniformity_check_rejects_a_skewed_distribution() {
         let jitter = Jitter {
             permille: 100,
             mode: JitterMode::Symmetric,
         };
-        // The mean of two draws: more in the middle, the same ends.
+        // The mean of two random TTLs has the same range, but clusters in the middle.
         let (one, two) = (drawn(jitter, 3600, 1), drawn(jitter, 3600, 2));
         let middling: Vec<i64> = one.iter().zip(&two).map(|(one, two)| (one + two) / 2).collect();
         assert!(distance_from_uniform(&middling, 3240, 3960) > 10.0 * bound(DRAWS));
-        // One in twenty seconds of the spread is missing at its end.
+        // The top 5 % of the range is missing.
         let tilted: Vec<i64> = one.iter().map(|ttl| ttl - (ttl - 3240) / 20).collect();
         assert!(distance_from_uniform(&tilted, 3240, 3960) > bound(DRAWS));
     }
 
-    /// Misses in the worst second, if so many keys are stored in one second with this TTL, each is asked for at its own
-    /// times, `rate` a second, and the first to ask after the expiry stores it again.
+    /// Returns the peak misses per second. `keys` keys are stored at once with this TTL. Each is read at
+    /// random times, `rate` times per second, and the first read after its expiry is a miss.
     fn herd(jitter: Jitter, keys: u32, ttl: i64, rate: f64) -> f64 {
         let mut rng = SmallRng::seed_from_u64(u64::from(jitter.permille));
         let mut misses = vec![0_u32; 1000];
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_together_comes_back_as_spread_as_theory_says() {
+    fn jitter_lowers_the_peak_miss_rate_as_theory_predicts() {
         let (keys, ttl, rate) = (200_000, 60, 0.5_f64);
         let n = f64::from(keys);
         for permille in [0, 50, 100, 200] {
@@ -170,7 +172,8 @@ mod tests {
                 permille,
                 mode: JitterMode::Symmetric,
             };
-            // Over W seconds, N/W (1 - exp(-rW)); all in one second, N (1 - exp(-r)).
+            // With N keys, each read at rate r, the peak miss rate is N/W (1 - exp(-rW)) if expiries spread
+            // over W seconds. Without jitter it is N (1 - exp(-r)).
             let width = 2.0 * f64::from(permille) / 1000.0 * 60.0;
             let theory = if permille == 0 {
                 n * (1.0 - (-rate).exp())

@@ -1,5 +1,5 @@
-//! Hit rates at equal resident memory. The memory limit of each cache is adjusted until the growth of its process is
-//! the budget; then the same requests decide.
+//! Compares hit rates with memcached at equal resident memory. Each cache's memory limit is adjusted until
+//! its process grows by the budget. Both caches get the same requests.
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -13,9 +13,9 @@ use cache_node::store::{Item, Lookup, Read, Seconds};
 use crate::support::{START, resident_bytes, run_anew, set_until, store};
 use crate::workload::{Request, requests, write_key};
 
-/// Requests sent together: both sides see them in the same order.
+/// Number of requests per batch. The store and memcached receive them in the same order.
 const BATCH: usize = 16;
-/// A run counts once the growth is this near to the budget.
+/// A run is valid if the process growth is within this fraction of the budget.
 const NEAR: f64 = 0.015;
 const ROUNDS: usize = 6;
 
@@ -24,7 +24,7 @@ struct Outcome {
     growth_bytes: u64,
 }
 
-/// Prints the hit rates of both at each budget in megabytes.
+/// Prints the hit rates of the store and memcached at each budget, given in megabytes.
 pub(crate) fn compare(workload: &str, budgets: &[&str]) {
     println!("workload  MB  store: hit rate (limit, growth)   memcached: hit rate (limit, growth)");
     let all = requests(workload);
@@ -59,7 +59,7 @@ fn told(limit: u64, outcome: &Outcome) -> String {
     format!("{:.4} ({limit:.2}, {growth:.2})", outcome.hit_rate)
 }
 
-/// Adjusts the limit until the process grows by the budget.
+/// Adjusts the store's memory limit until the process's resident memory grows by `budget` bytes.
 fn calibrate(budget: f64, mut run: impl FnMut(u64) -> Outcome) -> (u64, Outcome) {
     let mut limit = budget * 0.97;
     let mut best: Option<(u64, Outcome)> = None;
@@ -81,12 +81,12 @@ fn calibrate(budget: f64, mut run: impl FnMut(u64) -> Outcome) -> (u64, Outcome)
     best.expect("there was a round")
 }
 
-/// The same for memcached, which takes whole megabytes (two at least): the smallest limit with which it grows by no
-/// less than the budget, so that it is never short-changed.
+/// Calibrates memcached, whose limit is in whole megabytes (at least two). Picks the smallest limit at which
+/// it grows by at least the budget, so that the comparison never favours the store.
 fn calibrate_memcached(budget: f64, mut run: impl FnMut(u64) -> Outcome) -> (u64, Outcome) {
     let mut megabytes = ((budget / f64::from(1 << 20)) as u64).max(2);
     let mut outcome = run(megabytes << 20);
-    // Near to it in one step; the rest in steps of one.
+    // Jump close to the budget, then adjust by 1 MB at a time.
     let beyond = (outcome.growth_bytes as f64 - budget) / f64::from(1 << 20);
     if beyond.abs() > 2.0 {
         megabytes = (megabytes as f64 - beyond).max(2.0) as u64;
@@ -96,7 +96,7 @@ fn calibrate_memcached(budget: f64, mut run: impl FnMut(u64) -> Outcome) -> (u64
     while !enough(&outcome) {
         let more = run((megabytes + 1) << 20);
         if more.growth_bytes < outcome.growth_bytes + (1 << 19) {
-            // All there is to keep fits.
+            // The whole data set fits.
             break;
         }
         (megabytes, outcome) = (megabytes + 1, more);
@@ -111,7 +111,7 @@ fn calibrate_memcached(budget: f64, mut run: impl FnMut(u64) -> Outcome) -> (u64
     (megabytes << 20, outcome)
 }
 
-/// Counts hits from a quarter of the run on.
+/// Counts hits, ignoring the first quarter of the run as warm-up.
 struct Tally {
     warm_up: usize,
     seen: usize,
@@ -142,7 +142,8 @@ impl Tally {
     }
 }
 
-/// Replays a workload against a store in this process; prints the hit rate and the growth in bytes.
+/// Replays a workload against a store in this process. Prints the hit rate and the growth of resident memory
+/// in bytes.
 pub(crate) fn ours(workload: &str, limit_bytes: u64) {
     let all = requests(workload);
     let value = vec![b'v'; 1 << 20];
@@ -195,7 +196,7 @@ fn memcached_program() -> String {
     std::env::var("MEMCACHED").unwrap_or_else(|_| "memcached".to_owned())
 }
 
-/// A memcached of ours, on a socket of ours.
+/// A memcached child process on a private Unix socket.
 struct Memcached {
     process: Child,
     socket: UnixStream,
@@ -230,7 +231,7 @@ impl Memcached {
         }
     }
 
-    /// Which of the keys are there.
+    /// Returns for each key whether it was a hit.
     fn get(&mut self, keys: &[&[u8]], answer: &mut Vec<u8>) -> Vec<bool> {
         if keys.is_empty() {
             return Vec::new();
@@ -263,7 +264,7 @@ impl Memcached {
 
 impl Drop for Memcached {
     fn drop(&mut self) {
-        // It is ours; if it has gone already, so much the better.
+        // Ignore errors: the child may have exited already.
         let _gone = self.process.kill().and_then(|()| self.process.wait().map(|_| ()));
         let _gone = std::fs::remove_file(&self.path);
     }
@@ -277,8 +278,8 @@ fn memcached(workload: &str, all: &[Request], limit_bytes: u64) -> Outcome {
     let mut keys = vec![Vec::new(); BATCH];
     let mut answer = Vec::new();
     let mut tally = Tally::new(all.len());
-    // memcached's clock cannot be driven, so this side of the socket keeps the ends of its items: what should be gone
-    // counts as a miss and is set again.
+    // memcached's clock cannot be advanced, so the benchmark tracks expiry itself. An expired item counts as
+    // a miss and is set again.
     let mut ends: AHashMap<u64, u32> = AHashMap::new();
     for (at, batch) in all.chunks(BATCH).enumerate() {
         let now = u32::try_from(at * BATCH / 1000).expect("a short run");

@@ -1,6 +1,6 @@
-//! What the store costs and what it is worth: bytes per item, CPU per operation, the longest pause, hit rates beside
-//! memcached's at equal memory. `cargo bench -p cache-node --bench store -- COMMAND`; figures and how to read them are
-//! in docs/reference/performance.md.
+//! Store benchmarks: bytes per item, CPU per operation, longest pause, and hit rates compared with memcached
+//! at equal memory. Run `cargo bench -p cache-node --bench store -- COMMAND`. Results are explained in
+//! docs/reference/performance.md.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -48,7 +48,8 @@ fn main() {
         ["count", operation] => speed::count(operation),
         ["hits", workload, ref budgets @ ..] => hits::compare(workload, budgets),
         ["hits-of", workload, limit_bytes] => hits::ours(workload, number(limit_bytes) as u64),
-        // `cargo test --benches` runs benches too; there is nothing to test here.
+        // `cargo test --benches` also runs this program, so unknown arguments print the usage instead of
+        // failing.
         _ => println!("{USAGE}"),
     }
 }

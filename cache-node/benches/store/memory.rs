@@ -1,10 +1,11 @@
-//! Bytes per item, and whether the limit holds.
+//! Measures the store's memory overhead per item, and whether a full store stays within its memory limit.
 
 use std::hint::black_box;
 
 use crate::support::{START, key_of, resident_bytes, run_anew, set, store};
 
-/// Prints the overhead of several sizes and the memory of full stores, each in a process of its own.
+/// Prints the overhead per item for several value sizes, and the peak memory of full stores. Each measurement
+/// runs in its own process.
 pub(crate) fn compare() {
     println!("items      value  bytes of memory per item above key and value");
     for (items, value_len) in [
@@ -23,7 +24,7 @@ pub(crate) fn compare() {
     }
 }
 
-/// Growth of the process per item.
+/// Stores `items` items and prints the resident memory per item beyond its key and value.
 pub(crate) fn overhead(items: usize, value_len: usize) {
     let value = vec![b'v'; value_len];
     let store = store(16 << 30);
@@ -40,7 +41,7 @@ pub(crate) fn overhead(items: usize, value_len: usize) {
     black_box(store);
 }
 
-/// Fills a store several times over and looks at the process again and again.
+/// Fills a store several times over and prints the peak resident memory above the limit.
 pub(crate) fn full(kind: &str, megabytes: usize) {
     let limit = (megabytes as u64) << 20;
     let largest = vec![b'v'; 1 << 20];
@@ -59,12 +60,12 @@ pub(crate) fn full(kind: &str, megabytes: usize) {
             "mixed" if number % 500 == 0 => large,
             "mixed" => 20 + scrambled as usize % 2000,
             "large" => large,
-            // First the many small, then the few large, and the other way round.
+            // Switch between large and small values halfway through.
             "shrinking" if written < total / 2 => 4000,
             "growing" if written > total / 2 => 4000,
             _ => 10,
         };
-        // Every third write is to a key used lately.
+        // Every third write overwrites a recently used key.
         let key = if number % 3 == 0 {
             number - scrambled % 1000
         } else {

@@ -1,10 +1,10 @@
-//! The longest pause: time of single operations while the store is full.
+//! Measures the latency of single store operations, to find the longest pause.
 
 use cache_node::store::{Read, Store, StoreConfig};
 
 use crate::support::{START, instant, key_of, run_anew, set};
 
-/// Counts by nanoseconds, in steps of an eighth of a power of two.
+/// A latency histogram in nanoseconds, with eight buckets per power of two.
 struct Histogram {
     counts: Vec<u64>,
     max: u64,
@@ -25,7 +25,7 @@ impl Histogram {
         self.max = self.max.max(nanos);
     }
 
-    /// One line per doubling that has anything in it.
+    /// Prints one line per non-empty power of two.
     fn print(&self) {
         for (power, counts) in self.counts.chunks(8).enumerate() {
             let count: u64 = counts.iter().sum();
@@ -49,17 +49,17 @@ impl Histogram {
     }
 }
 
-/// The longest that a pause may be: one in ten thousand operations, and ever.
+/// Latency targets for one operation: p99.99 and maximum.
 const BAR_P9999_MICROS: f64 = 50.0;
 const BAR_MAX_MICROS: f64 = 1000.0;
-/// Times that the same operations are done. What the store does to one of them it does each time; what the machine
-/// does (interrupts, a hypervisor, neighbours in the caches) hits another one each time. So the least time of an
-/// operation over the rounds is the store's.
+/// How often the same operations are repeated. Pauses caused by the store hit the same operation in every
+/// round, but machine noise (interrupts, hypervisor, CPU caches) does not. The minimum over all rounds is
+/// therefore the store's own time.
 const ROUNDS: usize = 3;
-/// The seeds of the store's hasher, the same in each round.
+/// Fixed seeds for the store's hasher, so that every round does the same work.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
 
-/// Measures with segments of every size that a configuration may name, each in a process of its own.
+/// Runs the latency benchmark for each segment size from 4 KiB to 4 MiB, each in its own process.
 pub(crate) fn measure_all(items: &str) {
     for shift in 12..=22 {
         let segment_bytes = 1 << shift;
@@ -68,14 +68,14 @@ pub(crate) fn measure_all(items: &str) {
     }
 }
 
-/// Operations of one kind, and the nanoseconds that each took, by its place.
+/// The duration of each operation of one phase, in nanoseconds and in execution order.
 struct Phase {
     name: &'static str,
     nanos: Vec<u32>,
 }
 
-/// Fills a store, watching the index grow, then evicts and overwrites, all of it [`ROUNDS`] times, and prints the time
-/// of one operation: in a single round, and the least of all rounds.
+/// Times every operation while a store fills, evicts and overwrites, and repeats this [`ROUNDS`] times.
+/// Prints the latency quantiles of one round, and of each operation's minimum over all rounds.
 pub(crate) fn measure(items: usize, segment_bytes: Option<usize>) {
     println!(
         "microseconds per operation; the clock itself takes {:.2}",
@@ -142,7 +142,7 @@ fn one_round(items: u64, segment_bytes: Option<usize>) -> [Phase; 3] {
     [filling, evicting, overwriting]
 }
 
-/// One line; with `judged`, held to the bars and followed by the histogram.
+/// Prints one line of quantiles. With `judged`, also checks the latency targets and prints the histogram.
 fn print(phase: &Phase, of: &str, judged: bool) {
     let mut histogram = Histogram::new();
     phase

@@ -1,4 +1,4 @@
-//! CPU time and instructions per operation.
+//! Measures CPU time and instruction counts per store operation.
 
 use std::hint::black_box;
 
@@ -8,7 +8,7 @@ use crate::support::{START, key_of, scattered, set, store, thread_nanos};
 
 const OPERATIONS: u64 = 2_000_000;
 
-/// Numbers in an order that no prefetcher follows.
+/// Returns `count` item numbers in a scattered order that defeats the CPU's prefetcher.
 fn scrambled(count: u64, items: u64) -> impl Iterator<Item = u64> {
     (0..count).map(move |n| scattered(n, items))
 }
@@ -19,7 +19,7 @@ pub(crate) fn get(store: &Store, key: Lookup<'_>, now: Seconds) -> usize {
     })
 }
 
-/// Prints nanoseconds of CPU per operation.
+/// Prints the CPU time of each kind of store operation, in nanoseconds.
 pub(crate) fn measure(items: usize) {
     let items = items as u64;
     let value = [b'v'; 100];
@@ -98,8 +98,8 @@ fn many(store: &Store, operations: u64, items: u64, batch: usize, now: Seconds) 
     assert_eq!(hits as u64, operations * 100);
 }
 
-/// Runs one operation 100,000 times over 10,000 items, after a start that `none` has, too: the difference between two
-/// counts, divided, is the cost of the operation.
+/// Runs one operation 100,000 times over 10,000 items. The operation `none` runs only the setup: subtract its
+/// instruction count and divide to get the cost per operation.
 pub(crate) fn count(operation: &str) {
     const COUNT: u64 = 100_000;
     const ITEMS: u64 = 10_000;

@@ -1,4 +1,4 @@
-//! Clocks and memory, as the system counts them.
+//! Benchmark helpers: CPU time, resident memory, keys and stores.
 
 use std::process::Command;
 use std::time::Instant;
@@ -7,19 +7,19 @@ use cache_node::store::{Change, Lookup, NewItem, Read, Seconds, Store, StoreConf
 use protocol::UnixSeconds;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Nanoseconds this thread has been on a processor: other processes do not count.
+/// Returns the CPU time of this thread in nanoseconds. Other processes on the machine do not affect it.
 pub(crate) fn thread_nanos() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
 }
 
-/// A stopwatch's start.
+/// Returns the current instant, for timing an operation.
 #[expect(clippy::disallowed_methods, reason = "what is measured here is time itself")]
 pub(crate) fn instant() -> Instant {
     Instant::now()
 }
 
-/// Bytes of memory of a process that are resident.
+/// Returns the resident memory of a process in bytes. `process` is a process id or `self`.
 pub(crate) fn resident_bytes(process: &str) -> u64 {
     let path = format!("/proc/{process}/smaps_rollup");
     let text = std::fs::read_to_string(&path).expect("the kernel tells the memory of a process");
@@ -34,7 +34,7 @@ pub(crate) fn resident_bytes(process: &str) -> u64 {
         * 1024
 }
 
-/// Runs this program anew with these arguments, so that memory starts from nothing. Answers what it printed.
+/// Runs this program in a fresh process, for a clean memory baseline, and returns its output.
 pub(crate) fn run_anew(arguments: &[&str]) -> String {
     let program = std::env::current_exe().expect("a running program has a path");
     let output = Command::new(program)
@@ -49,14 +49,14 @@ pub(crate) fn run_anew(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("it prints text")
 }
 
-/// The item that operation `n` is about: an order that no prefetcher follows.
+/// Maps operation `n` to an item number, in a scattered order that defeats the CPU's prefetcher.
 pub(crate) fn scattered(n: u64, items: u64) -> u64 {
     (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20) % items
 }
 
 pub(crate) const START: UnixSeconds = UnixSeconds(1_760_000_000);
 
-/// A store with a limit, for one thread.
+/// Creates a single-threaded store with the given memory limit.
 pub(crate) fn store(memory_limit_bytes: u64) -> Store {
     Store::new(
         StoreConfig {
@@ -68,7 +68,7 @@ pub(crate) fn store(memory_limit_bytes: u64) -> Store {
     )
 }
 
-/// A key of 32 bytes.
+/// Builds a 32-byte key from a number.
 pub(crate) fn key_of(number: u64) -> [u8; 32] {
     let mut key = *b"key:0000000000000000:benchmarks.";
     let mut rest = number;

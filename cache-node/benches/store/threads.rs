@@ -1,4 +1,4 @@
-//! What a second thread costs the first: CPU time per operation on one store, alone and side by side.
+//! Measures contention: CPU time per operation with one thread and with two threads on the same store.
 
 use std::hint::black_box;
 use std::sync::Barrier;
@@ -12,7 +12,8 @@ use crate::support::{START, key_of, scattered, set, thread_nanos};
 const OPERATIONS: u64 = 1_000_000;
 const ROUNDS: usize = 7;
 
-/// Prints nanoseconds of CPU per operation for one thread and for two at a time, medians of neighbouring rounds.
+/// Prints the CPU nanoseconds per operation with one thread and with two concurrent threads. The figures are
+/// from the round with the median ratio.
 pub(crate) fn measure(items: usize) {
     let items = items as u64;
     let store = Store::new(
@@ -57,7 +58,7 @@ fn compare(name: &str, items: u64, operation: &(impl Fn(u64) + Sync)) {
     println!("{name:<16} {alone:>6} ns  two threads {together:>6} ns  {ratio:.2}x");
 }
 
-/// Nanoseconds of CPU per operation, so many threads working on all items at once, each in an order of its own.
+/// Returns CPU nanoseconds per operation while `threads` threads access all items, each in a different order.
 fn side_by_side(threads: u64, items: u64, operation: &(impl Fn(u64) + Sync)) -> u64 {
     let start = Barrier::new(usize::try_from(threads).expect("one or two"));
     let work = &|thread: u64| {

@@ -1,4 +1,4 @@
-//! Streams of requests: made ones from a seed, and real ones from a trace.
+//! Request streams, either generated from a seed or read from a trace.
 
 use std::io::{BufRead, BufReader};
 
@@ -6,21 +6,22 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 
-/// One request: a look-aside read, or a write that nobody asked for.
+/// One request: a look-aside read, or a write that does not follow a miss.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Request {
     pub(crate) key: u64,
-    /// Bytes of the value to be stored, on a miss or by a write.
+    /// The length in bytes of the value that is stored after a miss or by a write.
     pub(crate) value_len: u32,
     pub(crate) write: bool,
-    /// Seconds to live, in thousands of requests; zero: no end.
+    /// TTL in simulated seconds (1000 requests each). Zero means no expiry.
     pub(crate) ttl: u32,
 }
 
 const REQUESTS: u64 = 3_000_000;
 const KEYS: u64 = 1_000_000;
 
-/// All requests of a workload, in order. `NAMExN`: with N times the keys and the requests.
+/// Generates all requests of a workload, in order. The name `NAMExN` multiplies the number of keys and
+/// requests by N.
 pub(crate) fn requests(name: &str) -> Vec<Request> {
     if let Some(file) = name.strip_prefix("trace:") {
         return trace(file);
@@ -42,7 +43,7 @@ pub(crate) fn requests(name: &str) -> Vec<Request> {
             let rank = zipf.sample(&mut rng) as u64;
             let key = match name {
                 "wonders" if rng.random_ratio(3, 10) => keys + at,
-                // The popular keys change: one in a hundred thousand with each request.
+                // The set of popular keys drifts: it shifts by one key every ten requests.
                 "drift" => rank + at / 10,
                 _ => rank,
             };
@@ -67,15 +68,15 @@ pub(crate) fn requests(name: &str) -> Vec<Request> {
         .collect()
 }
 
-/// Spreads ranks over the key space, so that hot keys are not neighbours.
+/// Hashes a popularity rank to a key number, so that hot keys are not adjacent.
 fn mix(n: u64) -> u64 {
     let n = (n ^ n >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let n = (n ^ n >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     n ^ n >> 31
 }
 
-/// A trace of lines `time_s,key,size` (gzip), where size is that of key and value together; keys become 16 bytes, or
-/// as many as the size leaves room for with one byte of value.
+/// Reads a gzipped trace with lines `time_s,key,size`, where `size` covers key and value. Each key is given
+/// 16 bytes, and the value gets the rest of the size.
 fn trace(file: &str) -> Vec<Request> {
     let file = std::fs::File::open(file).expect("the trace can be read");
     let lines = BufReader::new(flate2::read::GzDecoder::new(file)).lines();
@@ -99,10 +100,10 @@ fn trace(file: &str) -> Vec<Request> {
         .collect()
 }
 
-/// Bytes of the keys of a replayed trace.
+/// The key length in bytes when a trace is replayed.
 pub(crate) const TRACE_KEY_LEN: usize = 16;
 
-/// Writes the key of a request.
+/// Writes the request's key into the buffer `key`, replacing its contents.
 pub(crate) fn write_key(workload: &str, request: &Request, key: &mut Vec<u8>) {
     key.clear();
     if workload.starts_with("trace:") {

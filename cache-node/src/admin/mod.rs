@@ -1,4 +1,4 @@
-//! The HTTP port for operators: a page with charts, metrics and health. Nothing here changes anything.
+//! The read-only admin HTTP server: dashboard, metrics and health checks.
 
 mod page;
 
@@ -18,19 +18,19 @@ use crate::metrics;
 use crate::node::Node;
 use crate::recorder::Recorder;
 
-/// A report, and when it was made.
+/// A cached memory report with the Unix time at which it was built.
 type Dated = (u64, Arc<MemoryReport>);
 
-/// What the answers are made from.
+/// State shared by the HTTP handlers.
 #[derive(Clone)]
 struct Admin {
     node: Arc<Node>,
     recorder: Arc<Recorder>,
-    /// The last answer about the contents of the memory: several viewers cost no more than one.
+    /// The cached memory report, so that several viewers cost no more than one.
     contents: Arc<Mutex<Option<Dated>>>,
 }
 
-/// Serves until dropped.
+/// Serves the admin HTTP routes until the future is dropped.
 pub(crate) async fn serve(
     listener: TcpListener,
     node: Arc<Node>,
@@ -69,7 +69,7 @@ pub(crate) async fn serve(
             recorder,
             contents: Arc::default(),
         });
-    // Nothing here changes anything, so there is no token.
+    // All routes are read-only, so no token is needed.
     admin::serve(listener, routes, Access::default()).await
 }
 
@@ -80,7 +80,7 @@ async fn readiness(State(admin): State<Admin>) -> impl IntoResponse {
     (StatusCode::OK, "ready\n")
 }
 
-/// How old an answer about the contents may be.
+/// How long the memory report is cached.
 const CONTENTS_SECONDS: u64 = 5;
 
 impl Admin {

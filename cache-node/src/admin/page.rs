@@ -1,4 +1,4 @@
-//! The page, and the figures beside its charts.
+//! The dashboard page and its JSON data.
 
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use service::charts::{Page, dashboard};
 use crate::contents::MemoryReport;
 use crate::node::Node;
 
-/// The whole page.
+/// Returns the complete HTML of the dashboard page.
 pub(super) fn html() -> &'static str {
     static HTML: LazyLock<String> = LazyLock::new(|| {
         let body = include_str!("page.html").replace("{{dashboard}}", dashboard::BODY);
@@ -25,7 +25,7 @@ pub(super) fn html() -> &'static str {
     &HTML
 }
 
-/// Who this is, and how it is.
+/// The node's identity and current status.
 pub(super) fn status(node: &Node) -> Value {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let port = node.config.listen.first().map(|listen| listen.address.port());
@@ -47,7 +47,7 @@ pub(super) fn status(node: &Node) -> Value {
     })
 }
 
-/// What the memory holds, and what another amount of it would change.
+/// The memory report and the hit rate forecast, as JSON.
 pub(super) fn contents(report: &MemoryReport) -> Value {
     let forecast = report.forecast.as_ref().map(|forecast| {
         let prefixes = forecast.prefixes.iter().map(|(prefix, misses)| {

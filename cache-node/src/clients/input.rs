@@ -1,7 +1,6 @@
-//! Bytes that came and are not served yet, with room behind them. Initialised once, so that reading into it costs
-//! nothing but the read.
+//! The input buffer of a connection. It is initialised once, so a socket read needs no zeroing.
 
-/// A window over a buffer: what is pending lies at its start once something was read, room follows.
+/// A buffer of unprocessed input, followed by free space.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
     bytes: Vec<u8>,
@@ -18,7 +17,7 @@ impl Input {
         }
     }
 
-    /// These bytes and no room: half a request put aside.
+    /// An exact-size copy of `bytes`, used to park a partial request.
     pub(crate) fn copy_of(bytes: &[u8]) -> Self {
         Self {
             bytes: bytes.to_vec(),
@@ -42,13 +41,13 @@ impl Input {
         self.end - self.start
     }
 
-    /// Bytes of memory it takes, pending or not.
+    /// The allocated size of the buffer, including free space.
     #[inline]
     pub(crate) fn allocated_bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Drops served bytes from the front.
+    /// Removes the first `served` bytes of input, which have been processed.
     #[inline]
     pub(crate) fn consume(&mut self, served: usize) {
         self.start += served;
@@ -62,26 +61,26 @@ impl Input {
         (self.start, self.end) = (0, 0);
     }
 
-    /// Appends bytes from elsewhere.
+    /// Copies `bytes` to the end of the pending input, growing the buffer if needed.
     pub(crate) fn append(&mut self, bytes: &[u8]) {
         self.make_room(bytes.len());
         self.room()[..bytes.len()].copy_from_slice(bytes);
         self.filled(bytes.len());
     }
 
-    /// Where the next bytes go.
+    /// The free space for the next read.
     #[inline]
     pub(crate) fn room(&mut self) -> &mut [u8] {
         &mut self.bytes[self.end..]
     }
 
-    /// So many bytes were put into [`room`](Self::room).
+    /// Records that `read` bytes were written into [`room`](Self::room).
     #[inline]
     pub(crate) fn filled(&mut self, read: usize) {
         self.end += read;
     }
 
-    /// Makes room for so many bytes, moving what is pending to the front first.
+    /// Ensures `room` bytes of free space. Moves pending input to the front before it grows the buffer.
     pub(crate) fn make_room(&mut self, room: usize) {
         if self.bytes.len() - self.end >= room {
             return;
@@ -101,7 +100,7 @@ mod tests {
     use super::Input;
 
     #[test]
-    fn what_was_read_is_pending_until_consumed_and_room_is_made_from_the_front() {
+    fn input_is_pending_until_consumed_and_consumed_space_is_reused() {
         let mut input = Input::with_room(8);
         input.append(b"abcdef");
         input.consume(4);

@@ -1,6 +1,6 @@
-//! What clients make a node hold beside its store: requests that came in part, and replies not taken yet. One budget for
-//! all connections. A connection leaves both here while it waits, so that room is made the moment it is needed: whoever
-//! holds most loses it and is closed. Nobody else ever waits for memory.
+//! One memory budget for the partial requests and unsent replies of all connections. A waiting connection
+//! parks its buffers here, so they can be freed immediately when the budget is exceeded. The largest users
+//! are closed, and no other connection ever waits for memory.
 
 use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
 
@@ -9,25 +9,25 @@ use parking_lot::Mutex;
 
 use super::{Client, Clients, CloseReason, Input};
 
-/// What a connection keeps from one wait to the next.
+/// The buffers that a connection keeps while it waits.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
-    /// Input not served yet.
+    /// Received input that has not been processed yet.
     pub(crate) rest: Input,
-    /// Replies that the client has not taken.
+    /// Replies not yet sent.
     pub(crate) unsent: BytesMut,
-    /// Bytes of memory that they take: a buffer that was sent in part is still there whole.
+    /// The allocated size of the reply buffer, including any part that was already sent.
     pub(crate) unsent_allocated: usize,
 }
 
 impl Kept {
-    /// Bytes of memory it takes.
+    /// The allocated size of both buffers.
     #[inline]
     pub(crate) fn allocated_bytes(&self) -> usize {
         self.rest.allocated_bytes() + self.unsent_allocated
     }
 
-    /// Keeps the replies behind the first `written` bytes, which are sent. `output` is empty then.
+    /// Moves the replies after the first `written` bytes out of `output`, leaving it empty.
     pub(crate) fn keep_unsent(&mut self, output: &mut BytesMut, written: usize) {
         let left = output.len() - written;
         if left < output.capacity() / 2 {
@@ -42,30 +42,31 @@ impl Kept {
     }
 }
 
-/// What a client left here, as long as it waits.
+/// A client's parked buffers and their accounting.
 #[derive(Debug, Default)]
 pub(super) struct Holding {
     kept: Option<Kept>,
-    /// Bytes of it, also while the connection has it in hand.
+    /// Bytes charged to the client, also while the connection is using the buffers.
     bytes: usize,
-    /// The change after which it only became more.
+    /// The value of the change counter since which this client's usage has not shrunk.
     since: u64,
 }
 
-/// The budget of a node.
+/// The node-wide memory budget for the buffers of client connections.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
     limit_bytes: usize,
-    /// What is left; below zero until room is made.
+    /// The remaining budget. Negative until clients are closed to free memory.
     left_bytes: AtomicIsize,
-    /// How often any client came to hold more or less: the clock by which it shows who holds on to it. Real time would
-    /// blame those that a busy machine makes wait.
+    /// Counts usage changes of all clients. This logical clock measures how long a client holds memory. Wall
+    /// time would penalise clients that are only delayed by a busy machine.
     changes: AtomicU64,
-    /// Taken by whoever makes room, so that no two do for the same need.
+    /// Held while closing clients, so that two threads do not free memory for the same shortage.
     making_room: Mutex<()>,
 }
 
-/// Closing clients goes on until this part of the budget is free: it should not be needed again at once.
+/// Clients are closed until one part in this many of the budget is free, so that the limit is not hit again
+/// at once.
 const FREED_SHARE: usize = 8;
 
 impl ConnectionMemory {
@@ -88,7 +89,8 @@ impl ConnectionMemory {
         self.limit_bytes.saturating_add_signed(left.saturating_neg())
     }
 
-    /// Takes what a connection keeps while it waits; nothing, where it ends. `true`: room has to be made.
+    /// Parks the buffers of a waiting connection. A closing connection passes `None`. Returns `true` if the
+    /// budget is exceeded.
     pub(crate) fn hold(&self, client: &Client, kept: Option<Kept>) -> bool {
         let bytes = kept.as_ref().map_or(0, Kept::allocated_bytes);
         let mut holding = client.holding.lock();
@@ -102,13 +104,13 @@ impl ConnectionMemory {
         self.left_bytes.fetch_sub(more, Ordering::Relaxed) < more
     }
 
-    /// Gives a connection back what it left. `None`: it was in the way of others.
+    /// Returns a connection's parked buffers, or `None` if they were dropped to free memory.
     pub(crate) fn take_back(client: &Client) -> Option<Kept> {
         client.holding.lock().kept.take()
     }
 
-    /// Frees what those have left that hold most for longest, if too much is held, and closes them; answers how many.
-    /// `clients` are those of all workers.
+    /// If the budget is exceeded, closes the clients that have held the most memory for the longest and frees
+    /// their buffers. Returns how many were closed. `clients` covers all workers.
     #[cold]
     pub(crate) fn make_room<'c>(&self, clients: impl Iterator<Item = &'c Clients> + Clone) -> usize {
         let _others_wait = self.making_room.lock();
@@ -127,7 +129,7 @@ impl ConnectionMemory {
                     let greed = (held as u64).saturating_mul(changes.saturating_sub(since));
                     holders.push((greed, held, client.number()));
                 } else {
-                    // On its way out already.
+                    // This client is already closing.
                     excess = excess.saturating_sub(held);
                 }
             });
@@ -151,7 +153,7 @@ impl ConnectionMemory {
             .sum()
     }
 
-    /// Drops what a client left. What its connection has in hand just now ends with it.
+    /// Drops a client's parked buffers. Buffers in use are freed when the connection closes.
     fn free(&self, client: &Client) {
         let mut holding = client.holding.lock();
         if holding.kept.take().is_some() {
@@ -180,7 +182,7 @@ mod tests {
         })
     }
 
-    /// Clients come to hold so many bytes, one after the other: which are closed.
+    /// Applies each (client, bytes held) step in order and returns the clients that were closed.
     fn closed(limit: u64, held: &[(i32, usize)]) -> Vec<i32> {
         let memory = ConnectionMemory::new(limit);
         let clients = Clients::default();
@@ -210,13 +212,13 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_most_for_longest_is_closed_until_an_eighth_is_free() {
+    fn the_clients_that_hold_most_for_longest_are_closed_until_an_eighth_is_free() {
         for (held, expected) in [
             (&[(0, 300), (1, 500)][..], &[][..]),
             (&[(0, 201), (1, 600)], &[1]),
-            // The same amount, but earlier.
+            // All clients hold the same amount, so the one that has held it longest is closed.
             (&[(0, 300), (1, 300), (2, 300)], &[0]),
-            // It gave something back since.
+            // Client 0 released its memory in between.
             (&[(0, 300), (1, 300), (0, 0), (0, 300), (2, 300)], &[1]),
             (&[(0, 400), (1, 400), (2, 400), (3, 1)], &[0, 1]),
         ] {
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_connection_has_in_hand_counts_until_it_says_otherwise() {
+    fn buffers_taken_back_stay_charged_until_the_connection_releases_them() {
         let memory = ConnectionMemory::new(100);
         let client = client(7);
         assert!(!memory.hold(&client, kept(60)));

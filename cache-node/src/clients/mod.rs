@@ -1,5 +1,5 @@
-//! Who is connected to one worker: told by `stats conns`, closed when silent, and let go when the node stops.
-//! Must not know tasks: a client carries a plain function that ends it.
+//! The registry of one worker's clients, used by `stats conns`, the idle timeout and shutdown. This module
+//! must not depend on tasks: each client has a plain callback that closes it.
 
 mod input;
 mod memory;
@@ -17,7 +17,7 @@ use self::memory::Holding;
 pub(crate) use self::memory::{ConnectionMemory, Kept};
 use crate::store::Seconds;
 
-/// The clients of one worker.
+/// The registry of the client connections that one worker thread serves.
 #[derive(Default)]
 pub(crate) struct Clients(Mutex<Slots>);
 
@@ -32,28 +32,28 @@ struct Entry {
     end: Box<dyn Fn() + Send>,
 }
 
-/// One client, as the rest of the node sees it.
+/// The state of one client connection that other threads can read.
 #[derive(Debug)]
 pub(crate) struct Client {
     peer: Peer,
     state: AtomicU8,
     last_request_at: AtomicU32,
-    /// What it holds of the [`ConnectionMemory`].
+    /// This client's part of the [`ConnectionMemory`].
     holding: Mutex<Holding>,
-    /// The number people know it by: its file descriptor.
+    /// The client id shown to operators: its file descriptor.
     number: i32,
-    /// A [`CloseReason`], should it end now.
+    /// The [`CloseReason`] to report when the connection closes.
     close_reason: AtomicU8,
-    /// Its place among the clients of its worker.
+    /// The client's index in its worker's registry.
     slot: AtomicUsize,
 }
 
-/// Where a client comes from.
+/// The address that a client connected from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Peer {
-    /// A TCP client and the address of ours it reached.
+    /// A TCP client and the local address that it connected to.
     Tcp { remote: SocketAddr, local: SocketAddr },
-    /// Somebody on this machine, through our unix socket.
+    /// A client on the Unix socket.
     Unix { path: Arc<PathBuf> },
 }
 
@@ -66,35 +66,35 @@ impl fmt::Display for Peer {
     }
 }
 
-/// What a connection is doing.
+/// The current activity of a client connection, as shown by `stats conns`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum State {
-    /// Waiting for a request; nothing is owed in either direction.
+    /// Waiting for a request, with no buffered input or output.
     Idle = 0,
-    /// In the middle of a request, or being answered.
+    /// The connection is receiving or executing a request.
     Reading = 1,
-    /// Waiting for the client to take its replies.
+    /// Waiting for the client to read its replies.
     Writing = 2,
-    /// In the middle of a TLS handshake.
+    /// The connection is in its TLS handshake.
     Greeting = 3,
-    /// Told of events as they happen; nothing is asked of it.
+    /// Streaming `watch` events. The client is not expected to send requests.
     Watching = 4,
 }
 
-/// Why a connection ended, in memcached's words.
+/// Why a client connection was closed. The names follow memcached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum CloseReason {
-    /// The client left or asked us to close.
+    /// The client disconnected or sent `quit`.
     Normal = 0,
-    /// The socket failed, or the bytes could not be followed.
+    /// A socket error, or input that could not be parsed.
     Error = 1,
-    /// It was silent for too long.
+    /// The idle timeout expired.
     Idle = 2,
-    /// The node stops.
+    /// The node is shutting down.
     Shutdown = 3,
-    /// All connections together held too much memory, and it more than most.
+    /// The connection memory limit was exceeded, and this connection was among the largest users.
     Memory = 4,
 }
 
@@ -133,7 +133,7 @@ impl Client {
         self.last_request_at.store(now.0, Ordering::Relaxed);
     }
 
-    /// Notes the place [`Clients::insert`] gave it.
+    /// Records the slot that [`Clients::insert`] returned.
     pub(crate) fn sits_in(&self, slot: usize) {
         self.slot.store(slot, Ordering::Relaxed);
     }
@@ -152,7 +152,7 @@ impl Client {
         }
     }
 
-    /// Seconds since it last sent anything whole.
+    /// Seconds since the client's last complete request.
     pub(crate) fn silence(&self, now: Seconds) -> u32 {
         now.0.saturating_sub(self.last_request_at.load(Ordering::Relaxed))
     }
@@ -165,7 +165,7 @@ impl Client {
         self.number
     }
 
-    /// Notes why it is about to end, unless that is noted already.
+    /// Records the close reason, unless one is already set.
     pub(crate) fn ends_for(&self, reason: CloseReason) {
         if self.close_reason() == CloseReason::Normal {
             self.close_reason.store(reason as u8, Ordering::Relaxed);
@@ -184,7 +184,8 @@ impl Client {
 }
 
 impl Clients {
-    /// Takes a client in; `end` closes its connection at its next wait. The answer is for [`remove`](Self::remove).
+    /// Registers a client. `end` closes its connection at its next wait. Returns the slot to pass to
+    /// [`remove`](Self::remove).
     pub(crate) fn insert(&self, client: Arc<Client>, end: Box<dyn Fn() + Send>) -> usize {
         let mut slots = self.0.lock();
         let entry = Some(Entry { client, end });
@@ -207,7 +208,7 @@ impl Clients {
         }
     }
 
-    /// Ends every client that `wanted` picks; answers how many.
+    /// Closes every client that `wanted` selects and returns their number.
     pub(crate) fn end(&self, reason: CloseReason, mut wanted: impl FnMut(&Client) -> bool) -> usize {
         let slots = self.0.lock();
         let picked = slots
@@ -223,7 +224,7 @@ impl Clients {
             .count()
     }
 
-    /// Shows every client with its slot.
+    /// Calls `visit` with every client and its slot.
     pub(crate) fn for_each(&self, mut visit: impl FnMut(usize, &Client)) {
         let slots = self.0.lock();
         let taken = slots.entries.iter().enumerate();
@@ -239,7 +240,7 @@ impl Clients {
 }
 
 impl fmt::Display for State {
-    /// memcached's names (`state_text`).
+    /// Writes memcached's name for the connection state (its `state_text`).
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Idle => "conn_read",

@@ -1,4 +1,4 @@
-//! `--flash FOLDER:SIZE` and memcached's `-o ext_path=FILE:SIZE`.
+//! Parses the flash tier's options: `--flash FOLDER:SIZE` and memcached's `-o ext_path=FILE:SIZE`.
 
 use std::path::PathBuf;
 
@@ -6,20 +6,20 @@ use service::amount;
 
 use super::{ConfigError, bad};
 
-/// The name of the file in the folder of `--flash`.
+/// The name of the flash file inside the `--flash` folder.
 const FILE: &str = "items.flash";
 
-/// The file of the flash tier.
+/// The location and size of the file in which the flash tier stores items.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FlashFile {
-    /// Its path. The index is saved beside it.
+    /// The path of the flash file. The flash index is saved next to it.
     pub path: PathBuf,
-    /// Its size, bytes.
+    /// The size of the flash file in bytes.
     pub size_bytes: u64,
 }
 
 impl FlashFile {
-    /// Reads `FOLDER:SIZE`.
+    /// Parses the `FOLDER:SIZE` value of `--flash`.
     pub(super) fn in_folder(text: &str) -> Result<Self, ConfigError> {
         let (folder, size) = text.rsplit_once(':').ok_or_else(|| {
             let why = format!("expected FOLDER:SIZE, such as /var/cache/hearth:100g, not `{text}`");
@@ -28,7 +28,7 @@ impl FlashFile {
         Self::new("flash", PathBuf::from(folder.trim()).join(FILE), size)
     }
 
-    /// Reads memcached's `FILE:SIZE`, which may end with `:` and the name of a class of drives.
+    /// Parses the `FILE:SIZE` value of memcached's `-o ext_path`. A trailing `:` and drive class is ignored.
     pub(super) fn of_memcached(text: &str) -> Result<Self, ConfigError> {
         let mut parts = text.split(':');
         match (parts.next(), parts.next()) {

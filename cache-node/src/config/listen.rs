@@ -1,24 +1,25 @@
-//! Where to listen: `-l`, `-p` and what a unix socket makes of them.
+//! Derives the TCP listen addresses from `-l`, `-p` and `-s`.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use super::{ConfigError, DEFAULT_PORT, Listen, TlsConfig, bad, tls};
 
-/// The TCP addresses of a node. Ports are taken as memcached takes them, but for 0, which without a unix socket takes
-/// any free port.
+/// The TCP addresses of a node. Ports work as in memcached, except that 0 picks a free port if there is no
+/// Unix socket.
 pub(super) fn listen_addresses(
     listen: Option<&[String]>,
     port: Option<i64>,
     has_unix: bool,
     tls: Option<&TlsConfig>,
 ) -> Result<Vec<Listen>, ConfigError> {
-    // A unix socket turns TCP off, as in memcached, even where a port is named; naming an address brings it back.
+    // As in memcached, a Unix socket turns TCP off even if a port is given. An explicit address turns it back
+    // on.
     if has_unix && (listen.is_none() || port == Some(0)) {
         return Ok(Vec::new());
     }
     let port = match port {
         None => DEFAULT_PORT,
-        // memcached's "any free port" is -1; ours is also 0.
+        // memcached uses port -1 for "any free port". Hearth accepts both -1 and 0.
         Some(-1) => 0,
         Some(port) => u16::try_from(port)
             .map_err(|_out_of_range| bad("port (-p)", format!("expected 0 to 65535, not {port}")))?,
@@ -30,7 +31,7 @@ pub(super) fn listen_addresses(
         let (entry, transport) = tls::transport(entry.trim(), tls)?;
         let entry = without_tag(without_protocol(entry)?);
         for address in addresses_of(entry, port)? {
-            // The same address twice would compete with itself; port 0 is a new one each time.
+            // Skip duplicate addresses, except with port 0, which picks a new port each time.
             if address.port() == 0 || addresses.iter().all(|listen| listen.address != address) {
                 addresses.push(Listen { address, transport });
             }
@@ -39,7 +40,8 @@ pub(super) fn listen_addresses(
     Ok(addresses)
 }
 
-/// Cuts `proto[NAME]:` off an address: it forces a protocol, and we speak both wherever we listen.
+/// Strips `proto[NAME]:` from an address. In memcached it forces a protocol, but here every listener serves
+/// both.
 fn without_protocol(entry: &str) -> Result<&str, ConfigError> {
     let Some((name, rest)) = entry
         .strip_prefix("proto[")
@@ -56,20 +58,21 @@ fn without_protocol(entry: &str) -> Result<&str, ConfigError> {
     }
 }
 
-/// Cuts `tag[NAME]:` or `tag_NAME_:` off an address: tags are for memcached's proxy.
+/// Strips `tag[NAME]:` or `tag_NAME_:` from a listen address. Only memcached's proxy uses these tags.
 fn without_tag(entry: &str) -> &str {
     let end = |open: &str, close: &str| Some(entry.strip_prefix(open)?.split_once(close)?.1);
     end("tag[", "]:").or_else(|| end("tag_", "_:")).unwrap_or(entry)
 }
 
-/// All addresses of this machine; with any free port, which would be another one for each, those of IPv4 alone.
+/// The IPv4 and IPv6 wildcard addresses. With port 0, only IPv4, because each would get a different port.
 fn everywhere(port: u16) -> Vec<SocketAddr> {
     let v4 = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
     let v6 = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port);
     if port == 0 { vec![v4] } else { vec![v4, v6] }
 }
 
-/// `HOST`, `HOST:PORT`, `IPV6`, `[IPV6]` or `[IPV6]:PORT`; a host is a name, an address or `*`.
+/// Resolves one listen entry: `HOST`, `HOST:PORT`, `IPV6`, `[IPV6]` or `[IPV6]:PORT`. A host is a name, an IP
+/// address or `*`.
 fn addresses_of(entry: &str, port: u16) -> Result<Vec<SocketAddr>, ConfigError> {
     if let Ok(ip) = entry.trim_matches(['[', ']']).parse() {
         return Ok(vec![SocketAddr::new(ip, port)]);
@@ -93,7 +96,7 @@ fn addresses_of(entry: &str, port: u16) -> Result<Vec<SocketAddr>, ConfigError> 
     resolve("listen (-l)", host, port)
 }
 
-/// The addresses of a host, at least one.
+/// Resolves a host name to its socket addresses. Fails if there are none.
 pub(super) fn resolve(what: &str, host: &str, port: u16) -> Result<Vec<SocketAddr>, ConfigError> {
     if host.is_empty() {
         return Err(bad(what, "the host is missing; expected HOST:PORT"));
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_written_as_memcacheds() {
+    fn listen_addresses_follow_memcacheds_syntax() {
         for (listen, port, expected) in [
             (&[][..], None, "0.0.0.0:11211 [::]:11211"),
             (&[], Some(11212), "0.0.0.0:11212 [::]:11212"),

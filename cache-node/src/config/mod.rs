@@ -24,24 +24,26 @@ pub use tls::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};
 /// The configuration of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
-    /// TCP addresses to listen on (`-l`, `-p`). Default: port 11211 on all addresses, without TLS, as in memcached.
+    /// TCP addresses to listen on (`-l`, `-p`). Default: port 11211 on all addresses, without TLS, as in
+    /// memcached.
     pub listen: Vec<Listen>,
-    /// TLS on TCP (`-Z`, `-o ssl_…`). Default none.
+    /// TLS settings for the TCP listeners (`-Z`, `-o ssl_…`). Default: no TLS.
     pub tls: Option<TlsConfig>,
     /// Protocols that clients may use (`-B`, `-S`). Default both: the first byte of a connection shows which one it uses.
     pub protocol: Protocol,
     /// File of `user:password` lines (`-Y`). With it, clients must log in. Default none.
     pub auth_file: Option<PathBuf>,
-    /// Whether every SASL login succeeds where none is required (`--accept-any-login`). Default false: memcached without
-    /// logins rejects the command.
+    /// Whether the node accepts any SASL login when it requires no authentication (`--accept-any-login`).
+    /// Default false, because memcached without authentication rejects the command.
     pub accept_any_login: bool,
-    /// Unix socket (`-s`, `-a`). Default none.
+    /// The Unix socket to listen on (`-s`, `-a`). Default none.
     pub unix: Option<UnixSocket>,
     /// HTTP address of `/metrics`, `/healthz` and `/readyz` (`--admin`). Default none.
     pub admin: Option<SocketAddr>,
-    /// Memory for items, index and history together, bytes (`-m`, given in MiB). Default 64 MiB, as memcached.
+    /// Memory limit in bytes for the items, their index and the eviction history (`-m`, given in MiB).
+    /// Default 64 MiB, as in memcached.
     pub memory_limit_bytes: u64,
-    /// Largest item, key included, bytes (`-I`). Default 1 MiB, as memcached.
+    /// Maximum item size in bytes, including the key (`-I`). Default 1 MiB, as in memcached.
     pub item_size_max_bytes: u64,
     /// Memory for partly received requests and unread replies of all connections, bytes (`--connection-memory`). Default a
     /// quarter of `-m`, between 64 and 512 MiB; from 8 GiB on a sixteenth. So 250 clients of a node of 1 GiB can get an
@@ -49,23 +51,25 @@ pub struct Config {
     pub connection_memory_bytes: u64,
     /// How the node announces itself to a cluster (`--gossip-seed`). Default none.
     pub gossip: Option<Gossip>,
-    /// Folder that keeps the items from a clean stop to the next start (`--persist`, `-e`). Default none: every start is
-    /// cold.
+    /// Folder where the items are saved at a clean shutdown and loaded at the next start (`--persist`, `-e`).
+    /// Default none: the cache starts empty.
     pub persist: Option<PathBuf>,
-    /// File for items that memory has no room for (`--flash`, `-o ext_path`). Default none.
+    /// The flash file for items that do not fit in memory (`--flash`, `-o ext_path`). Default none.
     pub flash: Option<FlashFile>,
     /// Whether a full store evicts items. `-M` makes it refuse new items instead. Default true.
     pub evict: bool,
     /// Limit of open client connections (`-c`). Default 1024, as in memcached.
     pub connections_max: usize,
-    /// What happens to clients over that limit (`-o maxconns_fast`). Default: an error and a close, as in memcached.
+    /// What happens to clients over the connection limit (`-o maxconns_fast`). Default: they get an error and
+    /// are disconnected, as in memcached.
     pub over_limit: OverLimit,
-    /// Worker threads (`-t`). Default: one per core.
+    /// Number of worker threads (`-t`). Default: one per core.
     pub threads: usize,
     /// Requests of one connection that are served before the next connection has its turn (`-R`). Default 500: enough for
     /// a deep pipeline, and less than a millisecond of work.
     pub requests_per_turn: usize,
-    /// Connections that may wait to be accepted (`-b`). Default 1024, as in memcached.
+    /// Length of the listen queue of connections that wait to be accepted (`-b`). Default 1024, as in
+    /// memcached.
     pub backlog: u32,
     /// The node closes clients that send nothing for this long (`--idle-timeout`). Default none, as in memcached.
     pub idle_timeout: Option<Duration>,
@@ -73,7 +77,8 @@ pub struct Config {
     pub drain_timeout: Duration,
     /// Random change of every positive relative TTL (`--ttl-jitter`, `--ttl-jitter-mode`). Default: up to 10 % shorter.
     pub ttl_jitter: Jitter,
-    /// What `version` answers after `VERSION ` (`--version-string`). Default `1.6.40`: clients parse three numbers.
+    /// The version that the `version` command returns (`--version-string`). Default `1.6.40`, because clients
+    /// expect three numbers.
     pub version: String,
     /// Whether clients may send `shutdown` (`-A`). Default false.
     pub shutdown_enabled: bool,
@@ -90,7 +95,8 @@ pub struct Config {
     pub prefix_delimiter: u8,
     /// Whether `stats detail` counts from the start (`-D`). Default false.
     pub detail_enabled: bool,
-    /// Number of `-v` flags. 0 logs warnings, 1 starts and stops, 2 connections, 3 requests.
+    /// The log level, as the number of `-v` flags. 0 logs warnings, 1 adds startup and shutdown, 2 adds
+    /// connections, 3 adds requests.
     pub verbosity: u8,
     /// How log lines are written (`--log-format`). Default text.
     pub log_format: LogFormat,
@@ -109,48 +115,51 @@ pub struct Config {
 /// How a node joins a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossip {
-    /// Members to ask first, `HOST[:PORT]` (`--gossip-seed`).
+    /// Cluster members that the node contacts first in order to join, as `HOST[:PORT]` (`--gossip-seed`).
     pub seeds: Vec<String>,
     /// Name of the cluster (`--cluster`). Default `default`.
     pub cluster: String,
     /// File with the secret that members share (`--cluster-key`). Default none: every machine that reaches the nodes can
     /// join.
     pub key_file: Option<PathBuf>,
-    /// Another server that this process announces instead of serving (`--announce`). Default none.
+    /// The address of another server that this process announces to the cluster instead of serving clients
+    /// itself (`--announce`). Default none.
     pub announce: Option<SocketAddr>,
-    /// How long the node keeps serving after it was told to stop (`--leave-timeout`).
+    /// How long a cluster member keeps serving after a stop signal, so that routers can copy its items
+    /// (`--leave-timeout`).
     pub leave_timeout: Duration,
 }
 
 /// Protocols that clients may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
-    /// Text and binary.
+    /// Clients may use the text or the binary protocol.
     #[default]
     Auto,
-    /// Text only.
+    /// Clients may use only the text protocol.
     Ascii,
-    /// Binary only.
+    /// Clients may use only the binary protocol.
     Binary,
 }
 
 /// What happens to a client over the connection limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OverLimit {
-    /// It gets an error, and the node closes its connection.
+    /// A client over the connection limit gets an error and is disconnected.
     #[default]
     Refuse,
-    /// It waits in the listen queue until another client disconnects (`-o no_maxconns_fast`).
+    /// A client over the connection limit waits in the listen queue until another client disconnects
+    /// (`-o no_maxconns_fast`).
     Wait,
 }
 
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// Plain text.
+    /// Log lines are plain text.
     #[default]
     Text,
-    /// One JSON object per line.
+    /// Each log line is one JSON object.
     Json,
 }
 
@@ -159,17 +168,18 @@ pub enum LogFormat {
 pub struct UnixSocket {
     /// Path of the socket. The node replaces an unused socket file, and refuses to replace any other file.
     pub path: PathBuf,
-    /// Permission bits (`-a`, octal). Default 0700, as memcached.
+    /// Permission bits of the Unix socket (`-a`, octal). Default 0700, as in memcached.
     pub mode: u32,
 }
 
-/// memcached's port.
+/// The default TCP port, the same as memcached's.
 pub const DEFAULT_PORT: u16 = 11211;
 
-/// Files open beside the clients: listeners, epoll and wake-up descriptors per thread, logs, admin requests.
+/// File descriptors reserved for uses other than client connections: listeners, each thread's epoll and
+/// wake-up descriptors, logs and admin requests.
 pub(crate) const OTHER_FILES: u64 = 64;
 
-/// One tebibyte: what the store's arithmetic is made for.
+/// The largest memory limit that the store's arithmetic supports: 1 TiB.
 pub(crate) const MEMORY_MAX: u64 = 1 << 40;
 
 impl Default for Config {
@@ -239,25 +249,25 @@ pub enum ConfigError {
     /// A memcached flag that this server does not support.
     #[error("{flag} is a memcached option that cache-node does not support: {instead}")]
     Unsupported {
-        /// The flag as memcached names it.
+        /// The unsupported flag, as memcached names it.
         flag: String,
-        /// What to do instead.
+        /// Advice on what to use instead of the unsupported flag.
         instead: &'static str,
     },
     /// A value has the wrong format or is out of range.
     #[error("{what}: {why}")]
     Value {
-        /// Flag or field.
+        /// The flag or configuration field that has the invalid value.
         what: String,
-        /// What is wrong, and which values are allowed.
+        /// Why the value is invalid, and which values are allowed.
         why: String,
     },
-    /// The file cannot be read or parsed.
+    /// The configuration file cannot be read or parsed.
     #[error("{path}: {why}")]
     File {
-        /// The file, with line and column where known.
+        /// The path of the configuration file, with the position of the error if known.
         path: String,
-        /// What is wrong.
+        /// Why the configuration file was rejected.
         why: String,
     },
 }

@@ -284,7 +284,7 @@ pub(super) struct Settings {
     pub(super) tls: RawTls,
 }
 
-/// A number as people write it, for clap.
+/// Parses an integer for clap, allowing underscores.
 fn whole_number(text: &str) -> Result<i64, String> {
     let digits = text.trim().replace('_', "");
     digits
@@ -296,7 +296,7 @@ fn whole_number(text: &str) -> Result<i64, String> {
 }
 
 impl Settings {
-    /// Checks every setting, or returns an error that names the first invalid one.
+    /// Validates the settings and builds the node's configuration. An error names the first invalid setting.
     pub(super) fn check(mut self) -> Result<Config, ConfigError> {
         let tls = std::mem::take(&mut self.tls).check()?;
         let has_unix = self.unix_socket.is_some();
@@ -331,7 +331,7 @@ impl Settings {
         Ok(config)
     }
 
-    /// `-B` and `-S`. It needs the settings of logins in `config`.
+    /// Validates the protocol (`-B`) and SASL (`-S`) options. The login settings must already be in `config`.
     fn check_protocol(&self, config: &mut Config) -> Result<(), ConfigError> {
         config.protocol = match self.protocol.as_deref() {
             None | Some("auto") => Protocol::Auto,
@@ -357,7 +357,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The Unix socket and the admin port.
+    /// Validates the settings of the Unix socket and the admin address.
     fn check_sockets(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(path) = &self.unix_socket {
             let mode = self.unix_mode.as_deref().unwrap_or("0700");
@@ -384,7 +384,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The memory limit, and the two limits that depend on it.
+    /// Validates the memory limit and the two limits that depend on it: item size and connection memory.
     fn check_memory(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(text) = &self.memory_limit {
             // memcached's -m counts mebibytes when it has no unit.
@@ -412,7 +412,7 @@ impl Settings {
             }
             config.item_size_max_bytes = half;
         }
-        // Two of the largest items: one that comes and one that goes.
+        // Allow at least one request and one reply of the largest item size.
         let least = 2 * config.item_size_max_bytes;
         config.connection_memory_bytes = match &self.connection_memory {
             Some(text) => {
@@ -426,11 +426,12 @@ impl Settings {
         Ok(())
     }
 
-    /// Membership in a cluster. It needs the listen addresses in `config`.
+    /// Validates the settings for joining a cluster. The listen addresses must already be in `config`.
     fn check_gossip(&self, config: &Config) -> Result<Option<Gossip>, ConfigError> {
         let leave_timeout = match &self.leave_timeout {
             Some(text) => amount::time(text).map_err(|why| bad("leave-timeout", why))?,
-            // No items are lost: the node loads them at the next start, or the announced server keeps running.
+            // The node need not wait for routers to copy its items: it reloads them at the next start, or the
+            // announced server keeps running.
             None if self.persist.is_some() || self.announce.is_some() => Duration::ZERO,
             None => LEAVE_TIMEOUT,
         };
@@ -465,7 +466,7 @@ impl Settings {
         }))
     }
 
-    /// The limits and timeouts of connections, and the threads that serve them.
+    /// Validates the connection limits, the timeouts and the number of worker threads.
     fn check_connections(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(connections) = self.conn_limit {
             config.connections_max = count("conn-limit (-c)", connections, 1..=1_000_000)?;
@@ -493,7 +494,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The share and the direction of the TTL jitter.
+    /// Validates the size and direction of the TTL jitter.
     fn check_ttl_jitter(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(text) = &self.ttl_jitter {
             config.ttl_jitter.permille = jitter_share(text).map_err(|why| bad("ttl-jitter", why))?;
@@ -513,7 +514,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Which commands clients may use, and the settings of `version`, `watch` and `stats detail`.
+    /// Applies the switches that allow or forbid commands, and validates the settings of `version`, `watch`
+    /// and `stats detail`.
     fn check_commands(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(version) = &self.version_string {
             config.version = check_version(version.clone())?;
@@ -541,7 +543,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The level and the format of the log.
+    /// Applies the log level and validates the log format.
     fn check_log(&self, config: &mut Config) -> Result<(), ConfigError> {
         config.verbosity = self.verbosity.unwrap_or(0);
         config.log_format = match self.log_format.as_deref() {
@@ -553,10 +555,11 @@ impl Settings {
     }
 }
 
-/// Routers copy a few gigabytes in that time, and systemd waits for longer before it kills.
+/// The default of `--leave-timeout`. Routers can copy a few gigabytes in this time, and systemd waits longer
+/// before it kills a service.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The server to announce. What is at the loopback is announced by the address that others reach.
+/// Parses `--announce`. A loopback server is later announced under the address that other members can reach.
 fn announced(text: &str) -> Result<SocketAddr, ConfigError> {
     let expected = || bad("announce", "expected HOST:PORT, for example 127.0.0.1:11211");
     let (host, port) = text.rsplit_once(':').ok_or_else(expected)?;
@@ -567,24 +570,25 @@ fn announced(text: &str) -> Result<SocketAddr, ConfigError> {
         .ok_or_else(expected)
 }
 
-/// A watcher's buffer holds a few of the longest lines, and is no place to hide a cache.
+/// Bounds of a watcher's buffer. The minimum holds a few of the longest event lines.
 const WATCH_BUFFER_MIN: u64 = 4 << 10;
 const WATCH_BUFFER_MAX: u64 = 64 << 20;
-/// What connections may hold beside a store of `memory` bytes: a quarter of that up to 512 MiB, and a sixteenth from 8 GiB on. So 250
-/// clients of a node of 1 GiB may get a value of 1 MiB at once. Containers should have a quarter more memory than `-m`.
+/// The default connection memory limit for a store of `memory` bytes: a quarter, up to 512 MiB, and a
+/// sixteenth from 8 GiB on. This lets 250 clients of a 1 GiB node get a 1 MiB value at once. Containers
+/// should have 25 % more memory than `-m`.
 fn connection_memory(memory: u64) -> u64 {
     (memory / 4).min(512 << 20).max(memory / 16)
 }
 
-/// At most half, or a TTL could vanish.
+/// Jitter is limited to 50 %, so that a TTL cannot shrink to nothing.
 const JITTER_MAX_PERMILLE: u32 = 500;
-/// Below this the segments of a store have no room to rotate.
+/// The smallest memory limit at which the store has enough segments to rotate.
 const MEMORY_MIN: u64 = 1 << 20;
-/// memcached's bounds of `-I`.
+/// Bounds of the maximum item size (`-I`) in bytes, the same as in memcached.
 const ITEM_MIN: u64 = 1 << 10;
 const ITEM_MAX: u64 = 1 << 30;
 
-/// libmemcached and others read three numbers and give up on anything else (the words after them are free).
+/// libmemcached and other clients require a version of three numbers. Any text may follow after a space.
 fn check_version(version: String) -> Result<String, ConfigError> {
     let numbers = version.split(' ').next().unwrap_or_default();
     let mut parts = numbers.split('.').map(|part| part.parse::<u8>().ok());
@@ -624,7 +628,7 @@ fn within(what: &str, given: u64, allowed: std::ops::RangeInclusive<u64>) -> Res
     ))
 }
 
-/// A share by which TTLs may be moved, in thousandths: `10%`, or `0` for none.
+/// Parses a TTL jitter such as `10%`, or `0` for none, into thousandths.
 pub fn jitter_share(text: &str) -> Result<u32, String> {
     let permille = if text == "0" { 0 } else { amount::share(text)? };
     u32::try_from(permille)

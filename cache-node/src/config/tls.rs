@@ -10,14 +10,14 @@ use super::ConfigError;
 /// An address to listen on, with or without TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Listen {
-    /// Port 0 takes any free one.
+    /// The IP address and port to listen on. Port 0 selects any free port.
     pub address: SocketAddr,
-    /// Plain TCP or TLS.
+    /// Whether this listener uses plain TCP or TLS.
     pub transport: Transport,
 }
 
 impl From<SocketAddr> for Listen {
-    /// Plain TCP.
+    /// Creates a listener without TLS on this address.
     fn from(address: SocketAddr) -> Self {
         Self {
             address,
@@ -29,40 +29,42 @@ impl From<SocketAddr> for Listen {
 /// Whether a connection uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Transport {
-    /// Plain TCP.
+    /// The connection uses plain TCP.
     Plain,
-    /// TLS.
+    /// The connection uses TLS, with this policy for client certificates.
     Tls(ClientCerts),
 }
 
 /// Whether clients need a certificate (`ssl_verify_mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum ClientCerts {
-    /// Client certificates are ignored (0).
+    /// Client certificates are ignored (`ssl_verify_mode=0`).
     #[default]
     Ignore,
-    /// A client certificate is optional, and verified if sent (1).
+    /// A client certificate is optional, and verified if sent (`ssl_verify_mode=1`).
     Request,
-    /// A valid client certificate is required (2). 3 means the same, because the node never renegotiates.
+    /// A valid client certificate is required (`ssl_verify_mode=2`). Mode 3 means the same, because the node
+    /// never renegotiates.
     Require,
 }
 
 /// The lowest accepted version of TLS (`ssl_min_version`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TlsVersion {
-    /// 1.2, memcached's default.
+    /// TLS 1.2, which is also memcached's default minimum.
     #[default]
     V1_2,
-    /// 1.3.
+    /// TLS 1.3.
     V1_3,
 }
 
-/// Settings of TLS.
+/// The node's validated TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
     /// Certificate chain of the node, PEM (`ssl_chain_cert`).
     pub chain: PathBuf,
-    /// Private key (`ssl_key`). Default: in the file of the chain.
+    /// The file with the TLS private key (`ssl_key`). By default the key is read from the certificate chain's
+    /// file.
     pub key: Option<PathBuf>,
     /// Format of the private key (`ssl_keyformat`). Default PEM.
     pub key_format: KeyFormat,
@@ -72,7 +74,7 @@ pub struct TlsConfig {
     pub client_certs: ClientCerts,
     /// The number given as `ssl_verify_mode`.
     pub verify_mode: u8,
-    /// The lowest accepted version (`ssl_min_version`). Default 1.2.
+    /// The lowest accepted TLS version (`ssl_min_version`). Default 1.2.
     pub min_version: TlsVersion,
     /// Cipher suites of TLS 1.2 by their OpenSSL or IANA names, separated by colons (`ssl_ciphers`). Default all.
     pub ciphers: Option<String>,
@@ -82,7 +84,7 @@ pub struct TlsConfig {
     pub write_buffer_bytes: usize,
 }
 
-/// `ssl_*` options as given, in the file as on the command line.
+/// The `ssl_*` options from the configuration file or the command line, before validation.
 #[derive(Debug, Default, Clone)]
 pub(super) struct RawTls {
     pub(super) enable: Option<bool>,
@@ -97,11 +99,11 @@ pub(super) struct RawTls {
     pub(super) wbuf_size: Option<usize>,
 }
 
-/// The largest `ssl_wbuf_size`, KiB.
+/// The maximum of the option `ssl_wbuf_size`, in KiB.
 const WRITE_BUFFER_KIB_MAX: usize = 64 << 10;
 
 impl RawTls {
-    /// One of memcached's `-o ssl_…`, its prefix cut off; `None` for a name that is not one of them.
+    /// Sets one of memcached's `-o ssl_…` options. `name` has no prefix. Returns `None` for an unknown name.
     pub(super) fn set(&mut self, name: &str, value: Option<&str>) -> Option<Result<(), ConfigError>> {
         let text = || {
             let why = || bad(name, "a value is missing");
@@ -131,7 +133,7 @@ impl RawTls {
         Some(done)
     }
 
-    /// `None` when TLS is off.
+    /// Validates the TLS options. Returns `None` if TLS is off.
     pub(super) fn check(self) -> Result<Option<TlsConfig>, ConfigError> {
         if !self.enable.unwrap_or(false) {
             return Ok(None);
@@ -187,12 +189,13 @@ impl RawTls {
     }
 }
 
-/// How bytes travel where nothing else is said.
+/// The transport of a listen address that has no TLS prefix.
 pub(super) fn usual(tls: Option<&TlsConfig>) -> Transport {
     tls.map_or(Transport::Plain, |tls| Transport::Tls(tls.client_certs))
 }
 
-/// Cuts memcached's `notls:`, `btls:` or `mtls:` off an address of `-l`. Without one, `tls` decides.
+/// Strips memcached's `notls:`, `btls:` or `mtls:` prefix from a listen address and returns the transport
+/// that it selects. Without a prefix, the node's TLS settings apply.
 pub(super) fn transport<'e>(
     entry: &'e str,
     tls: Option<&TlsConfig>,

@@ -1,5 +1,5 @@
-//! `--announce`: a process that serves nothing and stands for a memcached of this machine in its cluster, as long as that one
-//! answers. It may end and start again: a server that answers keeps its place.
+//! `--announce`: serves no clients, but represents a local memcached in the cluster while that server
+//! responds. The announcer can restart without a healthy server losing its place.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use super::{StartError, stop_signal};
 use crate::config::Gossip;
 use crate::node::{NodeError, cluster_key};
 
-/// How often the server is asked whether it is there, and how long it may take to say so.
+/// Interval and timeout of the health probe.
 const LOOK: Duration = Duration::from_secs(1);
-/// How often in a row it may stay silent before it is called gone.
+/// Consecutive failed probes after which the server leaves the cluster.
 const SILENT_MAX: u32 = 3;
 
-/// Announces `server` until the process is told to stop; `ready` is called once signals are heard.
+/// Announces `server` until a stop signal arrives. `ready` is called once the signal handlers are installed.
 pub(super) fn run(gossip: &Gossip, server: SocketAddr, ready: impl FnOnce()) -> Result<(), StartError> {
-    // What others reach is not called by the loopback, unless the whole cluster is there.
+    // Other members cannot reach a loopback address, so announce only the port.
     let role = match server.ip().is_loopback() {
         true => Role::Server((Ipv4Addr::UNSPECIFIED, server.port()).into()),
         false => Role::Server(server),
@@ -56,7 +56,8 @@ pub(super) fn run(gossip: &Gossip, server: SocketAddr, ready: impl FnOnce()) -> 
     Ok(())
 }
 
-/// Joins when the server answers, and ends the membership when it no longer does.
+/// Probes the announced server in a loop. Joins the cluster for it while it replies, and leaves the cluster
+/// when it stops replying.
 async fn speak_for(server: SocketAddr, gossip_config: &GossipConfig, joined: &mut Option<Membership>) {
     let mut silent = 0;
     loop {
@@ -83,7 +84,7 @@ async fn speak_for(server: SocketAddr, gossip_config: &GossipConfig, joined: &mu
     }
 }
 
-/// Whether anybody says anything there; one that wants a login first is there, too.
+/// Whether the server replies to `version`. Any reply counts, including an authentication error.
 async fn answers(server: SocketAddr) -> bool {
     let ask = async {
         let mut stream = TcpStream::connect(server).await?;

@@ -1,4 +1,5 @@
-//! `--check-config`: opens what a start opens, in the same order, and leaves everything as it was.
+//! `--check-config`: opens the files and ports that startup would open, in the same order, without changing
+//! anything.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -13,8 +14,8 @@ use crate::net::{self, StartError};
 use crate::node::{NodeError, Secrets};
 use crate::persist;
 
-/// Whether a node could start with this configuration. A port that is in use is no mistake: the node that the new
-/// configuration is for may have it.
+/// Checks whether a node could start with this configuration. A port in use is not an error, because the
+/// running node may hold it.
 pub(super) fn check(config: &Config) -> Result<(), StartError> {
     net::probe(config)?;
     if let Some(unix) = &config.unix {
@@ -33,13 +34,13 @@ pub(super) fn check(config: &Config) -> Result<(), StartError> {
     if let Some(flash) = &config.flash
         && let Err(error) = may_write_in(&flash.path)
     {
-        // A start succeeds, too.
+        // Only logged: a real start also continues without flash.
         error!(%error, "no flash tier: the node would keep items in memory only");
     }
     Ok(())
 }
 
-/// Whether a file can be made at this path.
+/// Checks that this process has permission to create a file at `path`.
 fn may_write_in(path: &Path) -> Result<(), StartError> {
     let folder = match path.parent() {
         Some(folder) if folder.as_os_str().is_empty() => Path::new("."),

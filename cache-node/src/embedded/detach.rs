@@ -1,5 +1,5 @@
-//! `-d`: serving in the background. The process that was asked starts another, waits until that accepts clients, and
-//! goes; a failure to start is its own.
+//! `-d`: runs in the background. The parent starts a child process and exits once the child accepts clients.
+//! If the child fails to start, the parent exits with the child's code.
 
 use std::fs::OpenOptions;
 use std::io::{self, BufRead as _, BufReader};
@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use rustix::process::setsid;
 use rustix::stdio::{dup2_stderr, dup2_stdout};
 
-/// Starts this command line again, detached; what becomes of it until it is ready is what becomes of us.
+/// Starts a detached child with the same command line and waits until it is ready or exits.
 pub(super) fn start() -> ExitCode {
     match spawn().and_then(until_ready) {
         Ok(code) => code,
@@ -41,27 +41,27 @@ fn until_ready(mut child: Child) -> io::Result<ExitCode> {
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Leaves the terminal's session, so that its end is not ours.
+/// Leaves the terminal's session, so that closing the terminal does not stop the node.
 pub(super) fn leave_session() {
-    // It fails only for the leader of a session, who need not leave it.
+    // `setsid` fails only for a process that already leads its group or session.
     let _leads_already = setsid();
 }
 
-/// Which of the streams that the caller lent us goes on.
+/// Which inherited output streams stay open after detaching.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keep {
-    /// Standard error, for the log (`-v`), as memcached does.
+    /// Keep standard error open for the log (`-v`), as memcached does.
     Log,
-    /// None: who waits for their end may go.
+    /// None, so that a caller waiting for end of output can continue.
     Nothing,
 }
 
-/// Gives back the caller's streams, once it knows that we are ready.
+/// Redirects the inherited output streams to `/dev/null`, after the `ready` line.
 pub(super) fn let_go(keep: Keep) {
     let Ok(nothing) = OpenOptions::new().write(true).open("/dev/null") else {
         return;
     };
-    // Where that fails they stay open, and somebody may wait for longer.
+    // On failure the streams stay open, and the caller may wait longer.
     let _stays = dup2_stdout(&nothing);
     if keep == Keep::Nothing {
         let _stays = dup2_stderr(&nothing);

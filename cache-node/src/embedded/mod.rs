@@ -1,4 +1,4 @@
-//! The public interface of this crate: a node inside another program, or the whole program.
+//! The public interface of this crate: runs a node inside another program, or as the `cache-node` binary.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -20,7 +20,7 @@ use crate::net::{self, Bound};
 use crate::node::Node;
 pub use crate::node::NodeError;
 pub use crate::persist::PersistError;
-/// The store of a node without its server. Forecasts run simulations with it.
+/// The node's item store, usable without the server. Forecasts run their simulations on it.
 pub use crate::store::{Change, NewItem, Read, Store, StoreConfig};
 pub use crate::ttl::{Jitter, JitterMode};
 
@@ -66,7 +66,7 @@ impl Handle {
     }
 
     fn stop_and_join(&mut self) {
-        // Either side may already be gone: then there is nothing left to stop.
+        // The node's thread may have ended already. Then there is nothing to stop or wait for.
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
             let _panicked = thread.join();
@@ -103,13 +103,13 @@ pub fn start(config: Config) -> Result<Handle, StartError> {
     })
 }
 
-/// Exit code of a command line, file or environment that cannot be served.
+/// Exit code for an invalid command line, configuration file or environment.
 const BAD_CONFIG: u8 = 2;
 
-/// Exit code of a node that served and stopped in order, but could not save its store for the next start.
+/// Exit code of a node that shut down cleanly, but could not save its store for the next start.
 const NOT_SAVED: u8 = 1;
 
-/// The whole `cache-node` program; `args` begins with the program's name.
+/// Runs the `cache-node` program and returns its exit code. `args` starts with the program name.
 pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let (config, detach, ignored) = match parse_args(args) {
         Ok(Invocation::Run {
@@ -194,7 +194,7 @@ fn run(config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
         if lock_memory {
             resources::allow_locked_memory();
         }
-        // Before any thread starts: privileges belong to threads, and new ones inherit them.
+        // Change the user before any thread starts: privileges are per thread, and new threads inherit them.
         user.map_or(Ok(()), |user| privileges::become_user(&user))
     })?;
     if lock_memory {
@@ -214,7 +214,7 @@ fn run(config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
     net::serve(bound, announce, stop, stop)
 }
 
-/// A process in the background keeps its log if it has much to say.
+/// A background process keeps stderr only if `-v` is given.
 const fn keep(verbosity: u8) -> Keep {
     match verbosity {
         0 => Keep::Nothing,
@@ -222,7 +222,7 @@ const fn keep(verbosity: u8) -> Keep {
     }
 }
 
-/// `-P`: our process id, for as long as we serve.
+/// The pid file of `-P`, removed on drop.
 struct PidFile(PathBuf);
 
 impl PidFile {
@@ -241,7 +241,7 @@ impl Drop for PidFile {
     }
 }
 
-/// The line that says we are ready and where; scripts and tests wait for it.
+/// Prints the `ready` line with the listen addresses. Scripts and tests wait for it.
 fn announce(bound: &Bound) {
     let mut line = String::from("ready");
     let list = |addresses: &[SocketAddr]| {
@@ -262,12 +262,13 @@ fn announce(bound: &Bound) {
         let _infallible = write!(line, " admin={admin}");
     }
     info!(threads = bound.node.config.threads, "{line}");
-    // What cannot be told cannot be waited for either.
+    // If stdout is closed, no process is waiting for this line.
     let _nobody_reads = service::print(&(line + "\n"));
 }
 
-/// Done when the process is told to stop. On the way, `SIGHUP` has certificates and users read again. Signals are heard from
-/// this call on, not from the first wait: whoever reads that we are ready may send one at once.
+/// Completes on a stop signal. Until then, `SIGHUP` reloads certificates and users. The handlers are
+/// installed by this call and not at the first poll, because a signal may arrive right after the `ready`
+/// line.
 fn stop_signal(reload: impl Fn() -> Result<(), NodeError>) -> impl Future<Output = ()> {
     let on = |kind| signal(kind).ok();
     let [mut interrupt, mut terminate, mut user1, mut hangup] = [

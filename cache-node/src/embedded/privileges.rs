@@ -1,4 +1,4 @@
-//! `-u USER`: give up root once the sockets are bound, before anything of the user's is touched.
+//! `-u USER`: drops root privileges after binding the sockets and before opening the store's files.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use rustix::process::{Gid, Uid, geteuid};
 
 use crate::net::StartError;
 
-/// Becomes `user` if we are root; anybody else stays who they are, as memcached does.
+/// Switches to `user` if running as root. Otherwise does nothing, like memcached.
 pub(super) fn become_user(user: &str) -> Result<(), StartError> {
     if !geteuid().is_root() {
         return Ok(());
@@ -23,7 +23,7 @@ pub(super) fn become_user(user: &str) -> Result<(), StartError> {
         .map_err(|error| StartError::system(format!("run as user {user} (-u)"), error))
 }
 
-/// Before there are other threads.
+/// Must be called before other threads start.
 #[cfg(target_os = "linux")]
 fn become_ids(uid: Uid, gid: Gid) -> io::Result<()> {
     rustix::thread::set_thread_groups(&[])?;
@@ -38,13 +38,14 @@ fn become_ids(_uid: Uid, _gid: Gid) -> io::Result<()> {
     ))
 }
 
-/// `UID` or `UID:GID`, as containers name users that have no account.
+/// Parses `UID` or `UID:GID`. Containers use this form for users without an account.
 fn ids(user: &str) -> Option<(u32, u32)> {
     let (uid, gid) = user.split_once(':').unwrap_or((user, user));
     Some((uid.parse().ok()?, gid.parse().ok()?))
 }
 
-/// The ids of a user by name or number (passwd(5): name, password, uid, gid, …).
+/// Finds a user's uid and gid by name or number in the text of `/etc/passwd` (fields: name, password, uid,
+/// gid, …).
 fn find(accounts: &str, user: &str) -> Option<(u32, u32)> {
     let by = |column| {
         let mut lines = accounts.lines();

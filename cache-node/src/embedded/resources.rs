@@ -1,10 +1,10 @@
-//! What is asked of the system for the whole process: core files (`-r`), memory that is never swapped (`-k`). As with
-//! memcached, a system that says no to `-k` is warned of, not obeyed.
+//! Process resource limits: core files (`-r`) and locked memory (`-k`). As in memcached, a failure to lock
+//! memory is only a warning.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Raises the limit of core files as far as we may.
+/// Raises the core file size limit as far as allowed (`-r`), and logs a warning if it stays zero.
 pub(super) fn allow_core_dumps() {
     if raise(Resource::Core).is_none_or(|bytes| bytes > 0) {
         return;
@@ -14,16 +14,16 @@ pub(super) fn allow_core_dumps() {
     );
 }
 
-/// Raises the limit of locked memory, while we still may: to be called before privileges are given up.
+/// Raises the locked memory limit. Call this before dropping privileges.
 pub(super) fn allow_locked_memory() {
     raise(Resource::Memlock);
 }
 
-/// Locks all memory of this process as it is touched, now and later.
+/// Keeps the process out of swap (`-k`): current and future pages are locked when they are first touched.
 pub(super) fn lock_memory() {
     let limit = getrlimit(Resource::Memlock).current;
     if let Some(bytes) = limit {
-        // Under a limit, memory is refused later on, and the store stays smaller than it was told.
+        // With a finite limit, later allocations would fail and the store could not reach its memory limit.
         warn!(
             bytes,
             "-k has no effect: the limit of locked memory is too low; remove it with `ulimit -l unlimited` or LimitMEMLOCK=infinity"
@@ -48,7 +48,7 @@ fn lock_all() -> std::io::Result<()> {
     Err(std::io::Error::other("this works on Linux only"))
 }
 
-/// The limit afterwards; `None` for none.
+/// Raises a resource limit as far as allowed and returns it. `None` means unlimited.
 fn raise(resource: Resource) -> Option<u64> {
     let unlimited = Rlimit {
         current: None,

@@ -1,32 +1,33 @@
-//! Counting: the number inside a value, and the one that takes its place.
+//! Increment and decrement of numeric values.
 
 use protocol::{ArithVerb, Exptime};
 
 use super::{Context, Found, Outcome, Status, assigned};
 use crate::store::{Change, NewItem, Read};
 
-/// A number to change. What only meta commands ask for is left out by the others.
+/// An increment or decrement request. Classic commands leave the meta-only fields unset.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Arith<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) verb: ArithVerb,
     pub(crate) delta: u64,
-    /// Only if the item has this cas unique; zero is none.
+    /// If set, the number changes only if the item has this cas unique. Zero means no check.
     pub(crate) compare: Option<u64>,
-    /// What a missing item is made with, the delta not applied.
+    /// The value and exptime with which a missing item is created. The delta is not applied to it.
     pub(crate) initial: Option<(u64, Exptime)>,
-    /// Whether the client is told the cas unique.
+    /// Whether the reply includes the cas unique.
     pub(crate) tells_cas: bool,
-    /// The expiry an item that is there shall have.
+    /// A new expiry for an existing item.
     pub(crate) touch: Option<Exptime>,
-    /// The cas unique the item shall have.
+    /// The cas unique that the client wants to assign to the item (meta flag `E`).
     pub(crate) assign: Option<u64>,
 }
 
-/// As long as a number can be.
+/// The number of digits of the largest `u64`.
 const DIGITS_MAX: usize = 20;
 
-/// Changes a number and tells what it is now. The item keeps its flags, expiry and marks.
+/// Increments or decrements a value and returns the new number. The item keeps its flags, expiry and stale,
+/// win and fetched bits.
 pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64) {
     let touch = request.touch.map(|exptime| cx.expires(exptime));
     let initial = request
@@ -59,7 +60,7 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
             outcome.status = status;
             (Change::Keep, (outcome, 0))
         };
-        // memcached's order: no text at all, another cas unique, text that is no number.
+        // Check in memcached's order: empty value, cas mismatch, non-numeric value.
         let Some(old_text) = item.value.as_slice().filter(|value| !value.is_empty()) else {
             return refuse(Status::NonNumeric);
         };
@@ -107,8 +108,8 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
     (outcome, number)
 }
 
-/// Writes a number down. One that got shorter keeps the length it had, with blanks behind it, as memcached's do: clients
-/// that read numbers expect it.
+/// Formats a number. As in memcached, a shorter number is padded with spaces to the old length, which clients
+/// expect.
 fn digits(number: u64, old_len: usize, room: &mut [u8; DIGITS_MAX]) -> &[u8] {
     let mut buffer = itoa::Buffer::new();
     let text = buffer.format(number).as_bytes();
@@ -116,8 +117,8 @@ fn digits(number: u64, old_len: usize, room: &mut [u8; DIGITS_MAX]) -> &[u8] {
     &room[..old_len.clamp(text.len(), DIGITS_MAX)]
 }
 
-/// Reads a value as memcached does before adding to it: an unsigned decimal, perhaps after blanks or a plus,
-/// up to the end, a blank or a NUL.
+/// Parses a stored value for `incr` or `decr` as memcached does. It accepts leading whitespace and a `+`,
+/// then an unsigned decimal that ends at whitespace, a NUL or the end of the value.
 fn number(value: &[u8]) -> Option<u64> {
     let start = value.iter().position(|byte| !is_blank(*byte))?;
     let rest = &value[start..];
@@ -146,7 +147,7 @@ fn apply(verb: ArithVerb, number: u64, delta: u64) -> u64 {
     }
 }
 
-/// C's `isspace`.
+/// Whether the byte is whitespace, as defined by C's `isspace`.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_never_gets_shorter_than_it_was_nor_longer_than_numbers_are() {
+    fn a_number_is_padded_to_its_old_length_up_to_twenty_digits() {
         for (number, old_len, expected) in [
             (9, 2, &b"9 "[..]),
             (10, 1, b"10"),

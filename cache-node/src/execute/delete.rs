@@ -1,28 +1,29 @@
-//! Deleting an item, or leaving it there stale or empty.
+//! Deletes an item, marks it stale, or empties its value.
 
 use protocol::Exptime;
 
 use super::{Context, Found, Outcome, Status, assigned};
 use crate::store::{CasPatch, Change, NewItem, Patch, Read, Seconds};
 
-/// An item to delete. What only meta commands ask for is left at its default by the others.
+/// A delete request. Classic commands leave the meta-only fields at their defaults.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Delete<'a> {
     pub(crate) key: &'a [u8],
-    /// Only if the item has this cas unique.
+    /// If set, the item is deleted only if it has this cas unique.
     pub(crate) compare: Option<u64>,
-    /// Keep the item, marked stale.
+    /// Mark the item stale instead of deleting it (meta flag `I`).
     pub(crate) invalidate: bool,
-    /// Keep the item, emptied.
+    /// Empty the item's value instead of deleting the item (meta flag `x`).
     pub(crate) remove_value: bool,
-    /// Expiry, client flags and cas unique of an item that stays.
+    /// The new exptime for an item that is marked stale or emptied. The next two fields set its client flags
+    /// and cas unique.
     pub(crate) exptime: Option<Exptime>,
     pub(crate) flags: Option<u32>,
     pub(crate) assign: Option<u64>,
 }
 
 impl Delete<'_> {
-    /// Whether the item goes whatever it is.
+    /// Whether this is an unconditional delete that removes the item.
     pub(crate) fn is_plain(&self) -> bool {
         self.compare.is_none() && !self.invalidate && !self.remove_value
     }
@@ -33,7 +34,7 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
     let lookup = cx.store().lookup(request.key);
     let done = cx.store().update(lookup, cx.at, Read::Peek, b"", |item| {
         let Some(item) = item else {
-            // What is on flash can go without being read.
+            // An item on flash can be deleted without reading it.
             let mut outcome = Outcome::of_read(None);
             if request.is_plain() && cx.store().find_on_flash(request.key).is_some() {
                 outcome.status = Status::Done;
@@ -61,7 +62,8 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
 
 fn change(request: &Delete<'_>, expires: Option<Option<Seconds>>, old_cas: u64) -> Change<'static> {
     if request.remove_value {
-        // An emptied item keeps its cas unique, unless it is marked stale as well or given another.
+        // An emptied item keeps its cas unique, unless it is also marked stale or the client assigns a new
+        // one.
         let kept = (!request.invalidate).then_some(old_cas);
         return Change::Put(NewItem {
             flags: request.flags.unwrap_or(0),
@@ -72,7 +74,7 @@ fn change(request: &Delete<'_>, expires: Option<Option<Seconds>>, old_cas: u64) 
         });
     }
     if request.invalidate {
-        // The next reader may win again.
+        // Clear the win flag, so that the next reader gets the lease to refill the stale item.
         return Change::Patch(Patch {
             expires,
             stale: Some(true),
@@ -87,7 +89,7 @@ fn change(request: &Delete<'_>, expires: Option<Option<Seconds>>, old_cas: u64) 
 /// Deletes an item whose replacement could not be stored.
 pub(crate) fn forget(cx: &Context<'_>, key: &[u8]) {
     let lookup = cx.store().lookup(key);
-    // Deleting needs no memory, so there is no error to tell.
+    // The result is ignored: a delete allocates no memory, so it cannot fail.
     let _deleted = cx
         .store()
         .update(lookup, cx.at, Read::Peek, b"", |_item| (Change::Delete, ()));

@@ -1,4 +1,4 @@
-//! Reading an item: as it is, with a new expiry, or as one who may have to fill it. The caller is shown the item.
+//! Reads items: plain gets, get-and-touch, and `mg` with leases. The item is passed to a callback.
 
 use protocol::{Expiry, Exptime};
 
@@ -6,7 +6,7 @@ use super::{Context, Found, Outcome, Status, assigned};
 use crate::reuse::Touch;
 use crate::store::{CasPatch, Change, Item, Lookup, NewItem, Patch, Read};
 
-/// Reads an item and shows it to `visit`, if there is one.
+/// Looks up an item, passes it to `visit` on a hit, and counts the get.
 #[inline]
 pub(crate) fn get(cx: &Context<'_>, key: &[u8], read: Read, visit: impl FnOnce(&Item<'_>)) -> Outcome {
     let lookup = cx.store().lookup(key);
@@ -27,8 +27,8 @@ pub(crate) fn count_gets(cx: &Context<'_>, keys: usize, hits: u64) {
     cx.counters.get_misses.add(keys - hits);
 }
 
-/// Gives an item a new expiry and shows it to `visit`. When that cannot be written down for want of memory the outcome
-/// says so, and what `visit` made of the item must not be used.
+/// Sets a new expiry and passes the item to `visit`. If the outcome is out of memory, the caller must discard
+/// what `visit` produced.
 pub(crate) fn touch(
     cx: &Context<'_>,
     key: &[u8],
@@ -66,25 +66,26 @@ pub(crate) fn touch(
     }
 }
 
-/// What `mg` may ask beyond reading: a new expiry, and the right to fill an item that is missing, stale or nearly over.
+/// The `mg` options beyond a read: a new expiry, and a lease to fill an item that is missing, stale or about
+/// to expire.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lease<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) read: Read,
-    /// A new expiry.
+    /// A new exptime for the item (meta flag `T`).
     pub(crate) touch: Option<Exptime>,
-    /// A missing item is made, empty, with this expiry.
+    /// On a miss, create an empty item with this exptime (meta flag `N`).
     pub(crate) vivify: Option<Exptime>,
-    /// The cas unique of an item so made.
+    /// The cas unique for an item created by `vivify`.
     pub(crate) assign: Option<u64>,
-    /// An item that expires within so many seconds may be refilled ...
+    /// The client can win a lease if the item expires within this many seconds.
     pub(crate) recache: Option<i64>,
-    /// ... counted from the new expiry, not the one it had.
+    /// Whether `recache` is compared with the new expiry instead of the old one.
     pub(crate) recache_after_touch: bool,
 }
 
-/// Reads an item for `mg` and shows it to `visit`, together with whether this client has won the right to fill it.
-/// `visit` is not called for an item that is made here. For want of memory: as [`touch`].
+/// Reads an item for `mg` and passes it to `visit`, with whether this client won the lease. `visit` is not
+/// called for a newly created item. Out of memory is handled as in [`touch`].
 pub(crate) fn lease(
     cx: &Context<'_>,
     request: &Lease<'_>,
@@ -112,7 +113,7 @@ pub(crate) fn lease(
     };
     let outcome = match first_look {
         Some(Look::Done(found)) => Outcome::of_read(found),
-        // The winner of a stale item has to be marked: look again, this time to change.
+        // Granting a lease modifies the item, so look it up again for update.
         look => winning(cx, request, lookup, look.as_ref(), visit),
     };
     cx.sample(lookup, Touch::Get);
@@ -128,17 +129,17 @@ pub(crate) fn lease(
     outcome
 }
 
-/// What a look that changes nothing came to.
+/// The result of the read-only first lookup.
 enum Look {
     Done(Option<Found>),
-    /// Somebody has to be told to refill this one; so it was before the look left its trace.
+    /// The item is stale and needs a lease. The fields hold its state before this lookup updated it.
     Stale {
         fetched: bool,
         last_access: crate::store::Seconds,
     },
 }
 
-/// Everything that may change the item: a new expiry, a new item, the mark that somebody refills it.
+/// The `mg` path that may modify the item: sets an expiry, creates the item, or grants a lease.
 fn winning(
     cx: &Context<'_>,
     request: &Lease<'_>,
@@ -180,7 +181,7 @@ fn winning(
             (item.fetched, item.last_access) = (*fetched, *last_access);
         }
         visit(&item, has_won);
-        // A read leaves its trace even where nothing else changes.
+        // Mark the item as fetched even if nothing else changes.
         let patch = Patch {
             expires: touch,
             win_sent: has_won.then_some(true),

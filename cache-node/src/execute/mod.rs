@@ -1,6 +1,6 @@
-//! What commands do to items, whatever protocol asked: a command, the store and the time in, an [`Outcome`] out. Items
-//! that are read are shown to the caller where they lie, under the lock of their shard.
-//! Must not know the bytes of a protocol, sockets, tasks or clocks; `Context` carries all it may ask.
+//! Executes commands independently of the protocol: takes a command, the store and the time, and returns an
+//! [`Outcome`]. Items are passed to the caller in place, under their shard's lock. This module must not
+//! depend on wire formats, sockets, tasks or clocks. `Context` has all it needs.
 
 mod arith;
 mod delete;
@@ -22,59 +22,58 @@ use crate::node::Node;
 use crate::reuse::Touch;
 use crate::store::{Item, Lookup, Read, Seconds, Store, StoreError};
 
-/// Where and when commands are executed: one per batch of one connection.
+/// The execution context for one batch of requests from one connection.
 pub(crate) struct Context<'n> {
-    /// The node they are for.
     pub(crate) node: &'n Node,
-    /// The counters of the worker that serves them.
+    /// The current worker's counters.
     pub(crate) counters: &'n Counters,
-    /// The time, read once per batch.
+    /// The current Unix time, read once per batch of requests.
     pub(crate) now: UnixSeconds,
-    /// The same time as the store counts it.
+    /// The current time on the store's clock.
     pub(crate) at: Seconds,
-    /// What people know the client by.
+    /// The client id shown to operators.
     pub(crate) client: i32,
-    /// Where the draws of TTL jitter come from.
+    /// Random numbers for TTL jitter.
     pub(crate) rng: &'n mut SmallRng,
-    /// Where requests note items that they need from flash. `None`: the node has no flash tier.
+    /// Collects the items that requests need from flash. `None` if the node has no flash tier.
     pub(crate) fetches: Option<&'n Fetches>,
 }
 
-/// What came of a command about one item: all that replies, counters and watchers are made from.
+/// The result of a single-key command. Replies, counters and watch events are derived from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub(crate) status: Status,
-    /// The item that was there before.
+    /// The state of the item before the command ran, or `None` if there was no item.
     pub(crate) found: Option<Found>,
-    /// The cas unique of the item that is there now, if the client is to be told; else zero.
+    /// The item's cas unique after the command if the client asked for it, otherwise zero.
     pub(crate) cas: u64,
 }
 
-/// An item as a command met it.
+/// The state of an item before the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Length of its value.
+    /// The length of the item's value in bytes.
     pub(crate) len: usize,
-    /// When it was to expire.
+    /// The item's expiry.
     pub(crate) expires: Option<Seconds>,
 }
 
-/// How a command ended.
+/// The protocol-independent result status of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
-    /// It did what was asked; a read found its item.
+    /// The command succeeded. For a read, this is a hit.
     Done,
-    /// There is no item to read or to change, or none to have the cas unique asked for.
+    /// The item to read, change or compare does not exist.
     NotFound,
-    /// The item has another cas unique.
+    /// The item's cas unique differs from the one in the request.
     Exists,
-    /// There is an item where none may be, or none where one must be.
+    /// The condition failed: the item exists but must not, or is missing but must exist.
     NotStored,
-    /// The value is no number.
+    /// The value to increment or decrement is not a number.
     NonNumeric,
     /// The item would be over the size limit.
     TooLarge,
-    /// There is no room for the item.
+    /// The store has no memory left for the item.
     OutOfMemory,
 }
 
@@ -89,7 +88,7 @@ impl Found {
 }
 
 impl Outcome {
-    /// An item was looked at, or there was none.
+    /// The outcome of a read: a hit or a miss.
     fn of_read(found: Option<Found>) -> Self {
         let status = if found.is_some() {
             Status::Done
@@ -110,7 +109,8 @@ impl Context<'_> {
         &self.node.store
     }
 
-    /// Whether the item is on flash only. The request then has to wait for it, and must be executed again.
+    /// Returns `true` and queues a flash read if the item is only on flash. The request must then wait, and
+    /// be executed again.
     #[inline]
     pub(crate) fn must_fetch(&self, key: &[u8]) -> bool {
         self.fetches.is_some_and(|fetches| self.notes_fetch(fetches, key))
@@ -123,7 +123,7 @@ impl Context<'_> {
         place.is_some_and(|place| fetches.want(lookup, place))
     }
 
-    /// Has the forecast of the hit rate learn from this request, if its key is one of the few that are looked at.
+    /// Records the request for the hit rate forecast, if its key is sampled.
     #[inline]
     pub(crate) fn sample(&self, lookup: Lookup<'_>, touch: Touch) {
         if self.node.reuse.wants(lookup.hash) {
@@ -141,7 +141,7 @@ impl Context<'_> {
             .note(lookup.hash, lookup.key, delimiter, touch, bytes);
     }
 
-    /// Reads an exptime the way the store keeps it; a second not after now means at once.
+    /// Converts an exptime to store time. A result at or before now means already expired.
     #[inline]
     pub(crate) fn expires(&self, exptime: Exptime) -> Option<Seconds> {
         match exptime.expiry(self.now) {
@@ -151,11 +151,12 @@ impl Context<'_> {
         }
     }
 
-    /// The same, moved by TTL jitter: for what fills a cache, not for what works as a lock or a promise.
+    /// Converts an exptime to store time with TTL jitter. Use it for cache fills, not for items that act as
+    /// locks or need an exact TTL.
     #[inline]
     fn expires_about(&mut self, exptime: Exptime) -> Option<Seconds> {
         let jitter = self.node.config.ttl_jitter;
-        // Only a relative time can move: do not spend a draw on the others.
+        // Jitter applies only to relative TTLs, so skip the random number otherwise.
         if exptime.0 <= 0 || jitter.permille == 0 {
             return self.expires(exptime);
         }
@@ -167,7 +168,7 @@ impl Context<'_> {
         self.expires(moved)
     }
 
-    /// Counts why nothing was stored.
+    /// Counts a failed store operation and converts its error to an outcome.
     #[cold]
     fn failed(&self, error: StoreError) -> Outcome {
         let (status, counter) = match error {
@@ -183,14 +184,14 @@ impl Context<'_> {
     }
 }
 
-/// Deletes everything, at once or later. `false`: this node does not do that.
+/// Flushes all items, now or after a delay. Returns `false` if `flush_all` is disabled.
 pub(crate) fn flush_all(cx: &Context<'_>, delay: Option<Exptime>) -> bool {
     cx.counters.cmd_flush.add(1);
     if !cx.node.config.flush_enabled {
         return false;
     }
     let at = match delay.map(|delay| delay.expiry(cx.now)) {
-        // Zero means now here, not never.
+        // For `flush_all`, a delay of zero means "now", unlike an exptime of zero.
         None | Some(Expiry::Never | Expiry::Immediately) => cx.at,
         Some(Expiry::At(at)) => cx.store().seconds(at),
     };
@@ -198,7 +199,8 @@ pub(crate) fn flush_all(cx: &Context<'_>, delay: Option<Exptime>) -> bool {
     true
 }
 
-/// The cas unique a client wants its item to have; zero is none, since zero is what an item without one shows.
+/// The cas unique that the client wants to assign. Zero means none, because items without a cas unique report
+/// zero.
 fn assigned(unique: Option<u64>) -> Option<u64> {
     unique.filter(|unique| *unique != 0)
 }

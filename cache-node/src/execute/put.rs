@@ -1,4 +1,4 @@
-//! Storing a value: as it comes, under a condition, or added to the one that is there.
+//! Storage commands: set, add, replace, cas, append and prepend.
 
 use protocol::Exptime;
 use protocol::meta::SetMode;
@@ -7,40 +7,41 @@ use super::{Context, Found, Outcome, Status, assigned, forget};
 use crate::reuse::Touch;
 use crate::store::{Change, End, Item, NewItem, NewValue, Read, Seconds, StoreError};
 
-/// A value to store. What only meta commands ask for is left at its default by the others.
+/// A storage request. Classic commands leave the meta-only fields at their defaults.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Put<'a> {
     pub(crate) key: &'a [u8],
-    /// Under which condition, and how.
+    /// The storage mode: set, add, replace, append or prepend.
     pub(crate) mode: SetMode,
     pub(crate) flags: u32,
     pub(crate) exptime: Exptime,
     pub(crate) data: &'a [u8],
-    /// Only if the item has this cas unique. An `Add` has its own condition.
+    /// If set, store only if the item has this cas unique. `Add` ignores it.
     pub(crate) compare: Option<u64>,
-    /// Whether the client is told the cas unique of what it stored.
+    /// Whether the reply includes the new cas unique.
     pub(crate) tells_cas: bool,
-    /// The cas unique the item shall have.
+    /// The cas unique that the client wants to assign to the item (meta flag `E`).
     pub(crate) assign: Option<u64>,
-    /// `Append` and `Prepend` make a missing item, with this expiry.
+    /// If set, `Append` and `Prepend` create a missing item with this exptime (meta flag `N`).
     pub(crate) vivify: Option<Exptime>,
-    /// With `compare` lower than the item's cas unique: store, and mark stale.
+    /// If `compare` is lower than the item's cas unique, store the value anyway and mark it stale (meta flag
+    /// `I`).
     pub(crate) invalidate: bool,
 }
 
 impl Put<'_> {
-    /// Whether it takes the place of whatever is there.
+    /// Whether this is a plain set without a cas check.
     #[inline(always)]
     fn is_unconditional(&self) -> bool {
         self.mode == SetMode::Set && self.compare.is_none()
     }
 
-    /// Whether it is added to what is there.
+    /// Whether this is an append or prepend.
     fn extends(&self) -> bool {
         matches!(self.mode, SetMode::Append | SetMode::Prepend)
     }
 
-    /// What it would take alone.
+    /// The size of the key and this request's data.
     fn len_bytes(&self) -> u64 {
         (self.key.len() + self.data.len()) as u64
     }
@@ -52,7 +53,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
     } else {
         cx.expires(request.vivify.unwrap_or(request.exptime))
     };
-    // An `Add` that finds an item has not read it.
+    // An `add` that finds an existing item must not count as a read of that item.
     let read = match (request.mode, request.tells_cas) {
         (SetMode::Add, false) => Read::Peek,
         (SetMode::Add, true) => Read::PeekWithCas,
@@ -65,7 +66,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         (change, (status, item.as_ref().map(Found::of)))
     };
     let done = match request.mode {
-        // Most of all writes: there is nothing to decide.
+        // Fast path: a plain set has no condition to check.
         SetMode::Set if request.compare.is_none() => {
             cx.store().update(lookup, cx.at, read, request.data, |item| {
                 let change = Change::Put(whole(request, expires));
@@ -88,7 +89,8 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
             found: done.result.1,
             cas: done.cas,
         },
-        // What only together outgrows the limit leaves the item as it is (memcached, do_store_item).
+        // If only the combined value exceeds the size limit, keep the item unchanged (memcached,
+        // do_store_item).
         Err(StoreError::TooLarge)
             if request.extends() && request.len_bytes() <= cx.node.config.item_size_max_bytes =>
         {
@@ -99,7 +101,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
             }
         }
         Err(error) => {
-            // A value that could not be stored must not leave the older one behind to be read as the newer.
+            // A failed set deletes the old value, so that clients do not read stale data.
             if request.is_unconditional() {
                 forget(cx, request.key);
             }
@@ -119,7 +121,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
     outcome
 }
 
-/// The item that the request brings.
+/// Builds the new item from the request's value, flags and expiry.
 #[inline(always)]
 fn whole<'a>(request: &Put<'a>, expires: Option<Seconds>) -> NewItem<'a> {
     NewItem {
@@ -156,7 +158,7 @@ fn compared<'a>(request: &Put<'a>, unique: u64, item: &Item<'_>, whole: NewItem<
         return (Change::Put(whole), Status::Done);
     }
     if request.invalidate && unique < item.cas() {
-        // Late, yet better than what is there: it goes in under the old expiry and stays marked stale.
+        // The write is outdated but newer than the stored value. Store it with the old expiry, marked stale.
         let stale = NewItem {
             expires: item.expires,
             stale: true,
@@ -168,7 +170,7 @@ fn compared<'a>(request: &Put<'a>, unique: u64, item: &Item<'_>, whole: NewItem<
     (Change::Keep, Status::Exists)
 }
 
-/// The item with more value: flags and expiry stay, marks go.
+/// Appends or prepends. Flags and expiry are kept, and the stale, win and fetched bits are cleared.
 fn extended<'a>(request: &Put<'a>, item: &Item<'_>, body: NewValue<'a>) -> (Change<'a>, Status) {
     let compared = request.compare.filter(|unique| *unique != 0);
     if compared.is_some_and(|unique| unique != item.cas()) {

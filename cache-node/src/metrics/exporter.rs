@@ -1,4 +1,4 @@
-//! memcached_exporter's names.
+//! Metrics under the names that Prometheus's `memcached_exporter` uses.
 
 use std::sync::atomic::Ordering;
 
@@ -45,7 +45,7 @@ pub(super) fn write(page: &mut Exposition, s: &Sample<'_>) {
         counter "memcached_process_user_cpu_seconds_total" = s.user_cpu.as_secs_f64(), "User CPU time of the process, in seconds.";
         counter "memcached_process_system_cpu_seconds_total" = s.system_cpu.as_secs_f64(), "System CPU time of the process, in seconds.";
     }
-    // Ours has no slab classes: one stands for all, so that alerts on it work.
+    // There are no slab classes. Report a single one, so that existing alerts work.
     metrics! { page;
         counter "memcached_slab_items_outofmemory_total" by "slab" = [("1", s.totals.store_no_memory)], "Values that the node refused because memory was full.";
     }

@@ -1,4 +1,4 @@
-//! The cluster that the node announces itself to.
+//! Gossip membership metrics.
 
 use gossip::Figures;
 use service::{exposition::Exposition, metrics};

@@ -1,10 +1,10 @@
-//! Where the memory goes, and what more or less of it would change: the cards of the page, as metrics.
+//! The dashboard's memory breakdown and hit rate forecast, as metrics.
 
 use service::{exposition::Exposition, metrics};
 
 use crate::contents::{Class, MemoryReport};
 
-/// The classes of [`crate::contents`], in their order.
+/// Labels for the size buckets of [`crate::contents`], in bucket order.
 const SIZES: [&str; 6] = [
     "up to 100 B",
     "up to 1 kB",
@@ -22,7 +22,7 @@ const TIMES: [&str; 6] = [
     "over 1 week",
 ];
 
-/// The share of each class. It is 0 while there are no classes.
+/// Pairs each bucket label with that bucket's share. The shares are 0 if `classes` is empty.
 fn shares(
     names: [&'static str; 6],
     classes: &[Class],

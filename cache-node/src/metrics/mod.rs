@@ -1,4 +1,4 @@
-//! The counters told to Prometheus: in our names, and in those `memcached_exporter` made known, so that existing
+//! Prometheus metrics, under Hearth's names and also under `memcached_exporter`'s, so that existing
 //! dashboards and alerts work.
 
 mod exporter;
@@ -17,7 +17,8 @@ use crate::node::Node;
 use crate::store::StoreCounters;
 use crate::watch::WatchCounts;
 
-/// Metrics that have two names: a former one that dashboards use, and the present one.
+/// Renamed metrics as (former name, current name). Both are exported, because dashboards may still use the
+/// former one.
 static FORMER_NAMES: &[(&str, &str)] = &[
     ("cache_node_gossip_alone", "cache_node_gossip_isolated"),
     ("cache_node_items_lost_total", "cache_node_items_removed_total"),
@@ -32,7 +33,7 @@ static FORMER_NAMES: &[(&str, &str)] = &[
     ),
 ];
 
-/// What one scrape reads, taken once.
+/// A snapshot of the counters for one scrape.
 struct Sample<'n> {
     node: &'n Node,
     totals: Totals,
@@ -42,7 +43,8 @@ struct Sample<'n> {
     system_cpu: Duration,
 }
 
-/// Keys served: command, result, count. `cmd_set` holds the cas attempts, too; the exporter tells them apart.
+/// Key counts as (command, result, count). `cmd_set` includes cas attempts, which `memcached_exporter`
+/// reports separately.
 fn commands(s: &Sample<'_>) -> [(&'static str, &'static str, u64); 15] {
     let t = &s.totals;
     let cas = t.cas_hits + t.cas_misses + t.cas_badval;
@@ -65,7 +67,7 @@ fn commands(s: &Sample<'_>) -> [(&'static str, &'static str, u64); 15] {
     ]
 }
 
-/// One scrape.
+/// Builds the Prometheus metrics page for one scrape.
 pub(crate) fn exposition(node: &Node) -> Exposition {
     let (user_cpu, system_cpu) = cpu_times();
     let sample = Sample {
@@ -93,7 +95,7 @@ mod tests {
     use protocol::UnixSeconds;
 
     #[test]
-    fn a_scrape_tells_our_names_and_the_exporters() {
+    fn a_scrape_has_hearths_metric_names_and_memcached_exporters() {
         let node = Node::new(
             Config::embedded(),
             Secrets::default(),

@@ -1,4 +1,4 @@
-//! Our names.
+//! The `cache_node_*` metrics.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -57,7 +57,7 @@ fn store(page: &mut Exposition, s: &Sample<'_>) {
     }
 }
 
-/// The flash tier; all zero without `--flash`.
+/// Writes the flash tier's metrics. They are all zero without `--flash`.
 fn flash(page: &mut Exposition, s: &Sample<'_>) {
     let flash = s.node.flash.as_ref().map(|flash| flash.figures());
     let flash = flash.unwrap_or_default();
@@ -86,7 +86,7 @@ fn flash(page: &mut Exposition, s: &Sample<'_>) {
     }
 }
 
-/// Who is connected, what travels, and who was not let in.
+/// Metrics for connections, traffic, logins, TLS and watchers.
 fn clients(page: &mut Exposition, s: &Sample<'_>) {
     metrics! { page;
         gauge "cache_node_connections" = s.node.connections.load(Ordering::Relaxed), "Open client connections.";
@@ -122,7 +122,7 @@ fn clients(page: &mut Exposition, s: &Sample<'_>) {
     }
 }
 
-/// The process, and what its start found of the run before; all zero without `--persist`.
+/// Process metrics, and the result of restoring the store, which is all zero without `--persist`.
 fn process(page: &mut Exposition, s: &Sample<'_>) {
     let outcomes = [
         "warm", "first", "unclean", "version", "config", "clock", "damaged",

@@ -1,4 +1,5 @@
-//! Sockets, before any thread runs: so that a port in use is said at once and privileged ports need root only here.
+//! Binds sockets before any thread starts, so that a port conflict is reported at once and only this step
+//! needs root.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -16,8 +17,8 @@ use crate::config::{Config, Listen, OTHER_FILES, UnixSocket};
 use crate::node::{Listener, Node, Secrets};
 use crate::stats::tcp_name;
 
-/// Binds every address of the configuration, once per worker for TCP. `give_up_root` is called when nothing is left to
-/// do that may need it, and before the store's folder is touched.
+/// Binds all configured addresses, with one TCP listener per worker. Calls `give_up_root` after the last step
+/// that may need root, and before the `--persist` folder is opened.
 pub(crate) fn bind(
     mut config: Config,
     give_up_root: impl FnOnce() -> Result<(), StartError>,
@@ -54,7 +55,7 @@ pub(crate) fn bind(
     })
 }
 
-/// Returns the listeners of each worker, and their addresses with the ports that they got.
+/// Binds the TCP addresses. Returns each worker's listeners, and the addresses with their actual ports.
 fn bind_tcp(config: &Config) -> Result<(Vec<Vec<BoundListener>>, Vec<Listen>), StartError> {
     let mut tcp: Vec<Vec<BoundListener>> = (0..config.threads).map(|_| Vec::new()).collect();
     let mut listen = Vec::new();
@@ -81,7 +82,7 @@ fn bind_tcp(config: &Config) -> Result<(Vec<Vec<BoundListener>>, Vec<Listen>), S
     Ok((tcp, listen))
 }
 
-/// The listeners as `stats conns` lists them.
+/// Describes the listening sockets for `stats conns`.
 fn describe(
     tcp: &[Vec<BoundListener>],
     listen: &[Listen],
@@ -105,7 +106,7 @@ fn describe(
     listeners
 }
 
-/// Whether every address could be bound, if nobody used it.
+/// Checks that every address can be bound, ignoring addresses that are in use.
 pub(crate) fn probe(config: &Config) -> Result<(), StartError> {
     let unless_used = |address| match try_bind(address) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => Ok(()),
@@ -157,7 +158,8 @@ fn try_bind(address: SocketAddr) -> std::io::Result<()> {
     socket.bind(&SockAddr::from(address))
 }
 
-/// Whether an address that every machine with IPv6 has cannot be had, so that there is none.
+/// Whether the error means that the machine has no IPv6: binding the IPv6 wildcard or loopback address
+/// failed.
 fn is_without_ipv6(address: SocketAddr, error: &std::io::Error) -> bool {
     let everybodys = address.is_ipv6() && (address.ip().is_unspecified() || address.ip().is_loopback());
     let missing = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL].map(Errno::raw_os_error);
@@ -167,27 +169,28 @@ fn is_without_ipv6(address: SocketAddr, error: &std::io::Error) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sharing {
     Alone,
-    /// `SO_REUSEPORT`: the kernel deals connections out to all who share.
+    /// `SO_REUSEPORT`: the kernel distributes connections among the workers.
     Workers,
 }
 
-/// Replies that the kernel takes over before their client has room for them.
+/// Limit on unsent reply bytes that the kernel buffers per connection.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 128 << 10;
 
 fn listener(address: SocketAddr, backlog: u32, sharing: Sharing) -> std::io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
-        // As memcached: the address of all IPv6 leaves IPv4 to another. There is one admin address, so `[::]` means both.
+        // As in memcached, an IPv6 client listener does not accept IPv4. There is only one admin address, so
+        // there `[::]` accepts both.
         socket.set_only_v6(sharing == Sharing::Workers)?;
     }
     socket.set_reuse_address(true)?;
     if sharing == Sharing::Workers {
         socket.set_reuse_port(true)?;
     }
-    // Accepted sockets inherit all three: a reply never waits for an acknowledgement, a dead peer is noticed, and what a
-    // client does not read stays with us, where it counts. The kernel would take megabytes for each, and once its memory
-    // for TCP is used up, nobody on the machine is answered.
+    // Accepted sockets inherit these three options. Replies are not delayed, dead peers are detected, and
+    // unread replies stay in the node, where they count against the connection memory limit. Otherwise the
+    // kernel would buffer megabytes per client, and running out of TCP memory stalls the whole machine.
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
     #[cfg(target_os = "linux")]
@@ -203,7 +206,7 @@ fn unix_listener(unix: &UnixSocket, backlog: u32) -> Result<UnixListener, StartE
     let refused = |error| StartError::listen(&what, error);
     match std::fs::symlink_metadata(&unix.path) {
         Ok(file) if file.file_type().is_socket() => {
-            // A socket somebody still listens on is in use; one nobody answers on was left behind.
+            // If a connect succeeds, the socket is in use. Otherwise the file is stale.
             if std::os::unix::net::UnixStream::connect(&unix.path).is_ok() {
                 return Err(refused(ErrorKind::AddrInUse.into()));
             }
@@ -229,7 +232,8 @@ fn unix_listener(unix: &UnixSocket, backlog: u32) -> Result<UnixListener, StartE
     Ok(socket.into())
 }
 
-/// Asks for as many descriptors as there may be clients; what the system does not allow lowers the limit of clients.
+/// Raises the open file limit to fit the connection limit. If the system allows less, lowers the connection
+/// limit.
 fn raise_file_limit(config: &mut Config) {
     let other = OTHER_FILES + 8 * config.threads as u64;
     let wanted = config.connections_max as u64 + other;

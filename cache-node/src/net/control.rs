@@ -1,4 +1,4 @@
-//! The loop beside the workers: it starts and stops them, answers operators, and gives the store its background time.
+//! The control loop: starts and stops the workers, serves the admin port and runs store maintenance.
 
 use std::future::Future;
 use std::io;
@@ -20,21 +20,22 @@ use crate::clients::{CloseReason, State};
 use crate::node::Node;
 use crate::recorder::Recorder;
 
-/// How often the store gets background time, and the clock is read.
+/// Interval at which the control loop refreshes the cached time and runs store maintenance.
 const TICK: Duration = Duration::from_millis(100);
-/// Items looked at in one bite of background work, and bites per tick.
+/// Items per step of store maintenance, and steps per tick.
 const TICK_ITEMS: usize = 256;
 const TICK_BITES: usize = 64;
-/// How often silent clients are looked for.
+/// Interval of the check for idle clients.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether a node that leaves is still in use.
+/// How often a leaving node checks whether clients are still connected.
 const LEAVE_TICK: Duration = Duration::from_millis(100);
-/// How long routers have to come for what a node has that leaves: they go by a list that has been the same for 10 s.
+/// The minimum time that a leaving node serves. Routers act on a member list only after it has been stable
+/// for 10 s.
 const LEAVE_MIN: Duration = Duration::from_secs(12);
 
-/// Runs the node on this and its own threads until `stop` is done, then drains. `started` is called once clients can
-/// be served; `hurry` is asked for again while draining and cuts it short. Answers the node, which nobody uses any more.
+/// Runs the node until `stop` completes, then drains. `started` is called once clients can be served. `hurry`
+/// cuts leaving and draining short. Returns the node, which is then no longer in use.
 pub(crate) fn serve<S, H>(
     bound: Bound,
     started: impl FnOnce(&Bound),
@@ -78,7 +79,7 @@ fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
 
-/// Workers have no timers: they would cost every wait a look at the clock.
+/// Worker runtimes have no timers, which would add a clock read to every wait.
 fn worker_runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_io().build()
 }
@@ -145,7 +146,7 @@ fn start_workers(
     })
 }
 
-/// Announces the node to its cluster, if it is of one and has an address there.
+/// Joins the gossip cluster, if one is configured and the node has a TCP address.
 fn join_cluster(node: &Node) {
     let listen = node.config.listen.first();
     let (Some(gossip), Some(listen)) = (&node.config.gossip, listen) else {
@@ -186,7 +187,7 @@ async fn leave(node: &Node, membership: &Membership) {
     }
 }
 
-/// What goes on beside the clients; never ends by itself.
+/// Runs periodic maintenance. Never returns.
 async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Recorder>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -220,7 +221,7 @@ async fn tick_store(node: &Node) {
     }
 }
 
-/// How long a client may take over its TLS handshake.
+/// Timeout for a client's TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 fn end_silent_clients(node: &Node) {
@@ -247,7 +248,7 @@ async fn drain(node: &Node, started: Started, hurry: impl Future<Output = ()>) {
     let Started { phase, workers, .. } = started;
     let _no_worker_left = phase.send(Phase::Draining);
     let (told, done) = tokio::sync::oneshot::channel();
-    // Joining blocks, and this loop still answers operators meanwhile.
+    // Join the workers on another thread, so that the admin port keeps responding.
     let joiner = std::thread::Builder::new()
         .name("joiner".to_owned())
         .spawn(move || {

@@ -1,5 +1,5 @@
-//! A node at work: sockets bound on one thread, a worker thread per core, and a control loop beside them
-//! (admin, background work of the store, idle clients, stopping).
+//! The network server: binds sockets on one thread, then runs one worker thread per core and a control loop
+//! (admin port, store maintenance, idle timeouts, shutdown).
 
 mod bind;
 mod connection;
@@ -24,26 +24,26 @@ pub enum StartError {
     /// The node cannot listen on an address.
     #[error("cannot listen on {what}: {source}{}", service::listening_advice(source))]
     Listen {
-        /// The address or path.
+        /// The TCP address or Unix socket path that could not be bound.
         what: String,
-        /// Why not.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The path of the Unix socket is taken by another kind of file.
+    /// A file that is not a socket already exists at the Unix socket's path.
     #[error("cannot listen on {path}: another file has this name; remove it or choose another path (-s)")]
     NotASocket {
-        /// The path.
+        /// The configured path of the Unix socket.
         path: PathBuf,
     },
     /// A file or folder of the configuration cannot be used.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The operating system refused something else.
+    /// Another system call failed during startup.
     #[error("cannot {what}: {source}")]
     System {
-        /// What was tried.
+        /// The action that failed, such as "start a thread".
         what: String,
-        /// Why it failed.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
@@ -64,10 +64,10 @@ impl StartError {
     }
 }
 
-/// Sockets bound and listening, threads not yet started.
+/// A node whose sockets are bound and listening, but whose worker threads have not started yet.
 pub(crate) struct Bound {
     pub(crate) node: Arc<Node>,
-    /// The TCP addresses with the ports they got.
+    /// The TCP listen addresses, with port 0 replaced by the port that the kernel assigned.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) admin_address: Option<SocketAddr>,
     /// One set of listeners per worker.
@@ -76,18 +76,18 @@ pub(crate) struct Bound {
     admin: Option<std::net::TcpListener>,
 }
 
-/// A listener and how clients talk there.
+/// A listener and its transport: plain or TLS.
 struct BoundListener {
     listener: std::net::TcpListener,
     transport: Transport,
 }
 
-/// How far a node has come on its way to the end; only ever moves on.
+/// The shutdown phase of a node. It only moves forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Serving,
-    /// No new clients; those here are answered what they asked.
+    /// No new clients are accepted. Requests already received are answered.
     Draining,
-    /// Whoever is left is cut off.
+    /// All remaining connections are closed.
     Cutting,
 }

@@ -1,4 +1,4 @@
-//! What a connection asks of a socket, and the quickest way tokio has to do it.
+//! The socket operations that a connection needs, with fast paths for tokio's streams.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -11,36 +11,36 @@ use tokio::net::{TcpStream, UnixStream};
 
 use crate::tls::Farewell;
 
-/// A stream of bytes both ways.
+/// A client's socket: a two-way byte stream over TCP, TLS or a Unix socket.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin {
-    /// Reads once into `room`, which must not be empty, or arranges to be woken when there is something to read.
-    /// Answers how many bytes came; 0 is the end of the stream.
+    /// Reads once into `room`, which must not be empty, or registers for a wake-up. Returns the number of
+    /// bytes read, or 0 at the end of the stream.
     fn poll_receive(&mut self, task: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut room = ReadBuf::new(room);
         ready!(Pin::new(self).poll_read(task, &mut room))?;
         Poll::Ready(Ok(room.filled().len()))
     }
 
-    /// Writes what the socket takes now, or arranges to be woken when it takes more.
+    /// Writes as many bytes as the socket accepts now, or registers the task to be woken when the socket is
+    /// writable.
     fn poll_send(&mut self, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(self).poll_write(task, bytes)
     }
 
-    /// Sends what it took and still holds. A bare socket holds nothing.
+    /// Flushes buffered output. A plain socket has none.
     #[inline]
     fn poll_drain(&mut self, _task: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    /// Has the kernel drop what it holds for the peer once the socket is closed, instead of offering it until it is taken.
+    /// Makes the kernel discard unsent data on close, instead of trying to deliver it.
     fn forget_unsent(&self) {}
 }
 
-/// Receives once; `received` is then how many bytes came. A read that leaves room has emptied the socket, and is told
-/// to the runtime as one that would block, so that the next one only waits.
+/// Reads once and stores the byte count in `received`. A short read has emptied the socket, so it returns
+/// `WouldBlock` to make the runtime wait before the next read.
 ///
-/// The calls here are the system's and nothing around them: the C library's makes each a point where the thread may be
-/// cancelled.
+/// This uses raw system calls, because the libc wrappers add a thread cancellation point.
 #[inline]
 fn receive(socket: impl AsFd, room: &mut [u8], received: &mut Option<usize>) -> io::Result<()> {
     let (length, _) = rustix::net::recv(socket, &mut *room, RecvFlags::empty())?;
@@ -52,7 +52,7 @@ fn receive(socket: impl AsFd, room: &mut [u8], received: &mut Option<usize>) -> 
     }
 }
 
-/// A socket that is ready, as it nearly always is, is read from and written to without arranging anything.
+/// Implements the fast path: a ready socket, the usual case, is read and written without registering a waker.
 macro_rules! at_once {
     ($($stream:ty $(, $forget_unsent:ident)?;)*) => {$(
         impl Socket for $stream {

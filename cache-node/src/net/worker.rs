@@ -1,5 +1,5 @@
-//! One worker thread: its own runtime, its own listeners, its own clients. A connection never changes thread once
-//! served; a new one may be handed to a less loaded worker first.
+//! A worker thread, with its own runtime, listeners and clients. A new connection may be handed to a less
+//! loaded worker, but never changes thread after that.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
@@ -25,34 +25,34 @@ use crate::node::Node;
 use crate::tls::Farewell;
 use crate::watch::Event;
 
-/// A client on its way to a worker.
+/// An accepted connection that is being handed to a worker.
 pub(super) enum Accepted {
     Tcp(std::net::TcpStream, Peer, Transport),
     Unix(std::os::unix::net::UnixStream, Peer),
 }
 
-/// New clients that may wait for a worker; beyond that, whoever accepted serves.
+/// Capacity of a worker's queue of new clients. If it is full, the accepting worker serves the client itself.
 pub(super) const INBOX_CLIENTS: usize = 64;
 
-/// What a worker thread starts with.
+/// The listeners, channels and shared state that a worker thread is started with.
 pub(super) struct Worker {
     pub(super) index: usize,
     pub(super) node: Arc<Node>,
     pub(super) tcp: Vec<BoundListener>,
     pub(super) unix: Option<(std::os::unix::net::UnixListener, Arc<PathBuf>)>,
     pub(super) inbox: mpsc::Receiver<Accepted>,
-    /// The inboxes of all workers, by index.
+    /// The queues through which new connections are handed to each worker, by worker index.
     pub(super) inboxes: Vec<mpsc::Sender<Accepted>>,
     pub(super) phase: watch::Receiver<Phase>,
-    /// Told when a client asks the node to stop.
+    /// Notified when a client sends `shutdown`.
     pub(super) stop: Arc<Notify>,
-    /// Told now and then, for workers that could not accept.
+    /// Notified periodically, so that workers retry after a failed accept.
     pub(super) retry_accept: Arc<Notify>,
-    /// Told, where clients over the limit wait, whenever one of any worker leaves.
+    /// Notified when any client disconnects, if clients over the connection limit wait.
     pub(super) room: Arc<Notify>,
 }
 
-/// What accepting and serving need; shared by the tasks of one worker.
+/// State shared by one worker's tasks that accept and serve connections.
 struct Shared {
     index: usize,
     node: Arc<Node>,
@@ -60,12 +60,12 @@ struct Shared {
     stop: Arc<Notify>,
     retry_accept: Arc<Notify>,
     room: Arc<Notify>,
-    /// Told whenever a client of this worker is gone.
+    /// Notified when a client of this worker disconnects.
     gone: Notify,
 }
 
 impl Worker {
-    /// Serves until the phase says otherwise and the last client is gone.
+    /// Serves until shutdown begins and the last client has disconnected.
     pub(super) async fn run(self) -> io::Result<()> {
         let Self {
             index,
@@ -116,8 +116,8 @@ impl Worker {
     }
 }
 
-/// Turns of the scheduler after which everything that had arrived before has been read: more than tokio's
-/// `event_interval`, so that the sockets were asked in between.
+/// Scheduler yields after which all input that had already arrived has been read. It exceeds tokio's
+/// `event_interval`, so the sockets are polled at least once.
 const TURNS_TO_SETTLE: usize = 200;
 
 async fn drain(shared: &Shared, phase: &mut watch::Receiver<Phase>) {
@@ -125,7 +125,7 @@ async fn drain(shared: &Shared, phase: &mut watch::Receiver<Phase>) {
     for _turn in 0..TURNS_TO_SETTLE {
         tokio::task::yield_now().await;
     }
-    // Nothing is owed to an idle client. The others end by themselves once they are answered.
+    // Close clients that have no request in progress. The others close after their replies are sent.
     clients.end(CloseReason::Shutdown, |client| {
         matches!(client.state(), State::Idle | State::Greeting | State::Watching)
     });
@@ -143,7 +143,7 @@ async fn drain(shared: &Shared, phase: &mut watch::Receiver<Phase>) {
         }
     }
     clients.end(CloseReason::Shutdown, |_anybody| true);
-    // They end at their next turn, which is now.
+    // Yield until the aborted tasks have ended.
     while clients.len() > 0 {
         tokio::task::yield_now().await;
     }
@@ -161,7 +161,7 @@ async fn accept_tcp(listener: TcpListener, transport: Transport, shared: Arc<Sha
                 let peer = Peer::Tcp { remote, local };
                 if !shared.admit().await {
                     if let Ok(stream) = stream.into_std() {
-                        // A line in the clear would only puzzle a client that waits for a handshake.
+                        // A TLS client expects a handshake and could not read a plaintext error.
                         if transport == Transport::Plain {
                             turn_away(stream);
                         }
@@ -208,13 +208,13 @@ async fn accept_unix(listener: UnixListener, path: Arc<PathBuf>, shared: Arc<Sha
     }
 }
 
-/// Says why and hangs up. The socket does not block: a client that cannot take one line goes without it.
+/// Sends the "too many connections" error and closes. The write is non-blocking and best effort.
 fn turn_away(mut stream: impl Write + AsFd) {
     let _too_bad = stream.write_all(TOO_MANY_CONNECTIONS);
 }
 
 impl Shared {
-    /// Counts a new client in, if there is room for it, or once there is.
+    /// Admits a new client. At the connection limit, either waits or returns `false`, as configured.
     async fn admit(&self) -> bool {
         let counters = &self.node.workers[self.index].counters;
         let limit = self.node.config.connections_max;
@@ -237,7 +237,7 @@ impl Shared {
         }
     }
 
-    /// Where clients over the limit have to wait: returns when there may be a place for one.
+    /// If clients over the connection limit wait, returns when a slot may be free. Otherwise returns at once.
     async fn room(&self) {
         if self.node.config.over_limit == OverLimit::Refuse || self.has_room() {
             return;
@@ -246,7 +246,7 @@ impl Shared {
         let _shut = AcceptPause::new(self);
         loop {
             let mut told = pin!(self.room.notified());
-            // From here on nobody leaves unheard.
+            // Register before checking, so that no disconnect is missed.
             told.as_mut().enable();
             if self.has_room() {
                 return;
@@ -259,8 +259,8 @@ impl Shared {
         self.node.connections.load(Ordering::Relaxed) < self.node.config.connections_max
     }
 
-    /// The worker that should serve the next client, if that is not this one. The kernel spreads connections by
-    /// hash, which leaves some worker idle when there are few of them.
+    /// Returns the queue of the least loaded worker, if that worker has fewer clients than this one. The
+    /// kernel distributes connections by hash, which can leave workers idle when there are few connections.
     fn less_loaded(&self) -> Option<&mpsc::Sender<Accepted>> {
         let load = |index: &usize| self.node.workers[*index].load.load(Ordering::Relaxed);
         let own = load(&self.index);
@@ -334,13 +334,13 @@ impl Shared {
 
     fn insert(&self, client: Arc<Client>, task: JoinHandle<()>) {
         let clients = &self.node.workers[self.index].clients;
-        // The task has not run yet: this thread is the one that runs it.
+        // The connection's task runs on this thread, so it cannot start before the client is registered.
         let slot = clients.insert(Arc::clone(&client), Box::new(move || task.abort()));
         client.sits_in(slot);
     }
 
     async fn pause(&self, error: &io::Error) {
-        // Only a client that left before it was accepted is no reason to wait.
+        // An aborted connection or an interrupted call needs no back-off.
         if matches!(
             error.kind(),
             io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted
@@ -349,7 +349,8 @@ impl Shared {
         }
         self.node.workers[self.index].counters.listen_disabled.add(1);
         warn!(%error, "cannot accept clients; trying again soon");
-        // What is missing comes back when a client leaves; others of this process may give it back unseen.
+        // Retry when a client of this worker disconnects. Also retry periodically, because other threads may
+        // free file descriptors.
         tokio::select! {
             () = self.gone.notified() => {}
             () = self.retry_accept.notified() => {}
@@ -357,12 +358,12 @@ impl Shared {
     }
 }
 
-/// What people know a connection by: the number of its file.
+/// The client id shown to operators: its file descriptor.
 fn number_of(stream: &impl AsRawFd) -> i32 {
     stream.as_raw_fd()
 }
 
-/// The TLS handshake. Whoever takes too long over it is ended from outside, like a silent client.
+/// Performs the TLS handshake. The control loop enforces its timeout.
 async fn greet(node: &Node, stream: TcpStream, kind: ClientCerts) -> io::Result<Farewell> {
     let tls = node.tls.as_ref();
     let greeting = tls.and_then(|tls| tls.greeting(kind));
@@ -374,7 +375,7 @@ async fn greet(node: &Node, stream: TcpStream, kind: ClientCerts) -> io::Result<
         .map(Farewell)
 }
 
-/// A listener that takes nobody in for now; counts how long.
+/// Marks a listener as paused and records the duration on drop.
 struct AcceptPause<'s> {
     shared: &'s Shared,
     since: Stopwatch,
@@ -399,7 +400,7 @@ impl Drop for AcceptPause<'_> {
     }
 }
 
-/// A client's place at its worker, given up however its task ends.
+/// A client's registration with its worker, released however its task ends.
 struct ConnectionGuard {
     shared: Arc<Shared>,
     client: Arc<Client>,
@@ -420,7 +421,7 @@ impl ConnectionGuard {
         }
     }
 
-    /// What is to be said and done about how the client ended.
+    /// Handles the end of a connection: records an error, or triggers a requested shutdown.
     fn leave(&self, end: &ConnectionEnd) {
         match end {
             ConnectionEnd::Closed => {}

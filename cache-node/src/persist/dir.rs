@@ -1,5 +1,5 @@
-//! The folder's files, each by its bare name. No name is followed anywhere else, and nothing that was there is written
-//! to: whoever else may write to the folder gains nothing by leaving links in it.
+//! File access within the `--persist` folder. Symbolic links are not followed and created files are always
+//! new, so another user cannot redirect writes by planting links.
 
 use std::fs::File;
 use std::io;
@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir as Names, Mode, OFlags, mkdirat, openat, renameat, unlinkat};
 use rustix::process::geteuid;
 
-/// An open folder.
+/// An open handle to the `--persist` folder. Files are accessed relative to it.
 #[derive(Debug)]
 pub(super) struct Dir(File);
 
@@ -18,20 +18,20 @@ impl Dir {
         File::open(path).map(Self)
     }
 
-    /// To be locked, asked what it is, and written to disk.
+    /// The folder's handle, for `flock`, `statfs` and `fsync`.
     pub(super) fn handle(&self) -> &File {
         &self.0
     }
 
-    /// A new file that nobody else may read, in place of whatever has that name.
+    /// Creates a file that only this user can access, replacing any file of that name.
     pub(super) fn create(&self, name: &str) -> io::Result<File> {
         self.remove(name)?;
         self.file(name, OFlags::CREATE | OFlags::EXCL)
     }
 
-    /// A file that is there, if it is ours alone.
+    /// Opens an existing regular file that this user owns and no other user can write.
     pub(super) fn open_file(&self, name: &str) -> io::Result<File> {
-        // Without the flag, a pipe that somebody left here would be waited for.
+        // Without `O_NONBLOCK`, opening a FIFO could block.
         let file = self.file(name, OFlags::NONBLOCK)?;
         let found = file.metadata()?;
         let others_may_write = found.mode() & 0o022 != 0;
@@ -51,7 +51,7 @@ impl Dir {
         rustix::fs::statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW).is_ok()
     }
 
-    /// Removes a file, if it is there.
+    /// Removes a file. A missing file is not an error.
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         match unlinkat(&self.0, name, AtFlags::empty()) {
             Err(rustix::io::Errno::NOENT) | Ok(()) => Ok(()),
@@ -59,7 +59,7 @@ impl Dir {
         }
     }
 
-    /// The files whose names begin with one of `prefixes`.
+    /// Lists the files whose names begin with one of `prefixes`.
     pub(super) fn names(&self, prefixes: &[&str]) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in Names::read_from(&self.0)? {
@@ -81,7 +81,7 @@ impl Dir {
         result
     }
 
-    /// Moves files, in this order, into a new folder `PREFIX-N` beside them, and answers its name.
+    /// Moves the named files, in order, into a new subfolder `PREFIX-N`, and returns that folder's name.
     pub(super) fn set_aside(&self, names: &[String], prefix: &str) -> io::Result<String> {
         let mut number = 1;
         let folder = loop {

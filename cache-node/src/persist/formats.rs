@@ -1,22 +1,23 @@
-//! Formats of the files: which can be read, and how those of an earlier one become today's.
+//! Supported file formats and conversion from older ones.
 //!
-//! A change of what is written raises [`FORMAT`] and adds a [`Step`] from the format before it. Files of any earlier
-//! format then pass through all steps from theirs on. Folders under `tests/stored` show that each still opens.
+//! Any change to the saved data must raise [`FORMAT`] and add a [`Step`] from the previous format. Older
+//! files pass through all later steps. The folders in `tests/stored` verify that each format still opens.
 
 use crate::store::RestoredShard;
 
-/// Raised with every change of what is written in the superblock, in a shard's tables or in a segment.
+/// The version of the saved store's file format. Increase it with every change to the layout of the
+/// superblock, a shard's tables or a segment.
 pub(super) const FORMAT: u32 = 3;
 
-/// Turns a shard of one format into one of the next.
+/// A conversion of a saved shard from one file format version to the next.
 struct Step {
     from: u32,
     convert: fn(&mut RestoredShard),
 }
 
-/// From the oldest format that can be read, in order.
+/// The format conversions in order, starting from the oldest format that can be read.
 const STEPS: &[Step] = &[
-    // Expiries far away are kept in steps of 32 seconds, so that they reach as far as 32 bits do.
+    // Format 3 stores distant expiry times in steps of 32 seconds, so that they cover the full 32-bit range.
     Step {
         from: 2,
         convert: RestoredShard::repack_expiries,
@@ -28,7 +29,7 @@ pub(super) fn is_known(format: u32) -> bool {
     format == FORMAT || STEPS.iter().any(|step| step.from == format)
 }
 
-/// Makes a shard that was read in `format` one of today's.
+/// Converts a shard that was read in `format` to the current format.
 pub(super) fn convert(shard: &mut RestoredShard, format: u32) {
     for step in STEPS.iter().filter(|step| step.from >= format) {
         (step.convert)(shard);

@@ -42,31 +42,34 @@ use superblock::{BYTES_MAX, Superblock};
 
 const SUPERBLOCK: &str = "superblock";
 const SUPERBLOCK_NEW: &str = "superblock.new";
-/// This file exists while a node serves.
+/// The name of the marker file that exists while a node is serving. If startup finds it without a superblock,
+/// the last stop was unclean.
 const SERVING: &str = "serving";
-/// This file exists while a start reads the saved files. It has one byte for each start that tried.
+/// The name of the marker file that exists while startup reads the saved store. It holds one byte per
+/// attempt.
 const OPENING: &str = "opening";
-/// Starts that may try to read the same files. A start that was killed loses nothing, but files that crash every start
-/// must not keep the node down.
+/// Maximum number of attempts to restore the same files. A start that was killed may retry, but files that
+/// crash every start must not keep the node down.
 const OPENINGS_MAX: usize = 3;
-/// Prefix of the folders for files that could not be read.
+/// Name prefix of the folders into which unreadable saved files are moved.
 const KEPT: &str = "kept";
-/// Clocks are corrected by a few seconds. Files from further in the future are not loaded.
+/// How far in the future a saved store's timestamp may be, to allow for small clock corrections. Later
+/// timestamps prevent the restore.
 const CLOCK_SLACK_SECONDS: u64 = 10;
 
 /// Why the folder of `--persist` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PersistError {
-    /// Another process uses the folder.
+    /// Another process has locked the `--persist` folder.
     #[error("--persist {path}: another node is using it; give each node a folder of its own")]
     InUse {
-        /// The folder.
+        /// The path of the `--persist` folder.
         path: PathBuf,
     },
-    /// The path is a file, perhaps one of memcached.
+    /// The `--persist` path is a file, perhaps a memcached memory file, and not a folder.
     #[error("--persist {path}: this is a file; name a folder")]
     NotAFolder {
-        /// The path.
+        /// The path given to `--persist`.
         path: PathBuf,
     },
     /// The user that the node runs as (`-u`) lacks a permission.
@@ -74,26 +77,26 @@ pub enum PersistError {
         "--persist {path}: the node runs as user {uid} and has no permission to {what}; as root, run: install -d -m 700 -o {uid} {path}"
     )]
     Denied {
-        /// The folder.
+        /// The path of the `--persist` folder.
         path: PathBuf,
-        /// What was tried.
+        /// The action for which permission was denied.
         what: &'static str,
-        /// The numeric id of the user.
+        /// The numeric id of the user that the node runs as.
         uid: u32,
     },
-    /// The operating system returned an error.
+    /// A file operation in the `--persist` folder failed.
     #[error("--persist {path}: cannot {what}: {source}")]
     System {
-        /// The folder.
+        /// The path of the `--persist` folder.
         path: PathBuf,
-        /// What was tried.
+        /// The action that failed, such as "create the folder".
         what: &'static str,
-        /// Why it failed.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// Why what is in the folder is not taken, so that the node starts empty.
+/// Why the saved store is not restored, so that the node starts empty.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error("the node did not stop cleanly, so its items were not saved")]
@@ -138,7 +141,7 @@ impl PersistError {
 }
 
 impl Refusal {
-    /// One word for metrics.
+    /// Returns the one-word reason that metrics use as the restore outcome.
     fn word(&self) -> &'static str {
         match self {
             Self::Unclean => "unclean",
@@ -149,44 +152,48 @@ impl Refusal {
         }
     }
 
-    /// Whether the files may hold what somebody still wants. The others are known to be stale or unwanted.
+    /// Whether the files are set aside because they may still be useful. Otherwise they are stale or
+    /// unwanted, and are deleted.
     fn keeps_files(&self) -> bool {
         matches!(self.word(), "version" | "damaged")
     }
 }
 
-/// Whether an earlier start was stopped while it read the same files.
+/// Whether this is the first attempt to restore the saved files, or an earlier start was interrupted while
+/// reading them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Attempt {
     First,
-    /// Files on tmpfs may be longer than they were saved: mapping them makes them longer.
+    /// An earlier restore was interrupted. It may have made the files on tmpfs longer, because mapping
+    /// extends them.
     Retry,
 }
 
-/// What a start found, for `stats` and `/metrics`.
+/// The result of the restore at startup, for `stats` and `/metrics`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Restored {
-    /// `warm`, `first` (nothing was there), or why it is empty: `unclean`, `version`, `config`, `clock`, `damaged`.
+    /// The restore result: `warm` (items loaded), `first` (nothing was saved), or why the node started empty:
+    /// `unclean`, `version`, `config`, `clock` or `damaged`.
     pub(crate) outcome: &'static str,
     pub(crate) items: u64,
     pub(crate) bytes: u64,
     pub(crate) took: Duration,
-    /// When the items were saved, if there are any.
+    /// The time at which the restored store was saved, or `None` if nothing was restored.
     pub(crate) saved_at: Option<UnixSeconds>,
 }
 
-/// A folder that is ours until this is dropped.
+/// The `--persist` folder, locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct PersistDir {
     path: PathBuf,
-    /// Locked.
+    /// The open folder, which holds the lock.
     dir: Dir,
-    /// Its files are memory.
+    /// Whether the folder is on tmpfs.
     in_memory: bool,
     pub(crate) restored: Restored,
 }
 
-/// Whether a folder's files are memory themselves: what Linux calls tmpfs (`statfs(2)`).
+/// Whether the folder is on tmpfs (`statfs(2)`).
 #[cfg(target_os = "linux")]
 fn is_in_memory(folder: &File) -> io::Result<bool> {
     const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
@@ -198,7 +205,7 @@ fn is_in_memory(_folder: &File) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Whether the folder could be opened, or made, by the user that we are. Changes nothing.
+/// Checks that the current user could open or create the folder. Changes nothing.
 pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
     if path.metadata().is_ok_and(|there| !there.is_dir()) {
         return Err(PersistError::NotAFolder {
@@ -211,8 +218,8 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
         .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
 }
 
-/// Opens the folder and returns the saved store, or an empty one. Creates the folder if it is missing. The process must
-/// have given up root before.
+/// Opens or creates the `--persist` folder and returns the saved store, or an empty one. The process must
+/// already have dropped root privileges.
 pub(crate) fn open(
     path: &Path,
     config: &StoreConfig,
@@ -220,7 +227,7 @@ pub(crate) fn open(
 ) -> Result<(Store, PersistDir), PersistError> {
     let failed = |what| move |source| PersistError::new(path, what, source);
     let mut folder = PersistDir::lock(path)?;
-    // Before anything is consumed: a node that cannot save must not take what another could.
+    // Check write access first: a node that cannot save must not consume the saved store.
     let probed = folder.dir.create(SUPERBLOCK_NEW);
     let probed = probed.and_then(|_file| folder.dir.remove(SUPERBLOCK_NEW));
     probed.map_err(failed("write to the folder"))?;
@@ -236,7 +243,7 @@ pub(crate) fn open(
             .set_files_aside()
             .map_err(failed("move the old files aside"))?;
     }
-    // From here on what is in the folder is not taken a second time, whatever happens.
+    // Invalidate the saved store, so that it cannot be restored twice, even after a crash.
     folder.begin_serving().map_err(failed("write to the folder"))?;
     let used_up = if folder.in_memory && matches!(restored, Ok(Some(_))) {
         &shard_files::PREFIXES[..1]
@@ -272,7 +279,7 @@ impl PersistDir {
                 path: path.to_owned(),
             });
         }
-        // Values are private to the user that runs the node.
+        // Use mode 0700, so that only the node's user can read the cached values.
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(failed("create the folder"))?;
         let dir = Dir::open(path).map_err(failed("open the folder"))?;
@@ -308,7 +315,7 @@ impl PersistDir {
         Store::in_files(config, now, |number| self.shard_files(number).memory())
     }
 
-    /// Says so if the file system has less room than the store may come to need.
+    /// Logs a warning if the file system has less free space than the memory limit.
     fn warn_if_small(&self, config: &StoreConfig, store: &Store) {
         let Ok(space) = fstatvfs(self.dir.handle()) else {
             return;
@@ -326,7 +333,7 @@ impl PersistDir {
         }
     }
 
-    /// The superblock; `None` in a folder that no node has used yet.
+    /// Reads the superblock of the saved store. Returns `None` if no node has used the folder yet.
     fn read_superblock(&self) -> Result<Option<Superblock>, Refusal> {
         let file = match self.dir.open_file(SUPERBLOCK) {
             Ok(file) => file,
@@ -346,7 +353,7 @@ impl PersistDir {
         Superblock::from_bytes(&bytes).map(Some)
     }
 
-    /// Counts the starts that read these files.
+    /// Records another restore attempt in the `opening` file, and fails if there have been too many.
     fn begin_opening(&self) -> Result<Attempt, Refusal> {
         let mut tries = Vec::new();
         match self.dir.open_file(OPENING) {
@@ -366,11 +373,11 @@ impl PersistDir {
         Ok(attempt)
     }
 
-    /// Moves what cannot be read out of the way.
+    /// Moves unreadable files into a `kept-N` folder.
     fn set_files_aside(&self) -> io::Result<()> {
         let mut names = self.dir.names(&shard_files::PREFIXES)?;
         if self.dir.has(SUPERBLOCK) {
-            // Last: as long as it is here, the next start does the same again.
+            // Move the superblock last, so that the next start repeats an interrupted move.
             names.push(SUPERBLOCK.to_owned());
         }
         let folder = self.dir.set_aside(&names, KEPT)?;
@@ -385,7 +392,7 @@ impl PersistDir {
         self.dir.remove(SUPERBLOCK)?;
         self.dir.remove(OPENING)?;
         self.dir.handle().sync_all()?;
-        // Serves to tell a crash from a first start, no more: a full disk keeps no node from starting.
+        // The file only distinguishes a crash from a first start, so a full disk must not prevent startup.
         if let Err(error) = self.dir.create(SERVING) {
             warn!(path = %self.path.display(), %error, "cannot create the file `serving` in the folder");
         }
@@ -433,8 +440,8 @@ impl PersistDir {
         Ok(Some(store))
     }
 
-    /// Takes everything out of the store and writes it, for the next start. `now` is the time that the store was told
-    /// last, `wall` what the wall clock says.
+    /// Empties the store into the folder, for the next start. `now` is the node's clock, and `wall` is the
+    /// system's wall clock.
     pub(crate) fn save(
         &self,
         store: &Store,
@@ -449,7 +456,7 @@ impl PersistDir {
                 Ok(())
             }
             Err(source) => {
-                // What is written so far is of no use, and the room may be needed.
+                // Delete the incomplete files to free the space.
                 for name in [SUPERBLOCK, SUPERBLOCK_NEW] {
                     let _left_behind = self.dir.remove(name);
                 }
@@ -478,7 +485,7 @@ impl PersistDir {
         let mut file = self.dir.create(SUPERBLOCK_NEW)?;
         file.write_all(&superblock.to_bytes())?;
         file.sync_all()?;
-        // The names of the shards before the name that says they are there.
+        // Sync the shard files' directory entries before the superblock appears.
         self.dir.handle().sync_all()?;
         self.dir.rename(SUPERBLOCK_NEW, SUPERBLOCK)?;
         self.dir.handle().sync_all()?;

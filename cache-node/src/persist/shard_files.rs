@@ -1,6 +1,6 @@
-//! One shard in the folder: `tables-N`, and `shard-N` with its frames, each at its position in the shard's memory.
-//! In a file system that is memory itself, `shard-N` is the shard's memory, mapped: a stop and a start look at it once,
-//! for its checksum, and copy nothing. On a disk it is written at the stop and read at the start.
+//! The files of one shard: `tables-N`, and `shard-N` with the frames at their memory offsets. On tmpfs,
+//! `shard-N` is mapped as the shard's memory, so stop and start only compute its checksum. On a disk it is
+//! written at stop and read at start.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -15,7 +15,7 @@ use super::superblock::ShardEntry;
 use super::{Attempt, Refusal};
 use crate::store::{RestoredShard, ShardReader, Store};
 
-/// What the names of all such files begin with.
+/// Name prefixes of shard files.
 pub(super) const PREFIXES: [&str; 2] = ["tables-", "shard-"];
 
 pub(super) struct ShardFiles<'d> {
@@ -38,20 +38,20 @@ impl<'d> ShardFiles<'d> {
         }
     }
 
-    /// Where the memory of a new shard is to lie.
+    /// The file to map as a new shard's memory, if the folder is on tmpfs.
     pub(super) fn memory(&self) -> Option<MappedFile> {
         if !self.in_memory {
             return None;
         }
         let made = self.dir.create(&self.frames).and_then(MappedFile::new);
         if let Err(error) = &made {
-            // The store works as well elsewhere; then the stop copies it.
+            // Fall back to anonymous memory, which is copied to the file at shutdown.
             warn!(file = self.frames, %error, "cannot map this file: the node copies its items here when it stops");
         }
         made.ok()
     }
 
-    /// Takes the shard out of the store, and sees to it that the files hold it.
+    /// Removes the shard from the store and saves it to its files.
     pub(super) fn write(&self, store: &Store) -> io::Result<ShardEntry> {
         let image = store.take_shard(self.number);
         let mut tables = self.dir.create(&self.tables)?;
@@ -85,7 +85,7 @@ impl<'d> ShardFiles<'d> {
         })
     }
 
-    /// The shard that the files hold, written in `format`.
+    /// Reads the shard from its files, which are in format version `format`, and verifies their checksums.
     pub(super) fn read(
         &self,
         format: u32,
@@ -109,7 +109,7 @@ impl<'d> ShardFiles<'d> {
             let file = self.dir.open_file(&self.frames)?;
             let mut shard = reader.read_tables::<Refusal>(&tables, None)?;
             demand_lengths(&shard, entry, file.metadata()?.size(), attempt)?;
-            // A hint only.
+            // Request read-ahead. This is only a hint, so an error is ignored.
             #[cfg(target_os = "linux")]
             let _as_well_without = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Sequential);
             shard.enter(|at, piece| {

@@ -1,5 +1,5 @@
-//! The page that makes a folder of files a store: what wrote it, how the store is cut, and the length and checksum of
-//! each shard's file. Written last; without it, the rest means nothing.
+//! The superblock describes a saved store: its format, its layout, and the length and checksum of each shard
+//! file. It is written last, and the other files are invalid without it.
 //!
 //! ```text
 //! magic    8 bytes "HEARTHSB"
@@ -18,10 +18,10 @@ use super::formats::is_known;
 use crate::store::{Head, Malformed, Reader, Writer};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HEARTHSB");
-/// No superblock is longer: room for more shards than a store can have.
+/// Maximum superblock size. It fits more shards than a store can have.
 pub(super) const BYTES_MAX: u64 = 4 << 20;
 
-/// Length and checksum of one shard's two files; of the frames, those in use.
+/// Length and checksum of a shard's two files. Only frames in use are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ShardEntry {
     pub(super) tables_bytes: u64,
@@ -32,7 +32,7 @@ pub(super) struct ShardEntry {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Superblock {
-    /// The format that the files are written in.
+    /// The file format version of the saved store.
     pub(super) format: u32,
     pub(super) head: Head,
     pub(super) saved_at: UnixSeconds,
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn another_format_is_told_from_damage() {
+    fn an_unknown_format_is_not_reported_as_damage() {
         let mut bytes = superblock().to_bytes();
         bytes[8] = 77;
         assert_eq!(Superblock::from_bytes(&bytes), Err(Refusal::Format { found: 77 }));

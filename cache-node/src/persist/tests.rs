@@ -1,5 +1,5 @@
-//! A folder gives back all that was saved in it, once, or nothing; whatever happened to its files in between, on a disk
-//! (copied) and in memory (mapped).
+//! Tests that a saved store is restored completely and only once, or not at all, whatever happened to its
+//! files. Covers disks (copied) and tmpfs (mapped).
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
@@ -27,7 +27,7 @@ fn config() -> StoreConfig {
     }
 }
 
-/// Numbered items, one in a hundred of them large.
+/// Fills the store with numbered items. One in a hundred is large.
 fn fill(store: &Store) {
     let now = store.seconds(START);
     for n in 0..ITEMS {
@@ -39,7 +39,7 @@ fn fill(store: &Store) {
     }
 }
 
-/// How many of the items are there, each with its own value.
+/// Counts the items of `fill` that the store still has, and checks their values.
 fn held(store: &Store, at: UnixSeconds) -> u32 {
     let now = store.seconds(at);
     let is_held = |n: &u32| {
@@ -54,7 +54,7 @@ fn held(store: &Store, at: UnixSeconds) -> u32 {
     u32::try_from((0..ITEMS).filter(is_held).count()).unwrap()
 }
 
-/// A folder on a disk, and one in memory, where the system has such a place.
+/// Returns the folders to test in: one on disk, and one on tmpfs if the system has it.
 fn places() -> Vec<PathBuf> {
     let disk = std::env::current_exe().unwrap().parent().unwrap().to_owned();
     let memory = Path::new("/dev/shm");
@@ -63,7 +63,7 @@ fn places() -> Vec<PathBuf> {
     std::iter::once(disk).chain(memory).collect()
 }
 
-/// A folder in which a filled store was saved, and nobody uses.
+/// An unlocked folder with a saved, filled store.
 fn saved() -> (TempDir, PathBuf) {
     saved_in(&places()[0])
 }
@@ -82,7 +82,7 @@ fn start(path: &Path, at: UnixSeconds) -> (Store, PersistDir) {
     open(path, &config(), at).unwrap()
 }
 
-/// The start finds nothing to take, for this reason, and is whole in itself: it can save, and the next is warm.
+/// Asserts that the node starts empty with this outcome, and that it can then save and restart warm.
 #[track_caller]
 fn starts_empty(path: &Path, config: &StoreConfig, at: UnixSeconds, outcome: &str) {
     let (store, folder) = open(path, config, at).unwrap();
@@ -112,7 +112,7 @@ fn starts_empty(path: &Path, config: &StoreConfig, at: UnixSeconds, outcome: &st
 }
 
 #[test]
-fn all_comes_back_once() {
+fn all_items_are_restored_but_only_once() {
     for place in places() {
         let (_scratch, path) = saved_in(&place);
         let (store, folder) = start(&path, later(5));
@@ -122,14 +122,15 @@ fn all_comes_back_once() {
         );
         assert!(folder.restored.bytes > 2_000_000);
         assert_eq!(held(&store, later(5)), ITEMS);
-        // A crash from here on: what was restored must not come back a second time, it may be stale by then.
+        // Simulate a crash. The restored items must not be restored a second time, because they may be stale
+        // by then.
         drop((store, folder));
         starts_empty(&path, &config(), later(10), "unclean");
     }
 }
 
 #[test]
-fn a_store_in_memory_is_served_where_it_lies_and_survives_many_restarts() {
+fn a_store_on_tmpfs_is_served_in_place_and_survives_many_restarts() {
     let Some(place) = places().into_iter().nth(1) else {
         return;
     };
@@ -147,7 +148,7 @@ fn a_store_in_memory_is_served_where_it_lies_and_survives_many_restarts() {
             ("warm", ITEMS),
             "{round}"
         );
-        // More is stored, and read, than there was memory in use for before.
+        // Store more items, so that the restored store must grow beyond the memory that it used before.
         let value = vec![b'm'; 50_000];
         for n in 0..20 {
             let key = format!("more-{round}-{n}");
@@ -168,7 +169,7 @@ fn a_store_in_memory_is_served_where_it_lies_and_survives_many_restarts() {
 }
 
 #[test]
-fn what_a_link_in_the_folder_names_is_neither_read_nor_written() {
+fn links_in_the_folder_are_neither_read_nor_written_through() {
     for place in places() {
         let (scratch, path) = saved_in(&place);
         let somebodys = scratch.path().join("somebody's");
@@ -193,7 +194,7 @@ fn what_a_link_in_the_folder_names_is_neither_read_nor_written() {
 }
 
 #[test]
-fn a_folder_moved_between_a_disk_and_memory_is_taken_all_the_same() {
+fn a_folder_moved_between_disk_and_tmpfs_is_restored() {
     let places = places();
     for (from, to) in places
         .iter()
@@ -212,9 +213,9 @@ fn a_folder_moved_between_a_disk_and_memory_is_taken_all_the_same() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_to_is_an_error_before_anything_is_taken() {
+fn an_unwritable_folder_is_an_error_and_keeps_the_saved_items() {
     let (_scratch, path) = saved();
-    // Root may write anywhere, but not a file where a folder is.
+    // Permissions do not stop root, so make the write fail by putting a folder at the file's path.
     fs::create_dir(path.join("superblock.new")).unwrap();
     assert!(matches!(
         open(&path, &config(), START),
@@ -229,8 +230,8 @@ fn a_folder_that_cannot_be_written_to_is_an_error_before_anything_is_taken() {
 }
 
 #[test]
-fn a_save_that_was_cut_short_is_not_taken() {
-    // Everything written but the superblock is not there yet, or not under its name.
+fn an_interrupted_save_is_not_restored() {
+    // Simulate a save that stopped before the superblock was written, or before it was renamed.
     let (_scratch, path) = saved();
     fs::remove_file(path.join("superblock")).unwrap();
     fs::write(path.join("serving"), b"").unwrap();
@@ -241,7 +242,7 @@ fn a_save_that_was_cut_short_is_not_taken() {
     starts_empty(&path, &config(), START, "unclean");
 }
 
-/// Bytes of the files of a store in a folder.
+/// Returns the total size in bytes of the saved store's files in a folder.
 fn sizes(path: &Path) -> u64 {
     let entries = fs::read_dir(path).unwrap().map(|entry| entry.unwrap());
     let files = entries.filter(|entry| entry.file_name() != "serving");
@@ -252,7 +253,7 @@ fn sizes(path: &Path) -> u64 {
 }
 
 #[test]
-fn any_file_damaged_shortened_or_gone_means_nothing_is_taken() {
+fn nothing_is_restored_if_any_file_is_damaged_truncated_or_missing() {
     let names = |path: &Path| {
         let names = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
         names
@@ -295,7 +296,7 @@ fn any_file_damaged_shortened_or_gone_means_nothing_is_taken() {
                     "{damage} of {}",
                     name.display()
                 );
-                // Files that were mapped may have grown.
+                // The files that were moved aside may be larger than before, because mapping extends them.
                 assert!(sizes(&path.join("kept-1")) >= left, "nothing is deleted");
             }
         }
@@ -303,7 +304,7 @@ fn any_file_damaged_shortened_or_gone_means_nothing_is_taken() {
 }
 
 #[test]
-fn shards_of_another_save_are_not_taken() {
+fn shards_of_another_save_are_not_restored() {
     for place in places() {
         let ((_one, path), (_two, other)) = (saved_in(&place), saved_in(&place));
         fs::copy(other.join("shard-2"), path.join("shard-2")).unwrap();
@@ -361,10 +362,10 @@ fn a_path_that_is_a_file_is_an_error_and_the_file_stays() {
 }
 
 #[test]
-fn a_save_that_fails_leaves_nothing_to_be_taken() {
+fn a_failed_save_leaves_nothing_to_restore() {
     let (_scratch, path) = saved();
     let (store, folder) = start(&path, START);
-    // A folder where a shard's file should be: writing it fails after others were written.
+    // Put a folder at the path of one shard's file, so that the save fails after other shards were written.
     fs::create_dir(path.join("tables-3")).unwrap();
     let failed = folder.save(&store, START, START);
     assert!(
@@ -379,7 +380,7 @@ fn a_save_that_fails_leaves_nothing_to_be_taken() {
 }
 
 #[test]
-fn expiries_follow_the_wall_clock_that_the_node_did_not() {
+fn restored_ttls_survive_a_jump_of_the_wall_clock() {
     let scratch = TempDir::new().unwrap();
     let (store, folder) = open(scratch.path(), &config(), START).unwrap();
     let expires = Some(store.seconds(later(100)));
@@ -410,7 +411,7 @@ fn expiries_follow_the_wall_clock_that_the_node_did_not() {
 }
 
 #[test]
-fn a_start_that_was_killed_while_it_read_costs_nothing_but_the_third_gives_up() {
+fn a_restore_is_retried_after_two_killed_starts_but_not_after_three() {
     let (_scratch, path) = saved();
     fs::write(path.join("opening"), "..").unwrap();
     let (store, folder) = start(&path, START);
@@ -444,10 +445,10 @@ fn a_start_that_ends_while_it_reads_leaves_all_items_to_the_next_on_a_disk_and_o
     }
 }
 
-/// Where a superblock says when it was saved.
+/// Offset of the save time in a superblock.
 const SAVED_AT: usize = 76;
 
-/// What `tests/stored/make-memory-image` stored under a number: value, flags, and how long it had to live.
+/// Returns the value, flags and TTL that `tests/stored/make-memory-image` stored for this key number.
 fn stored(number: u32) -> (Vec<u8>, u32, Option<u64>) {
     let len = match number % 50 {
         0 => 9000,
@@ -455,7 +456,7 @@ fn stored(number: u32) -> (Vec<u8>, u32, Option<u64>) {
     };
     let value = format!("{number}:").repeat(len).into_bytes()[..len].to_vec();
     let flags = [0, 1, 32, u32::MAX][number as usize % 4];
-    // The last is a time of day five years away.
+    // The last one is an absolute time five years ahead.
     let ttl = [None, Some(86_400), Some(5 * 365 * 86_400)][number as usize % 3];
     (value, flags, ttl)
 }
@@ -500,7 +501,7 @@ fn what_every_earlier_format_stored_opens_whole() {
                     item.value.for_each_chunk(|chunk| found.extend_from_slice(chunk));
                     assert_eq!((found, item.flags), (value, flags), "{name}: {key}");
                     let left = item.expires.map(|at| store.unix_seconds(at).0 - saved_at.0);
-                    // It was saved within a minute, and far expiries are kept to half of one.
+                    // The store was saved within a minute, and distant expiries are rounded to 32 seconds.
                     let is_right = match (left, ttl) {
                         (Some(left), Some(ttl)) => (ttl - 100..=ttl).contains(&left),
                         (left, ttl) => left == ttl,

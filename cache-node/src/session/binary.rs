@@ -1,4 +1,4 @@
-//! The binary protocol: frames decoded, executed, and their outcomes put into frames.
+//! The binary protocol: decodes request frames, executes them, and encodes the replies.
 
 use std::sync::Once;
 
@@ -17,16 +17,16 @@ use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
 use crate::stats;
 use crate::store::{Item, Read};
 
-/// Where a conversation in frames stands.
+/// The state of a binary protocol connection.
 #[derive(Debug)]
 pub(super) struct Talk {
     decoder: RequestDecoder,
     limits: RequestLimits,
-    /// What a client that has yet to say who it is has said so far.
+    /// The SASL exchange so far, while the client still has to authenticate.
     login: Option<Exchange>,
 }
 
-/// Logs what a request asks for and its key (`-vvv`), and no value.
+/// Logs a request's operation and key (`-vvv`), but never its value.
 #[inline]
 fn log_request(client: i32, request: &Request<'_>) {
     if enabled!(Level::TRACE) {
@@ -40,7 +40,7 @@ fn log_request(client: i32, request: &Request<'_>) {
 
 impl Talk {
     pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
-        // Nothing that a stranger sends is worth keeping.
+        // Do not buffer values from an unauthenticated client.
         let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
         Self {
             decoder: RequestDecoder::new(RequestLimits {
@@ -52,7 +52,7 @@ impl Talk {
         }
     }
 
-    /// Executes every complete request of the run's input and appends the replies.
+    /// Executes every complete binary request in the input and appends the replies to `out`.
     pub(super) fn serve(
         &mut self,
         cx: &mut Context<'_>,
@@ -68,7 +68,7 @@ impl Talk {
         }
     }
 
-    /// `Some` ends the run.
+    /// Handles one decoder step. Returning `Some` ends the batch.
     fn step(
         &mut self,
         cx: &mut Context<'_>,
@@ -128,7 +128,7 @@ impl Talk {
         Some(Next::HangUp)
     }
 
-    /// Executes a request. `Some` ends the run.
+    /// Executes a request. Returning `Some` ends the batch.
     #[inline]
     fn answer(&mut self, cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Option<Next> {
         let Request { tag, cas, command } = *request;
@@ -155,7 +155,8 @@ impl Talk {
                     tag,
                     &outcome,
                     match store.mode {
-                        // One word where text has one for each.
+                        // Where the text protocol replies `NOT_STORED`, the binary status depends on the
+                        // command.
                         SetMode::Add => Reply::Exists,
                         SetMode::Replace => Reply::NotFound,
                         SetMode::Set | SetMode::Append | SetMode::Prepend => Reply::NotStored,
@@ -214,17 +215,17 @@ impl Talk {
         None
     }
 
-    /// One step of a login.
+    /// Handles one SASL request of a client's login.
     #[cold]
     fn log_in(&mut self, cx: &Context<'_>, tag: Tag, command: &Command<'_>, out: &mut BytesMut) {
         let accepts_any = cx.node.config.accept_any_login;
         if cx.node.users.is_none() && !accepts_any {
-            // Once: what helps this client helps the next.
+            // Log only once, because the fix is the same for every client.
             static TOLD: Once = Once::new();
             TOLD.call_once(|| warn!(client = ?cx.node.peer(cx.client), "{}", login::UNEXPECTED));
             return encode::error(out, tag, Reply::UnknownCommand);
         }
-        // Whoever is in stays in, whatever becomes of another try.
+        // An authenticated client stays authenticated even if a later attempt fails.
         let mut another = Exchange::default();
         let exchange = self.login.as_mut().unwrap_or(&mut another);
         let verdict = exchange.step(command, cx.node.users.as_ref());
@@ -256,7 +257,7 @@ fn must_fetch(cx: &Context<'_>, request: &Request<'_>) -> bool {
     key.is_some_and(|key| cx.must_fetch(key.as_bytes()))
 }
 
-/// Answers GET and its kin: a value straight from the store.
+/// Serves GET and its variants, copying the value directly from the store.
 #[inline]
 fn read(cx: &Context<'_>, tag: Tag, key: Key<'_>, touch: Option<Exptime>, out: &mut BytesMut) {
     let (key, before) = (key.as_bytes(), out.len());
@@ -297,7 +298,7 @@ fn put_of<'a>(store: &Store<'a>, compare: Option<u64>, tells_cas: bool) -> Put<'
     }
 }
 
-/// Answers whose request changed an item, or did not; `not_stored` is what that is called there.
+/// Writes the reply to a write request. `not_stored` is the command's status for a failed condition.
 #[inline]
 fn changed(out: &mut BytesMut, tag: Tag, outcome: &Outcome, not_stored: Reply) {
     if outcome.status != Status::Done {
@@ -319,7 +320,7 @@ fn reply_to(status: Status, not_stored: Reply) -> Reply {
     }
 }
 
-/// STAT: one frame for each line that `stats` has, and one without a name.
+/// Executes the binary `STAT` command: sends one frame per statistic, then an empty frame that ends the list.
 #[cold]
 fn statistics(cx: &Context<'_>, tag: Tag, group: &[u8], out: &mut BytesMut) {
     let mut text = BytesMut::new();

@@ -1,5 +1,5 @@
-//! One client's conversation without its socket: bytes in, reply bytes and the next wish out. Keeps nothing but its
-//! place in the stream, so that an idle client costs almost nothing.
+//! The protocol state of one connection, without I/O: takes input bytes and returns reply bytes and the next
+//! action. It keeps only parser state, so an idle client costs almost nothing.
 
 mod binary;
 mod observe;
@@ -18,29 +18,30 @@ use stream::StreamRequest;
 #[cfg(test)]
 mod tests;
 
-/// Replies gathered before they are sent although more requests wait: bounds the buffer to this and one value.
+/// Replies are flushed once they exceed this size, even if more requests wait. The buffer is bounded by this
+/// plus one value.
 pub(crate) const REPLIES_HIGH_BYTES: usize = 256 << 10;
 
-/// Where the conversation stands.
+/// The protocol state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Session(ClientProtocol);
 
-/// The first byte decides in which protocol a client is talked to for as long as it is there.
+/// The connection's protocol, fixed by its first byte.
 #[derive(Debug, Default)]
 enum ClientProtocol {
-    /// It has said nothing yet.
+    /// No input has arrived yet.
     #[default]
     New,
     Text(text::Talk),
     Binary(binary::Talk),
 }
 
-/// What one call of [`Session::serve`] did.
+/// The result of one call of [`Session::serve`]: how much input it processed, and what to do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ServeOutcome {
-    /// Bytes of input done with.
+    /// Bytes of input consumed.
     pub(crate) consumed: usize,
-    /// Whole requests executed.
+    /// Number of complete requests executed.
     pub(crate) requests: usize,
     /// What the connection should do once the replies are sent.
     pub(crate) next: Next,
@@ -49,23 +50,23 @@ pub(crate) struct ServeOutcome {
 /// What a connection should do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Read at least this many bytes more.
+    /// Read at least `additional` more bytes from the client.
     Read { additional: usize },
-    /// Serve again: the input holds more, and the replies or the turn were full.
+    /// Serve again: there is more input, but the reply size limit or the request limit was reached.
     Again,
-    /// The same, after items were read from flash.
+    /// Read items from flash, then serve again.
     Fetch,
-    /// Send what is queued, then close.
+    /// Send the queued replies, then close the connection.
     Close,
-    /// The same, because of bytes that could not be followed.
+    /// Send the queued replies, then close because the input could not be parsed.
     HangUp,
-    /// Send what is queued, close, and stop the node.
+    /// Send the queued replies, close the connection, and stop the node.
     Shutdown,
-    /// Send what is queued, then a feed.
+    /// Send the queued replies, then start a streaming reply.
     ReplyStream(StreamRequest),
 }
 
-/// How far a call of [`Session::serve`] has come.
+/// The progress of one call of [`Session::serve`]: its position in the input and its request count.
 #[derive(Clone, Copy)]
 struct ServeState<'a> {
     input: &'a [u8],
@@ -75,7 +76,7 @@ struct ServeState<'a> {
 }
 
 impl ServeState<'_> {
-    /// What comes next where no request has said so: `None`, the next request.
+    /// Returns the next action if the batch must end, or `None` to continue with the next request.
     #[inline(always)]
     fn goes_on(&self, out: &BytesMut) -> Option<Next> {
         if self.at == self.input.len() {
@@ -97,7 +98,7 @@ impl ServeState<'_> {
 }
 
 impl ClientProtocol {
-    /// Begins a conversation. `None`: this protocol is not spoken here.
+    /// Picks the protocol from the first byte. Returns `None` if that protocol is disabled.
     #[cold]
     fn begin(cx: &Context<'_>, first: u8) -> Option<Self> {
         let config = &cx.node.config;
@@ -111,7 +112,7 @@ impl ClientProtocol {
                 Some(Self::Binary(binary::Talk::new(limits, must_log_in)))
             }
             (Protocol::Binary, _) => None,
-            // What the decoder says of a binary frame is what there is to say.
+            // With `-B ascii`, the text decoder rejects a binary frame itself.
             (Protocol::Auto | Protocol::Ascii, _) => Some(Self::Text(text::Talk::new(limits, must_log_in))),
         }
     }

@@ -1,4 +1,4 @@
-//! Tells watchers, and who counts by prefix, what requests do to items. Asked only while somebody wants to know.
+//! Reports requests to `watch` clients and to the `stats detail` counters, while either is active.
 
 use protocol::Exptime;
 use protocol::meta::SetMode;
@@ -7,7 +7,7 @@ use crate::execute::{Context, Outcome, Put, Status};
 use crate::prefixes::Use;
 use crate::watch::Event;
 
-/// What a request wanted of its item, in the words of memcached's watchers.
+/// The kind of request, in the terms of memcached's `watch` events.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Action {
     Get,
@@ -19,7 +19,7 @@ pub(super) enum Action {
     Delete {
         command: &'static str,
     },
-    /// A change of what is there, which is told as a look at it.
+    /// An in-place change such as touch or incr, reported as a fetch.
     Change,
 }
 
@@ -41,7 +41,7 @@ impl From<&Put<'_>> for Action {
     }
 }
 
-/// Tells what came of a request, if anybody wants to know.
+/// Reports a request's outcome, if watchers or `stats detail` are active.
 #[inline]
 pub(super) fn report(cx: &Context<'_>, key: &[u8], action: impl FnOnce() -> Action, outcome: &Outcome) {
     if cx.node.is_observed() {
@@ -92,7 +92,7 @@ fn tell(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
     }
 }
 
-/// Tells of a value that was refused for its size before anybody executed anything.
+/// Reports a value that the decoder rejected as too large.
 #[cold]
 pub(super) fn too_large(cx: &Context<'_>, key: &[u8]) {
     cx.node.watchers.tell(&Event::Stored {

@@ -1,14 +1,15 @@
-//! `stats items` and `stats slabs`: one class stands for the whole store.
+//! `stats items` and `stats slabs`. Hearth has no slab classes, so it reports the whole store as one class.
 
 use bytes::BytesMut;
 
 use super::lines::Lines;
 use crate::node::Node;
 
-/// The one class that stands for the whole store: tools that read classes find one.
+/// The number of the single slab class under which the whole store is reported, for tools that expect
+/// classes.
 const CLASS: u32 = 1;
 
-/// `stats items`: nothing at all while the store is empty, as memcached.
+/// Writes the reply to `stats items`. As in memcached, it has no lines while the store is empty.
 pub(super) fn items(node: &Node, out: &mut BytesMut) {
     let store = node.store.counters();
     let items = node.items();
@@ -43,11 +44,11 @@ pub(super) fn items(node: &Node, out: &mut BytesMut) {
         .zeros("hits_to_temp");
 }
 
-/// `stats slabs`: one class whose chunks are the items and whose pages are mebibytes of segments.
+/// Writes the reply to `stats slabs`. Each item counts as a chunk, and each mebibyte of segments as a page.
 pub(super) fn slabs(node: &Node, out: &mut BytesMut) {
     let totals = node.totals_since_reset();
     let store = node.store.counters();
-    // Once something was stored there is a class, as memcached's stay when their items have gone.
+    // As in memcached, the class stays listed after its items are gone.
     let in_use = store.items > 0 || store.items_stored > 0;
     if in_use {
         let mean_item = store.item_bytes.div_ceil(store.items.max(1)).max(1);

@@ -1,4 +1,4 @@
-//! `stats conns`: who is connected, and where we listen.
+//! `stats conns`: lists the listening sockets and the client connections.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use crate::clients::{Client, Peer};
 use crate::node::Node;
 use crate::store::Seconds;
 
-/// `stats conns`: what we listen on, then the clients; `asking` is the one that wants to know.
+/// `stats conns`: the listeners, then the clients. `asking` is the id of the requesting client.
 pub(crate) fn connections(node: &Node, asking: i32, now: Seconds, out: &mut BytesMut) {
     for door in &node.listeners {
         Lines::with_prefix(out, format_args!("{}:", door.number))
@@ -46,7 +46,7 @@ fn connection(client: &Client, asking: i32, now: Seconds, out: &mut BytesMut) {
     lines.line("secs_since_last_cmd", client.silence(now));
 }
 
-/// An address as `stats conns` writes it.
+/// Formats a TCP address for `stats conns`, with the prefix `tcp:` or `tcp6:`.
 pub(crate) fn tcp_name(address: &SocketAddr) -> String {
     format!("{}:{address}", if address.is_ipv4() { "tcp" } else { "tcp6" })
 }

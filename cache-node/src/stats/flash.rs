@@ -1,14 +1,14 @@
-//! The flash tier under the names of memcached's extstore, which tools read.
+//! Flash tier statistics under the names of memcached's extstore, so that existing tools can read them.
 
 use bytes::BytesMut;
 use flash::Flash;
 
 use super::lines::Lines;
 
-/// Bytes that the flash tier writes at once: what memcached calls a page.
+/// The flash tier's write unit in bytes. Statistics report it as an extstore page.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// The lines of `stats` and of `stats extstore`.
+/// Writes the flash tier's statistics, for both `stats` and `stats extstore`.
 pub(super) fn flash(flash: &Flash, out: &mut BytesMut) {
     let figures = flash.figures();
     let pages = figures.size_bytes / PAGE_BYTES;

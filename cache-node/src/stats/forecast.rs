@@ -1,18 +1,19 @@
-//! `stats forecast`: what other amounts of memory would change. memcached has no such group. Routers add the answers of their
-//! servers up, for the whole pool.
+//! `stats forecast`: the predicted misses per second at other memory limits. memcached has no such group.
+//! Routers sum their servers' replies to forecast a whole pool.
 
 use bytes::BytesMut;
 
 use super::lines::Lines;
 use crate::node::Node;
 
-/// Amounts of memory compared with the present one. Readers interpolate between them.
+/// The multiples of the current memory limit that `stats forecast` reports. Consumers interpolate between
+/// them.
 const FACTORS: [f64; 12] = [
     0.5, 0.625, 0.75, 0.875, 0.9375, 1.0, 1.0625, 1.125, 1.25, 1.5, 1.75, 2.0,
 ];
 
-/// `misses_per_second:0.5` for all keys, and `misses_per_second:0.5:user:` for those that begin with `user:`. Nothing is told before
-/// enough is known.
+/// Writes `misses_per_second:0.5` for all keys and `misses_per_second:0.5:user:` for the prefix `user:`.
+/// Writes nothing until enough requests were sampled.
 pub(super) fn forecast(node: &Node, out: &mut BytesMut) {
     let Some(forecast) = node.forecast(&FACTORS) else {
         return;

@@ -1,4 +1,4 @@
-//! `stats`: what tools read first.
+//! The general `stats` group.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::cpu::cpu_times;
 use crate::node::Node;
 use crate::store::StoreCounters;
 
-/// `stats`. The lines are in memcached's order.
+/// Writes the reply to a plain `stats` command, in memcached's order.
 pub(super) fn general(node: &Node, out: &mut BytesMut) {
     let totals = node.totals_since_reset();
     let ever = node.totals();
@@ -35,7 +35,7 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
         super::flash::flash(flash, lines.out());
     }
     lines
-        // Ours, under names memcached does not have.
+        // Hearth's own fields.
         .line("hearth_ghost_hits", store.ghost_hits)
         .line("hearth_protocol_errors", ever.protocol_errors)
         .line("hearth_protocol_closes", ever.protocol_closes);
@@ -59,7 +59,7 @@ fn process(node: &Node, lines: &mut Lines<'_>) {
         .line("rusage_system", seconds_and_micros(system));
 }
 
-/// Connections and their requests.
+/// Writes the statistics about connections and requests.
 fn traffic(node: &Node, totals: &Totals, store: &StoreCounters, lines: &mut Lines<'_>) {
     let connections = node.connections.load(Ordering::Relaxed);
     lines
@@ -88,7 +88,7 @@ fn traffic(node: &Node, totals: &Totals, store: &StoreCounters, lines: &mut Line
         .line("conn_yields", totals.conn_yields);
 }
 
-/// What memcached's background threads report: index, slabs, crawler and watchers.
+/// Writes the statistics that memcached's background threads report: hash table, slabs, crawler and watchers.
 fn background_work(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
     let watch = node.watchers.counts();
     lines
@@ -132,7 +132,7 @@ fn items(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
         .zeros("moves_to_cold moves_within_lru direct_reclaims lru_bumps_dropped");
 }
 
-/// Bytes of the index for each place in it (`hash_power_level` is the logarithm of their number).
+/// Bytes per index bucket. `hash_power_level` is the base 2 logarithm of the bucket count.
 const INDEX_LINE_BYTES: u64 = 64;
 
 fn seconds_and_micros(time: Duration) -> String {

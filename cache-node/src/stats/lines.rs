@@ -1,10 +1,10 @@
-//! `STAT` lines.
+//! Helpers that write the `STAT name value` lines of a `stats` reply.
 
 use std::fmt::{Display, Write};
 
 use bytes::BytesMut;
 
-/// Appends a line for each of these fields, under its own name: they are called as memcached calls them.
+/// Writes a `STAT` line for each listed struct field. The field names are memcached's statistic names.
 macro_rules! fields {
     ($lines:expr, $of:expr; $($field:ident)*) => {
         $lines$(.line(stringify!($field), $of.$field))*
@@ -12,10 +12,10 @@ macro_rules! fields {
 }
 pub(super) use fields;
 
-/// Appends `STAT` lines.
+/// A writer that appends `STAT name value` lines to a reply.
 pub(super) struct Lines<'o> {
     out: &'o mut BytesMut,
-    /// Stands before each name: `items:1:`, `1:`, a connection's number.
+    /// The prefix of each name, such as `items:1:`, `1:` or a connection id.
     prefix: String,
 }
 
@@ -34,7 +34,7 @@ impl<'o> Lines<'o> {
         }
     }
 
-    /// Where lines of others go.
+    /// The output buffer, for other writers.
     pub(super) fn out(&mut self) -> &mut BytesMut {
         self.out
     }
@@ -53,7 +53,7 @@ impl<'o> Lines<'o> {
         self
     }
 
-    /// A zero for each of these names, between blanks: memcached has what we have not.
+    /// Writes zero for each space-separated name. Used for memcached fields that do not apply here.
     pub(super) fn zeros(&mut self, names: &str) -> &mut Self {
         for name in names.split(' ') {
             self.line(name, 0);

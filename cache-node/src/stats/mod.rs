@@ -1,5 +1,5 @@
-//! The counters told as memcached's `stats`: its names, its groups, its units. Where this store has no such thing
-//! (slab classes, LRU queues), a name that tools read is answered with what comes nearest, or zero.
+//! The `stats` command, with memcached's names, groups and units. Fields for features that this store lacks
+//! (slab classes, LRU queues) report the nearest equivalent or zero.
 
 mod classes;
 mod connections;
@@ -15,7 +15,7 @@ pub(crate) use connections::{connections, tcp_name};
 
 use crate::node::Node;
 
-/// Appends the lines of a group that depend on nobody who asks; `false` if there is no such group.
+/// Appends a stats group that does not depend on the requesting client. Returns `false` for an unknown group.
 pub(crate) fn group(node: &Node, name: &[u8], out: &mut BytesMut) -> bool {
     match name {
         b"" => general::general(node, out),

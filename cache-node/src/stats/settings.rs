@@ -1,4 +1,4 @@
-//! `stats settings`: what the node was told, under the names of memcached's flags.
+//! `stats settings`: the node's configuration under memcached's names.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use super::lines::Lines;
 use crate::config::{OverLimit, Protocol, TlsConfig, TlsVersion};
 use crate::node::Node;
 
-/// `stats settings`. The lines are in memcached's order.
+/// Writes the reply to `stats settings`, in memcached's order.
 pub(super) fn settings(node: &Node, out: &mut BytesMut) {
     let config = &node.config;
     let mut lines = Lines::new(out);
@@ -25,7 +25,7 @@ pub(super) fn settings(node: &Node, out: &mut BytesMut) {
         .line("hearth_ttl_jitter_permille", config.ttl_jitter.permille);
 }
 
-/// What memcached's flags of one letter set.
+/// Writes the settings that correspond to memcached's single-letter flags.
 fn flags(node: &Node, lines: &mut Lines<'_>) {
     let config = &node.config;
     let first = config.listen.first();
@@ -78,7 +78,7 @@ fn flags(node: &Node, lines: &mut Lines<'_>) {
         .line("item_size_max", config.item_size_max_bytes);
 }
 
-/// What memcached's `-o` sets, except the details of TLS.
+/// Writes the settings that correspond to memcached's `-o` options, except the TLS details.
 fn extended_options(node: &Node, lines: &mut Lines<'_>) {
     let config = &node.config;
     let idle_timeout = config.idle_timeout.map_or(0, |timeout| timeout.as_secs());
@@ -112,7 +112,8 @@ fn extended_options(node: &Node, lines: &mut Lines<'_>) {
 
 fn tls_settings(tls: &TlsConfig, lines: &mut Lines<'_>) {
     let path = |path: Option<&PathBuf>| path.map_or("NULL".to_owned(), |path| path.display().to_string());
-    // OpenSSL's numbers, which memcached tells: 1 is PEM, 2 DER; the bits of the verify mode are added up.
+    // memcached reports OpenSSL's constants: the key format is 1 for PEM and 2 for DER, and the verify mode
+    // is a bit mask.
     let verify_mode = [0, 1, 3, 7][usize::from(tls.verify_mode.min(3))];
     lines
         .on("ssl_session_cache", tls.session_cache)

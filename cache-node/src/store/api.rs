@@ -1,6 +1,7 @@
 //! Types of the store's interface: lookups, changes and counters. They do not depend on the layout of items in memory.
 
-/// Coarse time inside one store: whole seconds since shortly before its creation (so "now" is never zero).
+/// A time on the store's clock: whole seconds since shortly before the store was created, so that "now" is
+/// never zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Seconds(pub u32);
 
@@ -9,15 +10,17 @@ pub struct Seconds(pub u32);
 pub struct StoreConfig {
     /// Memory limit for segments, index, eviction history and large values together (`-m`).
     pub memory_limit_bytes: u64,
-    /// The largest key, flags and value together (`-I`).
+    /// The maximum item size in bytes, counting key, flags and value (`-I`).
     pub item_size_max_bytes: u64,
-    /// Shards, a power of two; `None`: chosen from the memory and the threads.
+    /// The number of shards, a power of two. With `None` it is derived from the memory limit and the thread
+    /// count.
     pub shards: Option<usize>,
-    /// Bytes per segment, a power of two; `None`: chosen from the memory of one shard.
+    /// The segment size in bytes, a power of two. With `None` it is derived from the memory per shard.
     pub segment_bytes: Option<usize>,
-    /// `false` (`-M`): a full store answers [`StoreError::OutOfMemory`] instead of evicting.
+    /// Whether a full store evicts items. If `false` (`-M`), writes fail with [`StoreError::OutOfMemory`]
+    /// instead.
     pub evict: bool,
-    /// Threads that will call the store.
+    /// The number of threads that will use the store. It influences the number of shards.
     pub threads: usize,
 }
 
@@ -38,62 +41,63 @@ impl Default for StoreConfig {
 /// A key with its hash, made once per request by [`Store::lookup`](super::Store::lookup).
 #[derive(Debug, Clone, Copy)]
 pub struct Lookup<'k> {
-    /// 1 to 250 bytes.
+    /// The key, 1 to 250 bytes long.
     pub key: &'k [u8],
     /// The store's own hash of the key.
     pub hash: u64,
 }
 
-/// How a visit counts.
+/// How a read affects the item's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Read {
-    /// An access: raises the item's standing, marks it fetched, notes the time.
+    /// A normal access: raises the item's read count, marks it fetched and updates its access time.
     Plain,
-    /// As `Plain`, and the client is told the cas unique, which must from then on stay the same until the item
-    /// changes. In [`update`](super::Store::update): the cas unique in the result will be told.
+    /// Like `Plain`, and the cas unique is sent to the client, so it must stay stable until the item changes.
+    /// In [`update`](super::Store::update), this applies to the cas unique in the result.
     WithCas,
-    /// Leaves no trace (`me`, `mg` with `u`) ...
+    /// Does not count as an access (`me`, `mg` with `u`).
     Peek,
-    /// ... except that the client is told the cas unique.
+    /// Like `Peek`, but the cas unique is sent to the client.
     PeekWithCas,
 }
 
-/// What [`update`](super::Store::update) shall do with the item.
+/// The change that [`update`](super::Store::update) applies to an item.
 #[derive(Debug)]
 pub enum Change<'a> {
-    /// Leave everything as it is.
+    /// Leave the item unchanged.
     Keep,
     /// Delete the item, if there is one.
     Delete,
-    /// Store an item: a new one, or in place of the one seen.
+    /// Store a new item, replacing the existing one if there is one.
     Put(NewItem<'a>),
-    /// Store an item that is on flash, where it stays. Nothing happens if memory has one.
+    /// Copy an item from flash into memory, keeping the flash copy. Does nothing if the key is in memory.
     Restore(NewItem<'a>),
-    /// Change the item's marks and expiry; nothing happens if there is none.
+    /// Change only the item's metadata, such as its expiry or stale flag. This does nothing if the item does
+    /// not exist.
     Patch(Patch),
 }
 
-/// An item to store.
+/// The value and metadata of an item that is about to be stored.
 #[derive(Debug)]
 pub struct NewItem<'a> {
-    /// The client's opaque number.
+    /// The opaque client flags.
     pub flags: u32,
-    /// When it stops being visible; a second not after now means at once.
+    /// The expiry time. A time at or before now means already expired.
     pub expires: Option<Seconds>,
-    /// The value.
+    /// The new value, or the bytes to append or prepend to the old value.
     pub body: NewValue<'a>,
-    /// A cas unique given by the client (meta flag `E`); else the store makes one.
+    /// A cas unique assigned by the client (meta flag `E`). With `None` the store generates one.
     pub cas: Option<u64>,
-    /// Marked stale.
+    /// Whether the item is marked stale.
     pub stale: bool,
-    /// A client has been told to refill it.
+    /// A client has won the lease to refill the item.
     pub win_sent: bool,
-    /// Carries the mark of having been read.
+    /// Whether the item is marked as fetched.
     pub fetched: bool,
 }
 
 impl<'a> NewItem<'a> {
-    /// A plain item with this value: no flags, no expiry, no marks.
+    /// Creates an item with this value, and without flags, expiry or state marks.
     #[must_use]
     pub fn new(value: &'a [u8]) -> Self {
         Self {
@@ -111,67 +115,67 @@ impl<'a> NewItem<'a> {
 /// The value of an item to store.
 #[derive(Debug, Clone, Copy)]
 pub enum NewValue<'a> {
-    /// These bytes.
+    /// Replace the whole value with these bytes.
     Replace(&'a [u8]),
-    /// The old value (empty if there is none), then these bytes.
+    /// Append these bytes to the old value. A missing item counts as empty.
     Append(&'a [u8]),
-    /// These bytes, then the old value.
+    /// Prepend these bytes to the old value.
     Prepend(&'a [u8]),
 }
 
-/// Where bytes are added to a value.
+/// The end of a value at which bytes are added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// As `prepend` does.
+    /// Add the bytes before the value, as `prepend` does.
     Front,
-    /// As `append` does.
+    /// Add the bytes after the value, as `append` does.
     Back,
 }
 
-/// Changes that leave the value alone.
+/// A change to an item's metadata that keeps its value. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Patch {
-    /// A new expiry (`Some(None)`: never).
+    /// The item's new expiry. `Some(None)` means that it never expires.
     pub expires: Option<Option<Seconds>>,
-    /// A new stale mark.
+    /// Sets or clears the item's stale flag.
     pub stale: Option<bool>,
-    /// A new win mark.
+    /// Sets or clears the flag that a client has won the lease to refill the item.
     pub win_sent: Option<bool>,
-    /// A new fetched mark; `Some(true)` also counts as an access (`gat`, `touch`, `mg T`).
+    /// Sets or clears the item's fetched flag. Setting it also counts as an access (`gat`, `touch`, `mg T`).
     pub fetched: Option<bool>,
-    /// What happens to the cas unique.
+    /// Whether the item keeps its cas unique or gets a new one.
     pub cas: CasPatch,
 }
 
 /// What a [`Patch`] does to the cas unique.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CasPatch {
-    /// Nothing.
+    /// Keep the current cas unique.
     #[default]
     Keep,
-    /// The store makes a new one.
+    /// The store generates a new cas unique.
     New,
-    /// The client gave one (meta flag `E`).
+    /// Use the client's cas unique (meta flag `E`).
     Set(u64),
 }
 
 /// The result of an [`update`](super::Store::update).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Updated<R> {
-    /// What `decide` said.
+    /// The result that `decide` returned.
     pub result: R,
-    /// The cas unique of the item made, changed or kept, if the update was made [`Read::WithCas`]: else nobody may be
-    /// told. Zero if there is no item.
+    /// The item's cas unique after the update, or zero if there is no item. It may be sent to a client only
+    /// if the update used [`Read::WithCas`].
     pub cas: u64,
 }
 
-/// Why nothing was stored. The item that was there is still there.
+/// Why a write failed. The previous item is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Above the item size limit, or above what one shard can hold.
+    /// The item exceeds the item size limit, or is too large for one shard.
     #[error("item is too large")]
     TooLarge,
-    /// The store is full and may not evict (`-M`), or all of it is being written to at this moment.
+    /// The store is full and may not evict (`-M`), or all memory is held by writes in progress.
     #[error("out of memory")]
     OutOfMemory,
 }
@@ -182,12 +186,12 @@ macro_rules! store_counters {
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct StoreCounters {
             $($(#[$doc])* pub $name: u64,)*
-            /// Seconds since the last access of the item evicted last.
+            /// How many seconds the most recently evicted item had gone without an access.
             pub last_evicted_idle_seconds: u64,
         }
 
         impl StoreCounters {
-            /// Adds those of another shard.
+            /// Adds another shard's counters.
             pub(super) fn add(&mut self, other: &Self) {
                 $(self.$name += other.$name;)*
                 self.last_evicted_idle_seconds =
@@ -200,23 +204,23 @@ macro_rules! store_counters {
 store_counters! {
     /// Items in the index, including expired items that are not removed yet.
     items,
-    /// Size of those items in segments, bytes.
+    /// Total size in bytes of all items in the store's segments.
     item_bytes,
     /// Items stored since the start.
     items_stored,
-    /// The limit, in bytes.
+    /// The store's memory limit in bytes.
     limit_bytes,
-    /// Bytes of memory in use: segments, index, ghosts and tables.
+    /// Bytes of memory in use for item segments, the index and the eviction history.
     used_bytes,
-    /// Of those, segments with items.
+    /// The part of the used memory that holds item segments.
     segment_bytes,
-    /// Of those, index pages.
+    /// The part of the used memory that holds index pages.
     index_bytes,
-    /// Of those, ghost fingerprints.
+    /// The part of the used memory that holds the eviction history (ghost fingerprints).
     ghost_bytes,
-    /// Bytes of large values (they lie in segments, too).
+    /// Total bytes of large values, which are stored as pieces in segments.
     large_bytes,
-    /// Evicted items.
+    /// Number of items evicted to free memory.
     evicted,
     /// Evicted items that were never read.
     evicted_unfetched,
@@ -224,7 +228,7 @@ store_counters! {
     evicted_with_expiry,
     /// Expired items whose memory was freed.
     expired,
-    /// Of those, items that were never read.
+    /// Expired items that were never read.
     expired_unfetched,
     /// Flushed items whose memory was freed.
     flushed,
@@ -236,8 +240,8 @@ store_counters! {
     moved,
     /// Items that were stored again while the eviction history still had their key.
     ghost_hits,
-    /// Stores refused because memory was full.
+    /// Number of writes refused because memory was full.
     out_of_memory,
-    /// Stores refused because the item was too large.
+    /// Number of writes refused because the item was too large.
     too_large,
 }

@@ -1,4 +1,4 @@
-//! The store's side of the flash tier: where an item is, and how it comes back into memory.
+//! The store's interface to the flash tier: finds items on flash and restores them into memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{ScanCursor, Store};
 use crate::clock::Stopwatch;
 
 impl Store {
-    /// From now on, items that leave memory go to `flash`.
+    /// Attaches a flash tier, to which evicted items are written from now on.
     pub(crate) fn use_flash(&mut self, flash: &Arc<Flash>) {
         let tier = Tier {
             flash: Arc::clone(flash),
@@ -23,13 +23,13 @@ impl Store {
         self.tier = Some(tier);
     }
 
-    /// Where flash has the item, if memory does not.
+    /// The item's location on flash, if it is not in memory.
     pub(crate) fn place_on_flash(&self, key: Lookup<'_>, now: Seconds) -> Option<Place> {
         self.tier.as_ref()?;
         self.shard(key.hash).lock().place_on_flash(key, now.0)
     }
 
-    /// Where flash has an item that memory does not have.
+    /// The item's location on flash, for a key that is known not to be in memory.
     pub(crate) fn find_on_flash(&self, key: &[u8]) -> Option<Place> {
         self.tier.as_ref()?.flash.find(key)
     }
@@ -38,7 +38,7 @@ impl Store {
     pub(crate) fn restore(&self, key: Lookup<'_>, place: Place, record: &Record, now: Seconds) {
         let Some(tier) = &self.tier else { return };
         let mut item = tier.item(record, now);
-        // Without room in memory, the item stays where it is.
+        // If memory is full, the restore fails and the item stays on flash only.
         let _restored = self.update(key, now, Read::Peek, record.value(), |seen| {
             let is_current = seen.is_none() && tier.flash.find(key.key) == Some(place);
             let change = match item.take() {
@@ -50,12 +50,13 @@ impl Store {
         });
     }
 
-    /// Whether a flush is to come.
+    /// Whether a delayed flush is pending.
     pub(crate) fn awaits_flush(&self) -> bool {
         self.shards.iter().any(|shard| shard.0.lock().awaits_flush())
     }
 
-    /// Copies all items in memory to flash, at the speed of the drive. `false` if it takes more than about `patience`.
+    /// Copies all items in memory to flash, as fast as the drive accepts them. Returns `false` if that takes
+    /// longer than about `patience`.
     pub(crate) fn write_to_flash(&self, now: Seconds, patience: Duration) -> bool {
         let watch = Stopwatch::start();
         let Some(tier) = &self.tier else { return true };
@@ -74,7 +75,7 @@ impl Store {
         true
     }
 
-    /// Moves everything to flash, for tests.
+    /// Evicts all items from memory to flash. Only for tests.
     #[cfg(test)]
     pub(crate) fn spill(&self, now: Seconds) {
         for shard in &self.shards {

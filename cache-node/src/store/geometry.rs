@@ -1,38 +1,41 @@
-//! From a memory limit to shards, frames and extents. Arithmetic only; holds from 1 MiB to 1 TiB.
+//! Derives the numbers and sizes of shards, frames and extents from the memory limit. Valid from 1 MiB to 1
+//! TiB.
 
 use super::api::StoreConfig;
 
-/// Frames per shard that we aim at: fewer waste memory in half-filled segments, more cost bookkeeping.
+/// The target number of memory frames per shard. Fewer, larger frames waste memory in half-filled segments,
+/// and more frames need more bookkeeping.
 const FRAMES_PER_SHARD: u64 = 256;
-/// The smallest and largest frame chosen when the configuration names none.
+/// The range of frame sizes in bytes from which the store chooses if none is configured.
 const FRAME_BYTES: (u64, u64) = (8 << 10, 1 << 20);
-/// The smallest and largest frame a configuration may name.
+/// The range of frame sizes in bytes that a configuration may set.
 const FRAME_BYTES_ALLOWED: (usize, usize) = (4 << 10, 4 << 20);
-/// A shard with less memory than this has too few frames to queue well.
+/// The minimum shard size. A smaller shard has too few frames for its eviction queues to work well.
 const SHARD_BYTES_MIN: u64 = 4 << 20;
-/// Locations are 32-bit counts of four bytes: 16 GiB. Half of that leaves room for a raised limit.
+/// The maximum initial shard size. A shard can address 16 GiB with 32-bit locations in units of four bytes.
+/// Using half of that allows the memory limit to be raised later.
 const SHARD_BYTES_MAX: u64 = 8 << 30;
-/// Locations cannot name more than this.
+/// The largest shard that 32-bit locations can address.
 const SHARD_BYTES_NAMEABLE: u64 = (16 << 30) - (64 << 20);
-/// Shards per thread: two threads seldom meet in one of that many.
+/// Shards per thread, enough to make lock contention rare.
 const SHARDS_PER_THREAD: usize = 4;
 /// A shard should hold at least this many items of the largest size.
 const LARGEST_ITEMS_PER_SHARD: u64 = 4;
-/// Less memory than this is not a store.
+/// The smallest memory limit of a store.
 pub(super) const LIMIT_BYTES_MIN: u64 = 1 << 20;
-/// Shard memory outside the frames: the shard itself and the first capacity of its tables.
+/// Fixed bytes per shard outside its frames: the shard struct and the initial capacity of its tables.
 const SHARD_FIXED_BYTES: u64 = 4 << 10;
-/// Bytes of tables per frame: a segment's row and its place in the free list.
+/// Bookkeeping bytes per frame: its row in the segment table and its entry in the free list.
 const FRAME_TABLE_BYTES: u64 = 44;
 
-/// How the memory of a store is cut.
+/// The memory layout of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Geometry {
-    /// A power of two.
+    /// The number of shards, a power of two.
     pub(super) shards: usize,
-    /// A power of two.
+    /// The frame size, a power of two.
     pub(super) frame_bytes: usize,
-    /// Memory is asked from the system in pieces of this size; a power of two.
+    /// The unit in which memory is mapped from the system, a power of two.
     pub(super) extent_bytes: usize,
 }
 
@@ -63,7 +66,7 @@ impl Geometry {
         }
     }
 
-    /// Frames one shard may use under a limit for the whole store.
+    /// Returns how many frames one shard may use if the whole store is limited to `limit_bytes`.
     pub(super) fn frames_per_shard(&self, limit_bytes: u64) -> u32 {
         let shard_bytes = (limit_bytes.max(LIMIT_BYTES_MIN) / self.shards as u64).min(SHARD_BYTES_NAMEABLE);
         let frames =
@@ -72,7 +75,7 @@ impl Geometry {
     }
 }
 
-/// The fewest frames that let a shard work: active segments, index pages and a reserve.
+/// The minimum number of frames that a shard needs for its active segments, index pages and reserve.
 const FRAMES_MIN: u32 = 24;
 
 fn shards_for(config: &StoreConfig, limit: u64) -> usize {
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_limit_from_one_mebibyte_to_one_tebibyte_can_be_cut() {
+    fn every_limit_from_one_mebibyte_to_one_tebibyte_has_a_fitting_layout() {
         for shift in 20..=40 {
             for threads in [1, 4, 64] {
                 let config = StoreConfig {

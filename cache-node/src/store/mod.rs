@@ -1,5 +1,5 @@
-//! The store: N shards, each a mutex around a packed index, a segmented log and its queues.
-//! Knows keys, bytes and seconds; nothing of commands, sockets or clocks.
+//! The in-memory item store. It is split into shards, each a mutex around a hash index, a segmented log and
+//! its eviction queues. It does not depend on commands, sockets or clocks.
 
 mod api;
 mod flash;
@@ -31,41 +31,42 @@ pub use shard::{EvictionListener, Item, Value, Visit};
 pub(crate) use shard::{RestoredShard, ShardReader, was_read};
 use staging::{Concatenation, Pin, Staging};
 
-/// Keys read together under the locks of their shards: enough for cache misses to overlap, few enough that nobody
-/// waits long for the locks.
+/// Keys read in one batch under their shards' locks: enough to overlap CPU cache misses, and few enough to
+/// keep lock times short.
 const BATCH: usize = 16;
-/// Stores with more shards than this read one key at a time.
+/// A store with more shards than this does not batch lookups, and reads one key at a time.
 const BATCH_SHARDS_MAX: usize = 64;
-/// Bits of the hash from here on pick the shard; those below pick the bucket.
+/// The lowest bit of the key hash that selects the shard. The bits below it select the index bucket.
 const SHARD_BIT: u32 = 26;
-/// Cas uniques start at a random number of so many bits, so that a token of an earlier life fits with a chance of one
-/// in a billion, and grow with what is written: they stay within the 32 bits that some clients read
-/// (meta-memcache 4.3) for the first 12 GiB written to a shard, and within the 53 of JavaScript for good.
+/// Cas uniques start at a random number of this many bits, so one from before a restart matches with a chance
+/// of one in a billion. They grow with the bytes written. They fit the 32 bits that some clients read
+/// (meta-memcache 4.3) for the first 12 GiB written to a shard, and always fit JavaScript's 53 bits.
 const CAS_START_BITS: u32 = 30;
-/// The zero of a store's seconds lies this long before its creation, so that zero is free to mean "never".
+/// The store's epoch is this many seconds before its creation, so that zero can mean "never".
 const EPOCH_LEAD: u64 = 2;
-/// Times that two values are joined outside the lock before it is held until they are.
+/// Attempts to concatenate two values outside the lock, before doing it under the lock.
 const JOIN_ATTEMPTS: usize = 3;
-/// Cells looked at, and buckets scanned, before the lock is released.
+/// Maximum number of cells or index buckets that background work and scans process before they release a
+/// shard's lock.
 const BITE: usize = 64;
 
-/// A bounded store of items. Shared by reference between threads.
+/// The in-memory item store, with a memory limit. Threads share it by reference.
 pub struct Store {
     shards: Box<[Padded]>,
     config: StoreConfig,
-    /// What the hasher was made from.
+    /// The hasher's seeds.
     seeds: [u64; 4],
     hasher: ahash::RandomState,
     epoch: UnixSeconds,
     geometry: Geometry,
     limit_bytes: AtomicU64,
-    /// The shard that the next tick begins with.
+    /// The shard at which the next round of background maintenance starts.
     tick_shard: AtomicUsize,
-    /// Where evicted items go.
+    /// The flash tier, which takes evicted items.
     tier: Option<Tier>,
 }
 
-/// Where a key of a batch is to be looked for.
+/// The prefetched index position of one key in a batch.
 #[derive(Clone, Copy, Default)]
 struct Prefetch {
     guard: usize,
@@ -73,19 +74,19 @@ struct Prefetch {
     near: Option<IndexHit>,
 }
 
-/// Two locks never share a cache line, nor a pair of lines.
+/// Pads a shard's lock, so that two locks never share a cache line or an adjacent pair of lines.
 #[repr(align(128))]
 struct Padded(Mutex<Shard>);
 
 impl Store {
-    /// An empty store; `now` fixes the zero of its seconds and the first of its cas uniques.
+    /// Creates an empty store. `now` sets the epoch of the store's clock and helps to seed its cas uniques.
     #[must_use]
     pub fn new(config: StoreConfig, now: UnixSeconds) -> Self {
         Self::in_files(&config, now, |_shard| None)
     }
 
-    /// The same, with the memory of each shard in the file that `file` answers for its number: there it outlives the
-    /// process.
+    /// An empty store whose shards are mapped from the files that `file` returns, so that their memory
+    /// outlives the process.
     pub(crate) fn in_files(
         config: &StoreConfig,
         now: UnixSeconds,
@@ -94,8 +95,8 @@ impl Store {
         Self::build(config, now, rand::random(), file)
     }
 
-    /// An empty store whose hasher has these seeds: the same operations then take the same course in every run. For
-    /// measurements and tests; a server draws its seeds, so that nobody can choose keys that collide.
+    /// An empty store with fixed hash seeds, for reproducible tests and benchmarks. A server uses random
+    /// seeds, so that attackers cannot choose colliding keys.
     #[must_use]
     pub fn with_seeds(config: &StoreConfig, now: UnixSeconds, seeds: [u64; 4]) -> Self {
         Self::build(config, now, seeds, |_shard| None)
@@ -109,8 +110,8 @@ impl Store {
     ) -> Self {
         let geometry = Geometry::new(config);
         let hasher = image::hasher(seeds);
-        // The hasher's seeds are drawn anew for each store. Shards begin apart, so that what is stored first in each
-        // differs.
+        // Derive each shard's first cas unique from the random seeds, so that it differs between shards and
+        // stores.
         let cas_base = |shard: usize| hasher.hash_one((now.0, shard as u64)) >> (u64::BITS - CAS_START_BITS);
         let shards = (0..geometry.shards)
             .map(|number| {
@@ -147,7 +148,7 @@ impl Store {
         }
     }
 
-    /// From now on, `eviction_listener` is asked whether it wants to know whenever an item is evicted.
+    /// Registers a listener for evictions.
     pub fn report_evictions_to(&mut self, eviction_listener: &Arc<dyn EvictionListener>) {
         for shard in &mut self.shards {
             shard
@@ -157,14 +158,14 @@ impl Store {
         }
     }
 
-    /// The store's count of seconds at `at` (saturating at both ends).
+    /// Converts Unix time to store time, saturating at both ends.
     #[inline]
     #[must_use]
     pub fn seconds(&self, at: UnixSeconds) -> Seconds {
         Seconds(u32::try_from(at.0.saturating_sub(self.epoch.0)).unwrap_or(u32::MAX))
     }
 
-    /// The wall clock's second for a count of the store's.
+    /// Converts store time to Unix time.
     #[inline]
     #[must_use]
     pub fn unix_seconds(&self, at: Seconds) -> UnixSeconds {
@@ -192,7 +193,8 @@ impl Store {
         &self.shards[self.shard_number(hash)].0
     }
 
-    /// Visits one item, or `None`, under the lock of its shard. The callback must not call the store.
+    /// Looks up a key and calls `visit` with the item, or `None` on a miss. The shard may be locked
+    /// meanwhile, so `visit` must not call the store.
     #[inline]
     pub fn get<R>(
         &self,
@@ -214,7 +216,8 @@ impl Store {
         visit(Some(shard.view(&found, now.0)))
     }
 
-    /// Visits an item whose value is read a piece at a time, without holding the lock in between.
+    /// Passes an item with a long value to `visit`. The value is pinned and read piece by piece, and the
+    /// shard lock is released between pieces.
     #[cold]
     fn get_long<R>(
         lock: &Mutex<Shard>,
@@ -249,8 +252,8 @@ impl Store {
         visit(Some(item))
     }
 
-    /// Visits many items in the order of `keys`. Faster than one by one: the cache misses overlap.
-    /// The visitor must not call the store.
+    /// Looks up many keys and visits the results in order. This is faster than single gets, because the CPU
+    /// cache misses overlap. The visitor must not call the store.
     #[inline]
     pub fn get_many(&self, keys: &[Lookup<'_>], now: Seconds, read: Read, visitor: &mut impl Visit) {
         let mut done = 0;
@@ -262,13 +265,13 @@ impl Store {
                     continue;
                 }
             }
-            // Alone: a value so long that it must not be copied under the locks of others.
+            // Read this key alone: a long value must not be copied while other shards are locked.
             self.get(keys[done], now, read, |item| visitor.visit(done, item));
             done += 1;
         }
     }
 
-    /// Visits a few items, up to the first that must be read alone. Answers which comes next.
+    /// Visits a batch of items, stopping at the first long value. Returns the index of the next key.
     #[inline]
     fn get_batch(
         &self,
@@ -278,7 +281,7 @@ impl Store {
         read: Read,
         visitor: &mut impl Visit,
     ) -> usize {
-        // Locks are taken in the order of the shards, so that two batches cannot wait for each other.
+        // Lock the shards in ascending order, so that two batches cannot deadlock.
         let mut wanted = keys[batch.clone()]
             .iter()
             .fold(0_u64, |wanted, key| wanted | 1 << self.shard_number(key.hash));
@@ -309,7 +312,7 @@ impl Store {
             };
             spot.near = shard.cell_ahead(spot.line, key.hash);
         }
-        // Once an entry has been taken out, those seen before may have moved.
+        // Removing an index entry invalidates the prefetched positions.
         let mut intact = true;
         for (index, spot) in batch.clone().zip(&spots) {
             let key = keys[index];
@@ -335,15 +338,15 @@ impl Store {
         batch.end
     }
 
-    /// The one way to change anything: `decide` sees the live item (an expired or flushed one is `None`) under the
-    /// shard lock and says what to do. Atomic per key. `decide` must not call the store.
+    /// Atomically updates one key. `decide` gets the live item under the shard lock (`None` if missing,
+    /// expired or flushed) and returns the change. `decide` must not call the store.
     ///
-    /// `incoming` is the data block that `decide` may want to store (empty if there is none). A large one is copied
-    /// in before the lock is taken for good, so that nobody waits for the copy; `decide` still answers with
+    /// `incoming` is the data that `decide` may store, or empty. A large value is copied in before the final
+    /// lock is taken, so that other threads do not wait for the copy. `decide` still returns
     /// `NewValue::Replace(incoming)`.
     ///
     /// # Errors
-    /// If the item cannot be stored; then nothing has changed.
+    /// If the item cannot be stored. The store is then unchanged.
     #[inline]
     pub fn update<'c, R>(
         &self,
@@ -360,8 +363,9 @@ impl Store {
         lock.lock().update(key, now, read, None, decide)
     }
 
-    /// The same for `decide` that adds `more` to the value it sees, with `NewValue::Append(more)` or `NewValue::Prepend(more)`
-    /// as `end` says. Two long values are joined before the lock is taken for good: nobody waits for that copy either.
+    /// An update that appends or prepends `more`. `decide` returns `NewValue::Append(more)` or
+    /// `NewValue::Prepend(more)`, matching `end`. Long values are concatenated before the final lock is
+    /// taken, so that other threads do not wait for the copy.
     ///
     /// # Errors
     /// As for [`update`](Self::update).
@@ -379,7 +383,7 @@ impl Store {
             let Some(joined) = Concatenation::write(lock, key, now, more, end)? else {
                 break;
             };
-            // Somebody else may have changed the item while its value was copied.
+            // Another thread may have changed the item while its value was being copied.
             if let Some(shard) = joined.if_current(key, now) {
                 return joined.update(shard, key, now, read, decide);
             }
@@ -387,21 +391,21 @@ impl Store {
         self.update(key, now, read, more, decide)
     }
 
-    /// All items stored so far are gone once `at` has come (at once if it is not after `now`); items stored after that
-    /// stay. A later call replaces a pending one.
+    /// Invalidates all items at time `at`, or immediately if `at` is not after `now`. Items stored later are
+    /// kept. A new call replaces a pending flush.
     pub fn flush(&self, at: Seconds, now: Seconds) {
         for shard in &self.shards {
             shard.0.lock().flush(at.0, now.0);
         }
     }
 
-    /// Background work in small bites: expired and flushed segments, reserve, compaction. Looks at about `budget`
-    /// items; answers whether there is more to do.
+    /// Runs background maintenance in small steps: frees expired and flushed segments, refills the reserve
+    /// and compacts. Examines about `budget` items and returns whether work remains.
     pub fn tick(&self, now: Seconds, budget: usize) -> bool {
         let mut left = budget;
         for _ in 0..self.shards.len() {
             let number = self.tick_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len();
-            // The lock is released after each bite.
+            // The lock is released after each step.
             while self.shards[number].0.lock().tick(now.0, BITE) {
                 left = left.saturating_sub(BITE);
                 if left == 0 {
@@ -412,7 +416,7 @@ impl Store {
         false
     }
 
-    /// Gauges and totals; takes the shard locks one after the other, briefly.
+    /// Sums the gauges and counters of all shards, locking each shard briefly in turn.
     #[must_use]
     pub fn counters(&self) -> StoreCounters {
         let mut sum = StoreCounters::default();
@@ -424,7 +428,8 @@ impl Store {
         sum
     }
 
-    /// Changes the memory limit while running. A lower one is reached by evicting, a little with each change and tick.
+    /// Changes the memory limit at run time. A lower limit is reached gradually, by evicting during writes
+    /// and background maintenance.
     pub fn set_memory_limit(&self, bytes: u64) {
         self.limit_bytes.store(bytes, Ordering::Relaxed);
         let frames = self.geometry.frames_per_shard(bytes);
@@ -433,14 +438,14 @@ impl Store {
         }
     }
 
-    /// The memory limit, bytes.
+    /// Returns the store's memory limit in bytes.
     pub(crate) fn memory_limit(&self) -> u64 {
         self.limit_bytes.load(Ordering::Relaxed)
     }
 
-    /// Walks all live items in small bites (`lru_crawler metadump`): start with `ScanCursor::default()`, go on with
-    /// what comes back until it is `None`. Items changed meanwhile may be told twice or missed. The callback must not
-    /// call the store.
+    /// Scans all live items in small steps (`lru_crawler metadump`). Start with `ScanCursor::default()` and
+    /// pass the returned cursor until it is `None`. Items that change during the scan may be visited twice or
+    /// missed. The callback must not call the store.
     pub fn scan(
         &self,
         cursor: ScanCursor,
@@ -459,7 +464,7 @@ impl Store {
     }
 }
 
-/// Where a [`Store::scan`] goes on.
+/// The position at which a [`Store::scan`] continues.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScanCursor {
     shard: usize,

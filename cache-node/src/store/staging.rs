@@ -1,18 +1,19 @@
-//! Long values are copied in and out a piece at a time, the lock free in between: a pin keeps the pieces of one being
-//! read, a staging holds those of one that no item has yet.
+//! Copies long values in and out piece by piece, releasing the shard lock in between. A pin protects a value
+//! that is being read. A staging holds a value that is written but not yet attached to an item.
 
 use super::api::{Change, End, Lookup, Read, Seconds, StoreError, Updated};
 use super::shard::{CELL_BYTES_MAX, Item, LOCKED_COPY_BYTES_MAX, Shard, Staged};
 use crate::sync::{Mutex, MutexGuard};
 
-/// A long value that stays while it is read, a piece at a time.
+/// Keeps a long value from being freed while it is read piece by piece.
 pub(super) struct Pin<'s> {
     lock: &'s Mutex<Shard>,
     row: u32,
 }
 
 impl<'s> Pin<'s> {
-    /// Pins a value of `shard`, which is what `lock` guards.
+    /// Pins the large value in `row`, so that it is not freed while it is read. `shard` must be the shard
+    /// that `lock` guards.
     pub(super) fn new(lock: &'s Mutex<Shard>, shard: &mut Shard, row: u32) -> Self {
         shard.pin(row);
         Self { lock, row }
@@ -25,16 +26,17 @@ impl Drop for Pin<'_> {
     }
 }
 
-/// A large value written ahead of its item, a piece at a time. Dropped again if no item takes it.
+/// A large value that is written to the shard piece by piece before its item is stored. It is freed if no
+/// item takes it over.
 pub(super) struct Staging<'s> {
     lock: &'s Mutex<Shard>,
     row: u32,
-    /// Nobody else knows the row yet.
+    /// Whether this staging still owns the row and must free it on drop.
     ours: bool,
 }
 
 impl<'s> Staging<'s> {
-    /// A whole value.
+    /// Stages a complete value.
     pub(super) fn write(
         lock: &'s Mutex<Shard>,
         key: Lookup<'_>,
@@ -58,7 +60,7 @@ impl<'s> Staging<'s> {
         self.lock.lock().write_piece(self.row, rest, now.0)
     }
 
-    /// The update that may take the value, which is `incoming`.
+    /// Runs the update that may store the staged value `incoming`.
     pub(super) fn update<'c, R>(
         self,
         key: Lookup<'_>,
@@ -85,7 +87,7 @@ impl<'s> Staging<'s> {
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
         let updated = shard.update(key, now, read, Some(staged), decide);
-        // Still under the lock: from now on the row may be anybody's.
+        // Do this under the lock: afterwards another thread may reuse the row.
         shard.abandon_if_staged(self.row);
         self.ours = false;
         updated
@@ -100,15 +102,15 @@ impl Drop for Staging<'_> {
     }
 }
 
-/// What an item held when it was copied.
+/// The item's value at the time it was copied.
 enum PreviousItem<'s> {
-    /// In its cell.
+    /// A copy of a value that was stored inline.
     Cell(Vec<u8>),
-    /// In pieces. As long as they are pinned their row is nobody else's, and what is in a row never changes.
+    /// A pinned large value. Its row cannot be reused while pinned, and a row's contents never change.
     Pieces(Pin<'s>),
 }
 
-/// An item's value and more bytes, joined ahead of the update that is to store them.
+/// The result of an append or prepend, written in advance of the update that stores it.
 pub(super) struct Concatenation<'s, 'c> {
     staging: Staging<'s>,
     old: PreviousItem<'s>,
@@ -118,7 +120,8 @@ pub(super) struct Concatenation<'s, 'c> {
 }
 
 impl<'s, 'c> Concatenation<'s, 'c> {
-    /// `None` if there is nothing long to join.
+    /// Stages the concatenated value. Returns `None` if the item is missing, or the result is short or too
+    /// large.
     pub(super) fn write(
         lock: &'s Mutex<Shard>,
         key: Lookup<'_>,
@@ -145,7 +148,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
             }
         };
         let begun = shard.begin_large(key, len);
-        // A pin that is dropped wants the lock.
+        // Unlock first, because dropping a pin takes the lock.
         drop(shard);
         let staging = Staging {
             lock,
@@ -192,7 +195,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         out.finish()
     }
 
-    /// The lock, if the item still holds what was joined.
+    /// Returns the shard lock if the item has not changed since it was copied.
     pub(super) fn if_current(&self, key: Lookup<'_>, now: Seconds) -> Option<MutexGuard<'s, Shard>> {
         let mut shard = self.staging.lock.lock();
         let found = shard.find_alive(key, now.0, false)?;
@@ -204,7 +207,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         is_current.then_some(shard)
     }
 
-    /// The update that may take the value.
+    /// Runs the update that may store the concatenated value.
     pub(super) fn update<R>(
         self,
         shard: MutexGuard<'_, Shard>,
@@ -215,7 +218,8 @@ impl<'s, 'c> Concatenation<'s, 'c> {
     ) -> Result<Updated<R>, StoreError> {
         let Self {
             staging,
-            // Dropped after the lock is free.
+            // Bind the old value so that it is dropped only after the shard is unlocked: dropping a pin takes
+            // the lock.
             old: _old,
             more,
             end,
@@ -231,7 +235,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
     }
 }
 
-/// Bytes on their way into a staging, gathered so that its pieces are full.
+/// Buffers bytes for a staging, so that it writes full pieces.
 struct StagingWriter<'a, 's> {
     staging: &'a Staging<'s>,
     now: Seconds,

@@ -1,12 +1,12 @@
-//! Cipher suites by the names that memcached's users know (`ssl_ciphers`).
+//! Selects TLS cipher suites by their OpenSSL or IANA names, for memcached's `ssl_ciphers` option.
 
 use rustls::SupportedCipherSuite;
 use rustls::crypto::CryptoProvider;
 
 use super::TlsError;
 
-/// Everything we have, or of TLS 1.2 only the suites named in `wanted`; those of TLS 1.3 are all good, and OpenSSL's
-/// cipher lists do not speak of them.
+/// The crypto provider, with the TLS 1.2 suites limited to `wanted` if given. All TLS 1.3 suites stay
+/// enabled: they are all secure, and OpenSSL cipher lists do not cover them.
 pub(super) fn provider(wanted: Option<&str>) -> Result<CryptoProvider, TlsError> {
     let mut provider = certificates::provider();
     let Some(wanted) = wanted else {
@@ -37,7 +37,8 @@ fn goes_by(suite: SupportedCipherSuite, name: &str) -> bool {
     suite.suite().as_str() == Some(name) || openssl_name(suite) == name
 }
 
-/// `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is OpenSSL's `ECDHE-RSA-AES128-GCM-SHA256`.
+/// Returns a cipher suite's OpenSSL name. For example, `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` becomes
+/// `ECDHE-RSA-AES128-GCM-SHA256`.
 fn openssl_name(suite: SupportedCipherSuite) -> String {
     let name = suite.suite().as_str().unwrap_or_default();
     let name = name.strip_prefix("TLS_").unwrap_or(name);
@@ -45,7 +46,7 @@ fn openssl_name(suite: SupportedCipherSuite) -> String {
         .replace("_WITH_", "_")
         .replace("AES_", "AES")
         .replace('_', "-");
-    // OpenSSL leaves out the hash of this one.
+    // OpenSSL's names for the ChaCha20 suites omit the hash.
     name.replace("CHACHA20-POLY1305-SHA256", "CHACHA20-POLY1305")
 }
 

@@ -1,5 +1,5 @@
-//! A client's TLS stream that says goodbye however it ends. A client that is only cut off (for its silence, or because the
-//! node stops) cannot tell that from an attacker's cut, and reports an error.
+//! A TLS stream that always sends `close_notify`. Without it, a client cannot distinguish an idle timeout or
+//! a shutdown from a truncation attack, and reports an error.
 
 use std::io;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// Sends `close_notify` when dropped.
+/// A TLS stream that sends the `close_notify` alert when it is dropped.
 pub(crate) struct Farewell(pub(crate) TlsStream<TcpStream>);
 
 impl Drop for Farewell {
@@ -17,12 +17,12 @@ impl Drop for Farewell {
         let (socket, session) = self.0.get_mut();
         session.send_close_notify();
         let mut socket = AtOnce(socket);
-        // What the socket does not take now is for a client that does not read.
+        // Best effort: stop when the socket buffer is full.
         while session.wants_write() && matches!(session.write_tls(&mut socket), Ok(1..)) {}
     }
 }
 
-/// Writes what a socket takes without waiting.
+/// A non-blocking `Write` adapter for a socket.
 struct AtOnce<'s>(&'s TcpStream);
 
 impl io::Write for AtOnce<'_> {

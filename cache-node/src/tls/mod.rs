@@ -1,5 +1,5 @@
-//! TLS at work: what new connections are greeted with, and how that is read again while the node runs.
-//! Must not know tasks; the server wraps its sockets in what [`Tls::greeting`] gives.
+//! The TLS server configuration and its reloading at runtime. This module must not depend on tasks: the
+//! server wraps its sockets with the result of [`Tls::greeting`].
 
 mod ciphers;
 mod farewell;
@@ -22,10 +22,10 @@ use sessions::Sessions;
 /// Why TLS cannot be set up. The text is one line that names the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A certificate or key file.
+    /// A certificate or key file cannot be loaded.
     #[error(transparent)]
     Certificates(#[from] certificates::Error),
-    /// `ssl_ciphers`.
+    /// The `ssl_ciphers` option names an unknown cipher suite.
     #[error("-o ssl_ciphers: {0}")]
     Ciphers(String),
     /// rustls refused the settings.
@@ -33,26 +33,26 @@ pub enum TlsError {
     Setup(String),
 }
 
-/// The TLS of one node.
+/// A node's TLS state: its settings, loaded certificates and session cache.
 pub(crate) struct Tls {
     config: TlsConfig,
-    /// The kinds of listeners there are.
+    /// The client certificate policies that the listeners use.
     kinds: Vec<ClientCerts>,
     greetings: RwLock<Greetings>,
     sessions: Option<Arc<Sessions>>,
-    /// Second at which the files were last read.
+    /// The Unix time at which the certificate files were last loaded.
     refreshed_at: AtomicU64,
 }
 
-/// What clients are greeted with, one for each kind of listener.
+/// One rustls configuration per client certificate policy.
 struct Greetings {
     configs: Vec<Arc<ServerConfig>>,
-    /// When the certificate that they are shown ends, in seconds of Unix time.
+    /// The server certificate's expiry, in Unix seconds.
     ends: Option<u64>,
 }
 
 impl Tls {
-    /// Reads the files; `listen` says what kinds of clients are to be greeted.
+    /// Loads the certificates and builds a configuration for each client certificate policy in `listen`.
     pub(crate) fn load(config: &TlsConfig, listen: &[Listen], now: UnixSeconds) -> Result<Self, TlsError> {
         let mut kinds: Vec<ClientCerts> = Vec::new();
         for listen in listen {
@@ -73,14 +73,14 @@ impl Tls {
         })
     }
 
-    /// What a client of this kind is greeted with; `None` if no listener is of that kind.
+    /// The rustls configuration for this client certificate policy, or `None` if no listener uses it.
     pub(crate) fn greeting(&self, kind: ClientCerts) -> Option<Arc<ServerConfig>> {
         let at = self.kinds.iter().position(|known| *known == kind)?;
         self.greetings.read().configs.get(at).cloned()
     }
 
-    /// Reads the files again. New connections see the new ones, old connections keep theirs; if anything is wrong
-    /// with them, nothing changes.
+    /// Reloads the certificate files for new connections. Existing connections are not affected. On error,
+    /// the old certificates stay in use.
     pub(crate) fn refresh(&self, now: UnixSeconds) -> Result<(), TlsError> {
         let greetings = build(&self.config, &self.kinds, self.sessions.as_ref())?;
         *self.greetings.write() = greetings;
@@ -88,7 +88,7 @@ impl Tls {
         Ok(())
     }
 
-    /// When the certificate that clients are shown ends, in seconds of Unix time; `None` if it does not say.
+    /// The server certificate's expiry in Unix seconds, or `None` if unknown.
     pub(crate) fn ends(&self) -> Option<u64> {
         self.greetings.read().ends
     }
@@ -97,12 +97,12 @@ impl Tls {
         &self.config
     }
 
-    /// Seconds since the files were read.
+    /// Returns the seconds since the certificate files were last loaded.
     pub(crate) fn age(&self, now: UnixSeconds) -> u64 {
         now.0.saturating_sub(self.refreshed_at.load(Ordering::Relaxed))
     }
 
-    /// Handshakes that may be resumed later, since the start; `None` without a session cache.
+    /// The number of resumable sessions created since startup, or `None` without a session cache.
     pub(crate) fn new_sessions(&self) -> Option<u64> {
         self.sessions.as_ref().map(|sessions| sessions.made())
     }
@@ -119,7 +119,7 @@ fn build(
     let clients = |presence| {
         let authorities = match &config.client_ca {
             Some(file) => Authorities::load(file)?,
-            // Nobody named: whoever stands behind us stands behind our clients.
+            // Without `ssl_ca_cert`, verify clients against the CA of the server's own chain.
             None => Authorities::behind(&config.chain)?,
         };
         let judge = authorities.of_clients(presence);
@@ -136,7 +136,7 @@ fn build(
             };
             let mut greeting = builder.with_cert_resolver(Arc::clone(&identity.shown) as _);
             match sessions {
-                // Tickets of TLS 1.3 are kept in the same place, one per handshake.
+                // TLS 1.3 tickets use the same session cache, so issue only one per handshake.
                 Some(sessions) => {
                     greeting.session_storage = Arc::clone(sessions) as _;
                     greeting.send_tls13_tickets = 1;

@@ -1,14 +1,14 @@
-//! Sessions that clients may resume (`ssl_session_cache`): bounded, and counted.
+//! The bounded cache of TLS sessions that clients may resume (`ssl_session_cache`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustls::server::{ServerSessionMemoryCache, StoresServerSessions};
 
-/// Sessions kept, the oldest forgotten first: some hundred bytes each.
+/// Maximum number of cached TLS sessions. Each takes a few hundred bytes, and the oldest is evicted first.
 const SESSIONS_MAX: usize = 4096;
 
-/// The sessions of one node.
+/// A node's TLS session cache, which also counts the sessions created.
 #[derive(Debug)]
 pub(super) struct Sessions {
     kept: Arc<ServerSessionMemoryCache>,

@@ -1,4 +1,4 @@
-//! One event and the line that tells it, in the fields and order that memcached's watchers know (logger.c).
+//! `watch` events and their log lines, with memcached's fields and order (logger.c).
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use super::EventKinds;
 use crate::clients::{Client, CloseReason, Peer};
 
-/// Something that happened. Lengths are those of values.
+/// A `watch` event. Each `len` is the length of a value.
 #[derive(Debug)]
 pub(crate) enum Event<'a> {
-    /// An item was looked up; `len` is `None` when there was none.
+    /// A client looked up a key. `len` is `None` on a miss.
     Fetched {
         key: &'a [u8],
         len: Option<usize>,
         client: i32,
     },
-    /// Somebody tried to store an item.
+    /// A client tried to store an item.
     Stored {
         key: &'a [u8],
         status: &'static str,
@@ -24,13 +24,13 @@ pub(crate) enum Event<'a> {
         len: usize,
         client: i32,
     },
-    /// An item was deleted on request.
+    /// A client deleted an item.
     Deleted {
         key: &'a [u8],
         command: &'static str,
         len: usize,
     },
-    /// An item was lost for space.
+    /// An item was evicted.
     Evicted {
         key: &'a [u8],
         fetched: bool,
@@ -38,9 +38,9 @@ pub(crate) enum Event<'a> {
         idle: u32,
         len: usize,
     },
-    /// A client came.
+    /// A client connected.
     Opened(&'a Client),
-    /// A client went.
+    /// A client disconnected.
     Closed(&'a Client, CloseReason),
 }
 
@@ -55,7 +55,7 @@ impl Event<'_> {
         }
     }
 
-    /// The line of the event that happened at `at` (since the epoch) and is the `number`th.
+    /// Formats the event as a `watch` log line, with the Unix time `at` and the sequence number `number`.
     pub(super) fn line(&self, at: Duration, number: u64) -> Vec<u8> {
         let mut line = Vec::with_capacity(256);
         let (seconds, micros) = (at.as_secs(), at.subsec_micros());
@@ -131,7 +131,7 @@ fn key_of(line: &mut Vec<u8>, key: &[u8]) {
     percent_encode(line, key);
 }
 
-/// Appends a key so that it is one word whatever its bytes (RFC 3986, unreserved characters as they are).
+/// Appends a percent-encoded key (RFC 3986), so that it is a single word whatever bytes it contains.
 pub(crate) fn percent_encode(out: &mut impl Extend<u8>, key: &[u8]) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     for byte in key {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_memcacheds() {
+    fn event_lines_have_memcacheds_format() {
         let event = Event::Fetched {
             key: b"a\x01\xff/",
             len: None,

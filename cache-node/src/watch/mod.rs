@@ -1,6 +1,6 @@
-//! Events for `watch` clients: who wants which, their bounded buffers, and what was lost. Whoever has an event to tell
-//! asks [`Watchers::wants`] first, so that nothing is put into words while nobody listens.
-//! Knows no socket: a watcher is woken, and takes what has gathered.
+//! `watch` clients: their subscriptions, bounded event buffers and counts of dropped events. Event sources
+//! check [`Watchers::wants`] first, so nothing is formatted without a subscriber. This module does no I/O: a
+//! watcher is woken and drains its buffer.
 
 mod event;
 
@@ -16,30 +16,31 @@ use crate::store::{EvictionListener, Item, Seconds};
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// Watchers at once, as in memcached.
+/// Maximum number of concurrent `watch` clients, as in memcached.
 const WATCHERS_MAX: usize = 20;
 
-/// Kinds of events (protocol.txt, "Watchers"), as bits.
+/// A bit set of `watch` event kinds (protocol.txt, "Watchers").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EventKinds(u32);
 
 impl EventKinds {
-    /// Every look-up of an item.
+    /// The `watch` events for item lookups.
     pub(crate) const FETCHERS: Self = Self(1);
-    /// Every attempt to store one.
+    /// Every attempt to store an item.
     pub(crate) const MUTATIONS: Self = Self(2);
-    /// Items lost for space.
+    /// Evicted items.
     pub(crate) const EVICTIONS: Self = Self(4);
-    /// Clients that come and go.
+    /// Client connects and disconnects.
     pub(crate) const CONNEVENTS: Self = Self(8);
-    /// Items deleted on request.
+    /// The `watch` events for items that a client deleted.
     pub(crate) const DELETIONS: Self = Self(16);
-    /// Known to memcached, with nothing to tell here: its threads, its proxy.
+    /// memcached event kinds that never occur here, such as proxy events.
     const NONE: Self = Self(0);
-    /// What only shows while a request is executed with care.
+    /// The event kinds that require requests to be observed individually.
     const OF_REQUESTS: Self = Self(1 | 2 | 16);
 
-    /// Reads the arguments of `watch`; `None` if one is no kind of event. No argument means fetchers.
+    /// Parses the event kinds of a `watch` command. Returns `None` if one is unknown. Without arguments it
+    /// selects `fetchers`.
     pub(crate) fn parse(args: &[u8]) -> Option<Self> {
         let words = args.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
         let mut classes = None;
@@ -63,22 +64,22 @@ impl EventKinds {
     }
 }
 
-/// All watchers of one node.
+/// The registry of a node's `watch` clients, which delivers events to their buffers.
 #[derive(Debug)]
 pub(crate) struct Watchers {
-    /// What at least one of them wants.
+    /// The union of all subscribed event kinds.
     wanted: AtomicU32,
     list: Mutex<Vec<Arc<Watcher>>>,
-    /// Numbers the events.
+    /// The count of events so far. It supplies each event line's `gid` sequence number.
     events: AtomicU64,
-    /// Lines given to watchers, and lines lost because a watcher's buffer was full.
+    /// Number of event lines buffered for watchers. `skipped` counts those dropped because a buffer was full.
     sent: AtomicU64,
     skipped: AtomicU64,
     buffer_bytes_max: usize,
     clock: Clock,
 }
 
-/// One watcher's buffer.
+/// One `watch` client's subscribed event kinds and its buffer of unsent lines.
 #[derive(Debug)]
 struct Watcher {
     classes: EventKinds,
@@ -88,19 +89,19 @@ struct Watcher {
 #[derive(Debug, Default)]
 struct Queue {
     text: BytesMut,
-    /// Lines lost since the last one that found room.
+    /// Lines dropped since the last line that was buffered.
     skipped: u64,
     waker: Option<Waker>,
 }
 
-/// A watcher's end of its buffer; dropping it ends the watch.
+/// The handle through which a `watch` connection reads its events. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Subscription<'w> {
     watchers: &'w Watchers,
     watcher: Arc<Watcher>,
 }
 
-/// What [`Watchers`] have to say of themselves in `stats`.
+/// The counters of [`Watchers`], for `stats`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WatchCounts {
     pub(crate) watchers: usize,
@@ -122,19 +123,19 @@ impl Watchers {
         }
     }
 
-    /// Whether anybody wants any of these.
+    /// Whether any watcher subscribes to one of these event kinds.
     #[inline]
     pub(crate) fn wants(&self, classes: EventKinds) -> bool {
         EventKinds(self.wanted.load(Ordering::Relaxed)).has(classes)
     }
 
-    /// Whether anybody wants to know what requests do.
+    /// Whether any watcher subscribes to fetches, mutations or deletions.
     #[inline]
     pub(crate) fn want_requests(&self) -> bool {
         self.wants(EventKinds::OF_REQUESTS)
     }
 
-    /// `None` when there are too many already.
+    /// Adds a watcher. Returns `None` if the limit of watchers is reached.
     pub(crate) fn subscribe(&self, classes: EventKinds) -> Option<Subscription<'_>> {
         let mut list = self.list.lock();
         if list.len() >= WATCHERS_MAX {
@@ -157,7 +158,7 @@ impl Watchers {
         self.wanted.store(wanted, Ordering::Relaxed);
     }
 
-    /// Puts an event into the buffers of those who want it.
+    /// Appends an event to the buffers of its subscribers.
     pub(crate) fn tell(&self, event: &Event<'_>) {
         let class = event.class();
         if !self.wants(class) {
@@ -207,7 +208,7 @@ impl EvictionListener for Watchers {
 }
 
 impl Queue {
-    /// Takes a line in, behind a word about those lost before it. `false` if there is no room.
+    /// Appends a line, preceded by `skipped=N` if lines were dropped. Returns `false` if the buffer is full.
     fn push(&mut self, line: &[u8], bytes_max: usize) -> bool {
         let lost = if self.skipped > 0 {
             format!("skipped={}\n", self.skipped)
@@ -229,7 +230,7 @@ impl Queue {
 }
 
 impl Subscription<'_> {
-    /// Moves everything gathered to `out`. When that is nothing, `waker` is woken once there is something.
+    /// Moves the buffered events to `out`. If there are none, registers `waker` and returns `false`.
     pub(crate) fn take(&self, out: &mut BytesMut, waker: &Waker) -> bool {
         let mut queue = self.watcher.queue.lock();
         if queue.text.is_empty() {
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_reaches_those_who_want_it_and_nobody_else() {
+    fn an_event_reaches_only_its_subscribers() {
         let watchers = watchers(1 << 10);
         let deletions = watchers
             .subscribe(EventKinds::parse(b"deletions").unwrap())
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_are_bounded_and_their_words_are_known() {
+    fn watchers_are_limited_and_event_kinds_are_parsed() {
         let watchers = watchers(100);
         let all: Vec<_> = (0..20)
             .map(|_| watchers.subscribe(EventKinds::FETCHERS))

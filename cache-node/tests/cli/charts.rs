@@ -1,11 +1,11 @@
-//! Command lines of charts, images and unit files start a server as they are.
+//! Tests that command lines from Helm charts, container images and unit files work unchanged.
 
 use std::io::Read as _;
 use std::io::Write as _;
 
 use crate::support::{LOOPBACK, Running, run};
 
-/// What `stats settings` says.
+/// Starts a node with `args` and returns its `stats settings` reply.
 fn settings(args: &[&str]) -> String {
     let running = Running::start(args);
     let mut client = running.connect();
@@ -18,7 +18,7 @@ fn settings(args: &[&str]) -> String {
 #[test]
 fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
     for (args, told) in [
-        // Loki, Mimir, Tempo.
+        // The memcached arguments of the Loki, Mimir and Tempo Helm charts.
         (
             &[
                 "-m 64",
@@ -30,7 +30,7 @@ fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
             ][..],
             &["item_size_max 5242880", "maxconns 16", "maxbytes 67108864"][..],
         ),
-        // The same with a second tier.
+        // The Loki, Mimir and Tempo arguments with extstore.
         (
             &[
                 "-m 64",
@@ -39,19 +39,19 @@ fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
             ],
             &["item_size_max 5242880"],
         ),
-        // Helm's old stable/memcached, with an empty extra argument.
+        // The arguments of the old Helm chart `stable/memcached`, which include an empty one.
         (&["-m 64", "-o", "modern", "-v", ""], &["maxbytes 67108864"]),
-        // Bitnami.
+        // The arguments of Bitnami's memcached chart.
         (
             &["--memory-limit=64", "--threads=2", "--max-item-size=2m"],
             &["num_threads 2"],
         ),
-        // A whole command line in one word.
+        // Several options passed as a single argument.
         (
             &["-m 32 -c 12 -o no_lru_crawler"],
             &["maxbytes 33554432", "maxconns 12", "lru_crawler no"],
         ),
-        // From a file with the line ends of Windows.
+        // Arguments that come from a file with Windows line endings.
         (&["-c\r", "13\r"], &["maxconns 13"]),
     ] {
         let said = settings(&[&LOOPBACK[..], args].concat());

@@ -1,4 +1,4 @@
-//! What a command line and a file may say.
+//! Tests of command line and configuration file parsing.
 
 use std::io::{Read, Write};
 
@@ -68,7 +68,7 @@ fn a_bad_command_line_is_one_line_on_stderr_and_exit_code_2() {
         let output = run(&args);
         let error = String::from_utf8(output.stderr).unwrap();
         if args[..2] == ["-a", "999"] {
-            // Without a socket there is nobody the mode could be for.
+            // `-a` is ignored without a Unix socket.
             assert_eq!(output.status.code(), Some(0), "{args:?}: {error}");
             continue;
         }

@@ -1,11 +1,11 @@
-//! Configuration files as people write and editors save them.
+//! Tests of configuration files in the formats and encodings that people and editors produce.
 
 use std::fs;
 use std::path::Path;
 
 use crate::support::run;
 
-/// Exit code and message of a check of this file.
+/// Writes `text` as a configuration file, runs `--check-config` on it, and returns the exit code and stderr.
 fn check(path: &Path, text: &[u8]) -> (Option<i32>, String) {
     fs::write(path, text).unwrap();
     let output = run(&[
@@ -49,7 +49,7 @@ fn a_file_is_taken_in_every_form_that_people_use() {
 }
 
 #[test]
-fn words_are_taken_as_manifests_and_web_pages_have_them() {
+fn arguments_copied_from_manifests_and_web_pages_are_accepted() {
     for (args, expected) in [
         (&["--memory-limit=64", "modern", "-v"][..], Some(0)),
         (&["–m", "64", "—conn-limit=7"], Some(0)),

@@ -1,4 +1,4 @@
-//! How a process starts, serves and ends.
+//! Tests of the node process's startup, serving and shutdown.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -13,7 +13,7 @@ fn sigterm_answers_what_was_asked_and_exits_0() {
     let mut idle = running.connect();
     let mut busy = running.connect();
     ask(&mut idle, b"mn\r\n", b"MN\r\n");
-    // Half a request is a promise to send the other half.
+    // The node waits for the rest of a partial request before it stops.
     ask(&mut busy, b"mn\r\nset k 0 0 5\r\nhel", b"MN\r\n");
     running.signal("-TERM");
     assert_eq!(idle.read(&mut [0; 8]).unwrap(), 0, "an idle client is let go");
@@ -42,7 +42,7 @@ fn the_shutdown_command_stops_the_process_when_allowed() {
 }
 
 #[test]
-fn a_port_in_use_is_said_plainly() {
+fn a_port_in_use_gives_a_clear_error() {
     let first = Running::start(&LOOPBACK);
     let address = first.address("tcp").to_owned();
     let output = run(&["-l", &address]);
@@ -91,7 +91,8 @@ fn a_client_over_the_limit_is_told_and_the_place_is_free_again_afterwards() {
     assert_eq!(told, b"ERROR Too many open connections\r\n");
     let [first, mut second] = clients;
     drop(first);
-    // The server sees the end of the first client at some moment; until then newcomers are turned away.
+    // The node notices the first client's disconnect asynchronously and rejects new clients until then, so
+    // retry.
     let mut reply = Vec::new();
     for _attempt in 0..10_000 {
         let mut newcomer = running.connect();
@@ -118,12 +119,12 @@ fn silent_clients_are_closed_and_busy_ones_are_not() {
         client.read_to_string(&mut stats).unwrap();
         stats.contains("STAT idle_kicks 1\r\n")
     };
-    // The node counts the client a moment after it has closed it.
+    // Poll, because the node increments `idle_kicks` shortly after it closes the connection.
     assert!((0..10_000).any(is_counted), "idle_kicks is not 1");
 }
 
 #[test]
-fn the_admin_endpoint_tells_health_and_metrics() {
+fn the_admin_endpoint_serves_health_and_metrics() {
     let running = Running::start(&[&LOOPBACK[..], &["--admin", "127.0.0.1:0"]].concat());
     ask(&mut running.connect(), b"get missing\r\n", b"END\r\n");
     let fetch = |path: &str| {
@@ -148,7 +149,7 @@ fn the_admin_endpoint_tells_health_and_metrics() {
 #[test]
 fn clients_are_spread_over_all_threads() {
     let running = Running::start(&[&LOOPBACK[..], &["-t", "4"]].concat());
-    // Eight clients over four threads, dealt to the least loaded: all of them answer, from wherever they sit.
+    // Eight clients are spread over four worker threads. Each must be able to read what another one stored.
     let mut clients: Vec<TcpStream> = (0..8).map(|_| running.connect()).collect();
     for (number, client) in clients.iter_mut().enumerate() {
         let value = number.to_string();
@@ -195,14 +196,14 @@ fn a_daemon_serves_after_the_command_has_returned() {
     let pid_file = path.to_str().unwrap();
     let output = run(&[&LOOPBACK[..], &["-d", "-P", pid_file]].concat());
     assert_eq!(output.status.code(), Some(0));
-    // The output has ended, so nobody who waits for that waits for the daemon.
+    // The command's output has ended, so the daemon does not hold the caller's pipes open.
     let ready = String::from_utf8(output.stdout).unwrap();
     let address = ready.trim().strip_prefix("ready tcp=").unwrap();
     let mut client = TcpStream::connect(address).unwrap();
     ask(&mut client, b"version\r\n", b"VERSION 1.6.40\r\n");
     let pid = std::fs::read_to_string(&path).unwrap();
     let pid = pid.trim();
-    // proc(5): the sixth field is the session, and the daemon leads its own.
+    // The sixth field of `/proc/PID/stat` is the session id. The daemon must lead its own session.
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let session = stat.rsplit_once(") ").unwrap().1.split(' ').nth(3);
     assert_eq!(session, Some(pid));

@@ -1,4 +1,5 @@
-//! What the log says of clients: nothing by itself, connections with `-vv`, requests with `-vvv`, and never a value.
+//! Tests of client logging: nothing by default, connections with `-vv`, requests with `-vvv`, and never
+//! values.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -6,7 +7,7 @@ use std::process::Stdio;
 
 use crate::support::{LOOPBACK, node};
 
-/// The log of a node that was said `flags` and then visited.
+/// Starts a node with `flags`, runs `visit` against it and returns its log.
 fn log(flags: &[&str], visit: impl Fn(&str)) -> String {
     let mut child = node(&[&LOOPBACK[..], flags].concat())
         .stdout(Stdio::piped())
@@ -46,7 +47,7 @@ fn say(address: &str, request: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn more_vs_tell_connections_then_requests_and_never_values() {
+fn more_v_flags_log_connections_then_requests_but_never_values() {
     let visit = |address: &str| {
         say(
             address,
@@ -81,7 +82,7 @@ fn health_checks_leave_no_trace_in_the_log() {
     let said = log(&["-v"], |address| {
         for _ in 0..5 {
             drop(TcpStream::connect(address).unwrap());
-            // HAProxy ends its check with a reset.
+            // Close with a TCP reset, as HAProxy's health check does.
             let reset = socket2::Socket::from(TcpStream::connect(address).unwrap());
             reset.set_linger(Some(std::time::Duration::ZERO)).unwrap();
             drop(reset);

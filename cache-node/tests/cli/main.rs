@@ -1,4 +1,4 @@
-//! The program from outside: what it says, where, and with which exit code.
+//! Black-box tests of the program's output and exit codes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../support/mod.rs"]

@@ -1,4 +1,4 @@
-//! Bounds: connections that wait, the largest value, the smallest and the largest memory, memory that changes.
+//! Tests of limits: connections, value size, and the memory limit including changes at runtime.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -28,7 +28,8 @@ fn with_no_maxconns_fast_a_client_over_the_limit_waits_for_its_turn() {
     assert_eq!(stat(&mut second, "curr_connections"), "2");
     assert_eq!(stat(&mut second, "rejected_connections"), "0");
     drop(first);
-    // One place, three who wait, in the queues of two threads: each gets it when the one before leaves.
+    // Three clients wait for one slot, in two threads' queues. Each is served when the previous one
+    // disconnects.
     for client in &waiting {
         client.set_nonblocking(true).unwrap();
     }
@@ -82,12 +83,12 @@ fn a_value_of_128_mib_is_kept_and_one_over_the_limit_is_not() {
         b"\r\n",
         b"SERVER_ERROR object too large for cache\r\n",
     );
-    // What was there is not what the client meant any more.
+    // The failed set deleted the old value.
     ask(&mut client, b"get k\r\n", b"END\r\n");
 }
 
 #[test]
-fn memory_from_16_mib_to_1_tib_is_arithmetic_not_allocation() {
+fn a_memory_limit_of_up_to_1_tib_allocates_nothing_in_advance() {
     for (memory, bytes) in [("16", 16_u64 << 20), ("1048576", 1 << 40), ("1TiB", 1 << 40)] {
         let node = start(&["-m", memory]);
         let mut client = node.connect();
@@ -152,10 +153,10 @@ fn a_client_that_never_stops_sending_leaves_the_others_their_turn() {
 }
 
 #[test]
-fn a_binary_client_gets_one_clear_line_and_is_let_go_where_only_text_is_spoken() {
+fn with_text_only_a_binary_client_gets_an_error_and_is_disconnected() {
     let node = start(&["-B", "ascii"]);
     let mut client = node.connect();
-    // A binary no-op.
+    // Send a binary protocol no-op request.
     client
         .write_all(b"\x80\x0a\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0")
         .unwrap();
@@ -193,7 +194,7 @@ fn a_graceful_shutdown_is_obeyed_only_when_allowed() {
 #[test]
 fn privileges_are_dropped_once_the_sockets_are_bound() {
     if !rustix::process::geteuid().is_root() {
-        // Somebody else has none to drop.
+        // Only root has privileges to drop.
         return;
     }
     let node = start(&["-u", "nobody"]);

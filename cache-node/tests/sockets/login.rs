@@ -1,4 +1,4 @@
-//! `-Y`: nothing before the login, everything after it.
+//! Tests of `-Y`: commands are refused before the login and served after it.
 
 use std::io::Read;
 
@@ -23,7 +23,7 @@ fn a_client_has_to_log_in_first_and_is_then_served_as_ever() {
         b"set k 0 0 2\r\nhi\r\n",
         b"CLIENT_ERROR bad authentication token format\r\n",
     );
-    // Each reply of a pipeline arrives, and what stands behind the login is served.
+    // Every pipelined request gets its reply, and those after the login are served.
     ask(
         &mut client,
         b"get k\r\nset x 0 0 7\r\nfoo bar\r\nset k 0 0 1\r\nv\r\nget k\r\n",
@@ -34,7 +34,7 @@ fn a_client_has_to_log_in_first_and_is_then_served_as_ever() {
     assert_eq!(stat(&mut client, "auth_errors"), "1");
     let mut other = node.connect();
     ask(&mut other, b"set k 0 0 10\r\nbaaaz quux\r\n", b"STORED\r\n");
-    // Too short to be a login: hung up on.
+    // A line too short to be a login closes the connection.
     let mut lost = node.connect();
     std::io::Write::write_all(&mut lost, b"quit\r\n").unwrap();
     assert_eq!(lost.read(&mut [0; 8]).unwrap(), 0);
@@ -65,7 +65,7 @@ fn users_are_read_again_on_sighup_and_a_broken_file_changes_nothing() {
 }
 
 #[test]
-fn a_file_of_users_that_cannot_be_used_is_said_at_the_start() {
+fn an_unusable_auth_file_is_an_error_at_startup() {
     let output = crate::support::run(&[&LOOPBACK[..], &["-Y", "/no/such/file"]].concat());
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(2), "{error}");

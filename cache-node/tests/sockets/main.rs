@@ -1,4 +1,4 @@
-//! What the server promises at its sockets, one process per promise.
+//! Tests of the server over real sockets, with one process per test.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../support/mod.rs"]
@@ -12,14 +12,14 @@ mod watching;
 
 use std::io::{BufRead, BufReader, Read, Write};
 
-/// Reads up to the end of a line.
+/// Reads one line and returns it without trailing whitespace.
 fn line(stream: &mut impl BufRead) -> String {
     let mut line = String::new();
     stream.read_line(&mut line).unwrap();
     line.trim_end().to_owned()
 }
 
-/// One `stats` name.
+/// Returns the value of one `stats` field.
 fn stat<S: Read + Write>(stream: &mut S, name: &str) -> String {
     stream.write_all(b"stats\r\n").unwrap();
     let mut reader = BufReader::new(stream);
@@ -36,7 +36,7 @@ fn stat<S: Read + Write>(stream: &mut S, name: &str) -> String {
     }
 }
 
-/// Asks again until the answer is as expected; a promise that is never kept fails after half a minute.
+/// Polls until the condition holds. Panics after about 30 seconds.
 fn eventually(what: &str, mut kept: impl FnMut() -> bool) {
     for _attempt in 0..3000 {
         if kept() {

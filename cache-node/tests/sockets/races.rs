@@ -1,4 +1,4 @@
-//! What clients lean on, while others do the same at the same moment: every test races real connections.
+//! Tests atomicity guarantees by racing real connections against each other.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
@@ -15,7 +15,7 @@ fn start(args: &[&str]) -> Running {
     Running::start(&[&LOOPBACK[..], &["-t", "4", "--ttl-jitter", "0"], args].concat())
 }
 
-/// Runs `act` on as many connections at once; `round` begins when all are there.
+/// Runs `act` on `RACERS` connections concurrently. A barrier starts each round.
 fn race<T: Send + 'static>(
     node: &Running,
     rounds: usize,
@@ -42,7 +42,7 @@ fn said(client: &mut BufReader<TcpStream>, request: &str) -> String {
     line(client)
 }
 
-/// `gets`: the value and its cas unique.
+/// Sends `gets` for a key and returns the value and its cas unique.
 fn gets(client: &mut BufReader<TcpStream>, key: &str) -> (String, u64) {
     let head = said(client, &format!("gets {key}\r\n"));
     let unique = head.rsplit(' ').next().unwrap().parse().unwrap();
@@ -75,7 +75,7 @@ fn every_change_by_cas_counts_and_none_is_lost() {
 fn a_cas_unique_never_comes_again_not_even_after_eviction() {
     let node = start(&["-m", "8"]);
     let uniques = race(&node, 300, |racer, round, client| {
-        // Values large enough that the cache turns over many times.
+        // Use large values, so that the writes exceed the cache's memory many times over.
         let value = "v".repeat(20_000);
         let key = format!("k{}", (racer * 7 + round) % 5);
         let request = format!("ms {key} 20000 c\r\n{value}\r\n");
@@ -83,13 +83,13 @@ fn a_cas_unique_never_comes_again_not_even_after_eviction() {
         let unique: u64 = reply.strip_prefix("HD c").unwrap().parse().unwrap();
         (key, unique)
     });
-    // A unique is asked for with its key: two keys may have the same one.
+    // Cas uniques are unique per key. Two keys may share one.
     let all: Vec<(String, u64)> = uniques.concat();
     let distinct: BTreeSet<&(String, u64)> = all.iter().collect();
     assert_eq!(distinct.len(), all.len());
-    // A token of an item that was evicted meanwhile opens nothing.
+    // The cas unique of an evicted item must not match its successor.
     let mut client = BufReader::new(node.connect());
-    // Never read, so that nothing speaks for keeping it.
+    // The item is never read, so it is evicted early.
     let reply = said(&mut client, "ms old 1 c\r\nx\r\n");
     let token: u64 = reply.strip_prefix("HD c").unwrap().parse().unwrap();
     let filler = "f".repeat(20_000);
@@ -203,7 +203,7 @@ fn add_has_one_winner_also_on_an_expired_item() {
 #[test]
 fn a_lease_has_exactly_one_winner() {
     let node = start(&[]);
-    // On a miss, on a stale item, and on one about to expire: once each, however many ask at once.
+    // Exactly one client wins the lease on a miss, on a stale item, and on an item about to expire.
     let won = race(&node, 60, |_, round, client| {
         let vivified = said(client, &format!("mg miss-{round} N30\r\n")).contains(" W");
         [vivified]
@@ -228,7 +228,7 @@ fn a_lease_has_exactly_one_winner() {
         [stale.contains(" W"), late.contains(" W")]
     });
     assert_one_winner(&won, 60);
-    // Marked stale again, the item can be won again.
+    // After the item is marked stale again, a client can win a new lease on it.
     assert_eq!(said(&mut client, "md stale-0 I T60\r\n"), "HD");
     assert!(said(&mut client, "mg stale-0 t\r\n").contains(" W"));
 }
@@ -246,7 +246,7 @@ fn assert_one_winner<const N: usize>(won: &[Vec<[bool; N]>], rounds: usize) {
 fn a_flush_takes_what_was_answered_before_it_and_nothing_stored_after() {
     let node = start(&[]);
     race(&node, 30, |racer, round, client| {
-        // Each racer has its own keys; the flushes of all of them fall into the same second.
+        // Each client uses its own keys, and the flushes of all clients happen within the same second.
         let old = format!("old-{racer}-{round}");
         assert_eq!(said(client, &format!("set {old} 0 0 1\r\nx\r\n")), "STORED");
         assert_eq!(said(client, "flush_all\r\n"), "OK");
@@ -285,7 +285,7 @@ fn touch_and_gat_move_the_expiry_while_others_read() {
     let head = said(&mut client, "mg long t f\r\n");
     let ttl: u32 = head.split(' ').nth(1).unwrap()[1..].parse().unwrap();
     assert!(head.ends_with(" f3") && (900..=1000).contains(&ttl), "{head}");
-    // A negative exptime and one in the past end an item at once; absolute ones name a moment.
+    // A negative or past exptime expires an item at once. A large exptime is a Unix time.
     assert_eq!(said(&mut client, "touch dead -1\r\n"), "TOUCHED");
     assert_eq!(said(&mut client, "get dead\r\n"), "END");
     assert_eq!(said(&mut client, "set past 0 2592001 1\r\nx\r\n"), "STORED");

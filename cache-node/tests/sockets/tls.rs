@@ -1,4 +1,4 @@
-//! TLS through real handshakes: who is served, what they see, what is read again.
+//! Tests with real TLS handshakes: client verification, server certificates and reloading.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ fn cert(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// `-Z` with the first server's certificate and further options.
+/// Starts a node with TLS, the test certificate `first.pem`, and further `-o` options.
 fn start(options: &str, args: &[&str]) -> Running {
     let ssl = format!(
         "ssl_chain_cert={},ssl_key={}{options}",
@@ -32,7 +32,7 @@ fn start(options: &str, args: &[&str]) -> Running {
     Running::start(&[&LOOPBACK[..], &["-Z", "-o", &ssl], args].concat())
 }
 
-/// A client's side of TLS.
+/// Builds a TLS client configuration, optionally with the client certificate named `identity`.
 fn client(identity: Option<&str>, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots
@@ -66,7 +66,7 @@ fn connect(node: &Running, config: &Arc<ClientConfig>) -> Tls {
     connect_to(node.address("tcp"), config)
 }
 
-/// Whether a client gets an answer.
+/// Whether the node replies to an `mn` request on this TLS connection.
 fn is_served(mut stream: Tls) -> bool {
     let mut reply = [0; 4];
     stream.write_all(b"mn\r\n").is_ok() && stream.read_exact(&mut reply).is_ok() && &reply == b"MN\r\n"
@@ -84,7 +84,7 @@ fn the_binary_protocol_is_spoken_on_every_kind_of_socket() {
     ask(&mut UnixStream::connect(&path).unwrap(), &noop, &answer);
 }
 
-/// Whose certificate the server shows.
+/// The certificate that the server presented.
 fn shown(stream: &Tls) -> CertificateDer<'static> {
     stream.conn.peer_certificates().unwrap()[0].clone().into_owned()
 }
@@ -116,12 +116,12 @@ fn a_client_of_tls_is_served_and_one_without_is_not() {
 }
 
 #[test]
-fn a_client_that_is_let_go_is_told_goodbye() {
+fn the_node_sends_close_notify_when_it_closes_a_connection() {
     for version in [&TLS12, &TLS13] {
         let node = start(",idle_timeout=1", &[]);
         let mut silent = connect(&node, &Arc::new(client(None, &[version])));
         ask(&mut silent, b"mn\r\n", b"MN\r\n");
-        // Without a goodbye, this is an unexpected end of file.
+        // Without `close_notify`, this read fails with an unexpected end of file.
         assert_eq!(silent.read(&mut [0; 8]).unwrap(), 0, "let go for its silence");
 
         let mut waiting = connect(&node, &Arc::new(client(None, &[version])));
@@ -143,7 +143,7 @@ fn large_values_cross_whole_also_to_a_client_that_reads_late() {
     let head = format!("set k 0 0 {}\r\n", value.len());
     let request = [head.as_bytes(), &value, b"\r\n"].concat();
     ask(&mut stream, &request, b"STORED\r\n");
-    // Eight values are asked for before the first is read: far more than any buffer between us holds.
+    // Request the value eight times before reading, so that the replies exceed all socket buffers.
     stream.write_all("get k\r\n".repeat(8).as_bytes()).unwrap();
     let reply = [
         format!("VALUE k 0 {}\r\n", value.len()).as_bytes(),
@@ -232,7 +232,7 @@ fn certificates_are_read_again_on_request_and_a_broken_file_changes_nothing() {
     eventually("SIGHUP reads the first certificate again", || {
         shown(&new()) == first
     });
-    // A key of somebody else's.
+    // A key that does not match the certificate.
     std::fs::copy(cert("second.key"), &key).unwrap();
     let mut stream = new();
     ask(&mut stream, b"refresh_certs\r\n", b"SERVER_ERROR ");
@@ -281,7 +281,7 @@ fn a_session_is_resumed_when_that_is_asked_for_and_only_then() {
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_said_at_the_start() {
+fn an_unusable_certificate_is_an_error_at_startup() {
     for (options, word) in [
         ("ssl_chain_cert=/no/such/file", "/no/such/file"),
         (
@@ -313,7 +313,7 @@ fn clients_that_stop_halfway_share_a_bounded_memory_under_tls_too() {
     let greedy: Vec<Tls> = (0..40)
         .map(|_| {
             let mut greedy = connect_to(node.address("tcp"), &config);
-            // It may be among those that are let go.
+            // The node may already have closed this connection.
             let _closed = greedy.write_all(&half);
             ask(&mut honest, b"set mine 0 0 1\r\nx\r\n", b"STORED\r\n");
             greedy

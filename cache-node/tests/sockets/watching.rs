@@ -1,4 +1,4 @@
-//! `watch`, `lru_crawler metadump` and `stats conns` as an operator sees them.
+//! Tests of the operator commands `watch`, `lru_crawler metadump` and `stats conns` over real sockets.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ fn watch(node: &Running, classes: &str) -> BufReader<TcpStream> {
     BufReader::new(stream)
 }
 
-/// The fields of a line without its time and number.
+/// Reads one `watch` event line and returns it without the `ts` and `gid` fields.
 fn event(watcher: &mut BufReader<TcpStream>) -> String {
     let line = line(watcher);
     let fields = line
@@ -25,7 +25,7 @@ fn event(watcher: &mut BufReader<TcpStream>) -> String {
     fields.collect::<Vec<_>>().join(" ")
 }
 
-/// What `stats conns` calls the only client of its kind that is in this state.
+/// This connection's id, from `stats conns`.
 fn number_of(client: &mut TcpStream) -> String {
     client.write_all(b"stats conns\r\n").unwrap();
     let mut reader = BufReader::new(client);
@@ -42,7 +42,7 @@ fn number_of(client: &mut TcpStream) -> String {
 }
 
 #[test]
-fn fetches_and_stores_are_told_with_their_client_in_order() {
+fn fetches_and_stores_are_reported_in_order_with_their_client() {
     let node = start(&[]);
     let mut client = node.connect();
     let cfd = number_of(&mut client);
@@ -67,7 +67,7 @@ fn fetches_and_stores_are_told_with_their_client_in_order() {
 }
 
 #[test]
-fn deletions_evictions_and_connections_are_told() {
+fn deletions_evictions_and_connections_are_reported() {
     let node = start(&["-m", "8", "-t", "2"]);
     let mut deletions = watch(&node, "deletions");
     let mut evictions = watch(&node, "evictions");
@@ -106,7 +106,7 @@ fn deletions_evictions_and_connections_are_told() {
 }
 
 #[test]
-fn a_watcher_that_does_not_read_costs_lines_and_nobody_waits_for_it() {
+fn a_slow_watcher_loses_lines_and_blocks_no_client() {
     let node = start(&["-o", "watcher_logbuf_size=8"]);
     let mut watcher = watch(&node, "");
     let mut client = node.connect();
@@ -121,7 +121,7 @@ fn a_watcher_that_does_not_read_costs_lines_and_nobody_waits_for_it() {
         }
     }
     assert!(skipped > 0, "the kernel holds more than any watcher reads");
-    // Once it reads, it is told what it missed, and real lines follow.
+    // Once the watcher reads, it gets the count of skipped lines, followed by events.
     let mut told = String::new();
     while !told.starts_with("skipped=") {
         ask(&mut client, b"get k\r\n", b"END\r\n");
@@ -167,7 +167,8 @@ fn a_dump_of_many_keys_is_whole_and_others_are_served_meanwhile() {
     ask(&mut client, b"mn\r\n", b"MN\r\n");
     let mut dump = node.connect();
     dump.write_all(b"lru_crawler metadump all\r\n").unwrap();
-    // The dump fills what lies between us and stops there; on the same thread, the other client goes on.
+    // The unread dump fills the socket buffers and stalls. The other client on the same thread is still
+    // served.
     for _ in 0..1000 {
         ask(&mut client, b"get key-7\r\n", b"VALUE key-7 0 1\r\nx\r\nEND\r\n");
     }
@@ -182,7 +183,7 @@ fn a_dump_of_many_keys_is_whole_and_others_are_served_meanwhile() {
         assert!(keys.insert(key.to_owned()), "{key} twice");
     }
     assert_eq!(keys.len(), KEYS);
-    // The connection is as good as before.
+    // The connection is still usable after the dump.
     ask(reader.get_mut(), b"stats sizes\r\n", b"STAT ");
 }
 

@@ -1,4 +1,4 @@
-//! A node as a process, and the bytes said to it.
+//! Test helpers that run a node as a process and send it requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ pub(crate) fn run(args: &[&str]) -> Output {
     node(args).output().unwrap()
 }
 
-/// A running node, killed when dropped.
+/// A running `cache-node` process, which is killed when this is dropped.
 pub(crate) struct Running {
     pub(crate) child: Child,
     pub(crate) ready: String,

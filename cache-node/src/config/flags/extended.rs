@@ -1,18 +1,18 @@
-//! memcached's `-o name,name=value,…`.
+//! Parses memcached's extended options, `-o name,name=value,…`.
 
 use super::super::settings::Settings;
 use super::super::{ConfigError, unsupported};
 
-/// Whether an option of memcached's changes anything here.
+/// Whether a memcached `-o` option has an effect in Hearth.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OptionSupport {
     Some,
     None,
-    /// It tunes memcached's way of using flash.
+    /// The option tunes memcached's flash storage (extstore), and has no effect on Hearth's flash tier.
     OtherFlash,
 }
 
-/// Notes an option that changes nothing, to be told in the log.
+/// Adds an option without effect to the list that is logged at startup.
 pub(super) fn note(option: &str, support: OptionSupport, ignored: &mut Vec<String>) {
     match support {
         OptionSupport::Some => {}
@@ -23,18 +23,18 @@ pub(super) fn note(option: &str, support: OptionSupport, ignored: &mut Vec<Strin
     }
 }
 
-/// The names of all options.
+/// Returns the names of all known `-o` options.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     MEANINGFUL.iter().chain(MEANINGLESS).copied()
 }
 
-/// Whether this is an option that tunes what this store does not have, `name` or `name=value`.
+/// Whether `option` (`name` or `name=value`) tunes a memcached feature that this store does not have.
 pub(super) fn has_no_effect(option: &str) -> bool {
     let name = option.split('=').next().unwrap_or_default();
     MEANINGLESS.contains(&name)
 }
 
-/// Takes one option into `settings`, `name` or `name=value`.
+/// Applies one `-o` option, `name` or `name=value`, to `settings`.
 pub(super) fn take(settings: &mut Settings, option: &str) -> Result<OptionSupport, ConfigError> {
     let (name, value) = option
         .split_once('=')
@@ -72,7 +72,7 @@ pub(super) fn take(settings: &mut Settings, option: &str) -> Result<OptionSuppor
     Ok(OptionSupport::Some)
 }
 
-/// The options of `-o` that mean something, beside [`MEANINGLESS`].
+/// The `-o` options that have an effect. The others are in [`MEANINGLESS`].
 const MEANINGFUL: &[&str] = &[
     "idle_timeout",
     "watcher_logbuf_size",
@@ -105,7 +105,8 @@ fn no_such_option(name: &str) -> ConfigError {
     ConfigError::Usage(format!("-o {name}: unknown option; {near}"))
 }
 
-/// Options of `-o` that tune machinery this store does not have.
+/// The `-o` options that are accepted but ignored, because they tune memcached features that Hearth does not
+/// have.
 const MEANINGLESS: &[&str] = &[
     "modern",
     "hashpower",
@@ -143,6 +144,6 @@ const MEANINGLESS: &[&str] = &[
     "relaxed_privileges",
     "ssl_kernel_tls",
     "sock_cookie_id",
-    // Of memcached 1.4.
+    // This option exists only in memcached 1.4.
     "expirezero_does_not_evict",
 ];

@@ -1,5 +1,5 @@
-//! `--config FILE`: settings under the names of the flags. Each becomes a part of a command line, so that a file and a
-//! command line mean the same.
+//! `--config FILE`: settings named like the flags. Each is translated into command line arguments, so both
+//! forms behave the same.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -14,29 +14,29 @@ use super::extended;
 use super::syntax::{self, Given};
 use super::{Flags, usage};
 
-/// The largest file, bytes.
+/// The maximum size of a configuration file in bytes.
 const BYTES_MAX: u64 = 1 << 20;
-/// The most settings in one; there are about a hundred names.
+/// Maximum number of settings in a file. About a hundred names exist.
 const SETTINGS_MAX: usize = 300;
 
-/// What a name of a file, which is no flag's, stands for.
+/// The meaning of a setting name that is not a flag name.
 #[derive(Clone, Copy)]
 enum Meaning {
-    /// A flag's other name.
+    /// An alias of a flag.
     Flag(&'static str),
-    /// The opposite of a switch.
+    /// A boolean setting that is the negation of the named flag.
     Not(&'static str),
-    /// An option of `-o`.
+    /// A setting that maps to the named `-o` option.
     Extended(&'static str),
-    /// A switch of `-o`, on and off.
+    /// A boolean that selects one of two `-o` options: on or off.
     Either(&'static str, &'static str),
-    /// Flags in one text.
+    /// A string of command line flags.
     Flags,
-    /// Nothing here, for this reason.
+    /// Ignored, for the given reason.
     Nothing(&'static str),
 }
 
-/// Names without capitals and separators.
+/// Extra setting names, in lower case and without separators.
 const NAMES: &[(&str, Meaning)] = &[
     ("evict", Meaning::Not("disable-evictions")),
     ("enableflushall", Meaning::Not("disable-flush-all")),
@@ -51,18 +51,18 @@ const NAMES: &[(&str, Meaning)] = &[
     ("crawler", Meaning::Either("lru_crawler", "no_lru_crawler")),
     ("watchbuffer", Meaning::Extended("watcher_logbuf_size")),
     ("tls.enable", Meaning::Flag("enable-ssl")),
-    // The sysconfig file of Red Hat's package.
+    // Setting names from the sysconfig file of Red Hat's memcached package.
     ("maxconn", Meaning::Flag("conn-limit")),
     ("cachesize", Meaning::Flag("memory-limit")),
     ("options", Meaning::Flags),
-    // openSUSE's.
+    // Names from openSUSE's package.
     ("memcachedparams", Meaning::Flags),
     ("memcacheduser", Meaning::Flag("user")),
     (
         "memcachedgroup",
         Meaning::Nothing("the node uses the group of its user"),
     ),
-    // Gentoo's and Alpine's.
+    // Names from Gentoo's and Alpine's packages.
     ("memcachedbinary", Meaning::Nothing("it names memcached")),
     ("memusage", Meaning::Flag("memory-limit")),
     ("memcachedrunas", Meaning::Flag("user")),
@@ -72,7 +72,7 @@ const NAMES: &[(&str, Meaning)] = &[
     ("socket", Meaning::Flag("unix-socket")),
     ("socketmask", Meaning::Flag("unix-mode")),
     ("miscopts", Meaning::Flags),
-    // Debian's memcached.conf.
+    // Setting names from Debian's `memcached.conf`.
     ("logfile", Meaning::Nothing("the log goes to stderr")),
     ("daemon", Meaning::Nothing("-d works only on the command line")),
     (
@@ -81,14 +81,14 @@ const NAMES: &[(&str, Meaning)] = &[
     ),
 ];
 
-/// One part of the command line that a file stands for.
+/// The command line arguments that one setting of the configuration file translates to.
 enum Part {
     Flags(Vec<String>),
-    /// One option of `-o`, which may have commas in its value.
+    /// One `-o` option. It is kept separate because its value may contain commas.
     Extended(String),
 }
 
-/// A file that was read.
+/// A parsed configuration file.
 pub(super) struct File {
     path: String,
     parts: Vec<(usize, String, Part)>,
@@ -96,7 +96,7 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Reads a file; an error names the line.
+    /// Reads and parses a configuration file. An error includes the line number.
     pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = text_file::read(path, BYTES_MAX).map_err(|error| ConfigError::File {
             path: path.display().to_string(),
@@ -134,7 +134,7 @@ impl File {
                 .part(&command, &given, &key)
                 .map_err(|why| file.at(line, why))?;
             if let Some(part) = part.map(|part| file.without_lost_pid_file(part)) {
-                // Each alone first, so that a mistake has a line.
+                // Check each setting alone first, so that an error can name its line.
                 apply(&[&part], Settings::default(), &mut Vec::new())
                     .map_err(|error| file.at(line, error.to_string()))?;
                 file.parts.push((line, key, part));
@@ -143,14 +143,15 @@ impl File {
         Ok(file)
     }
 
-    /// The settings, and in `ignored` what changes nothing.
+    /// Returns the file's settings, and adds those without effect to `ignored`.
     pub(super) fn settings(&self, ignored: &mut Vec<String>) -> Result<Settings, ConfigError> {
         ignored.extend_from_slice(&self.ignored);
         let parts: Vec<&Part> = self.parts.iter().map(|(_, _, part)| part).collect();
         apply(&parts, Settings::default(), ignored)
     }
 
-    /// Adds the line to an error about a setting of this file that the command line did not replace.
+    /// Adds the file name and line number to an error about a setting, if the setting came from this file and
+    /// not from the command line.
     pub(super) fn locate(&self, error: ConfigError, command_line: &ArgMatches) -> ConfigError {
         let ConfigError::Value { what, why } = &error else {
             return error;
@@ -177,7 +178,8 @@ impl File {
         }
     }
 
-    /// Packages of memcached make the folder for the process id, and their configuration names it. Without the package there may be none.
+    /// Drops a pid file whose folder does not exist. memcached packages create that folder, so it may be
+    /// missing when only their configuration file is left.
     fn without_lost_pid_file(&mut self, part: Part) -> Part {
         let Part::Flags(words) = part else {
             return part;
@@ -204,13 +206,13 @@ impl File {
         }
     }
 
-    /// What one setting stands for. `None`: nothing.
+    /// Translates one setting into arguments. Returns `None` if it has no effect.
     fn part(&mut self, command: &Command, given: &Given, key: &str) -> Result<Option<Part>, String> {
         let Given { name, values, .. } = given;
         if name.is_empty() {
             return Ok(Some(Part::Flags(flags_in(command, values))));
         }
-        // A variable of a shell that is empty is as good as none.
+        // An empty shell variable counts as unset.
         let is_variable = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
         if values.is_empty() || (is_variable && values.iter().all(String::is_empty)) {
             return Ok(None);
@@ -251,7 +253,7 @@ impl File {
     }
 }
 
-/// The words of a command line that give `flag` the values of a setting.
+/// Translates a setting's values into command line arguments for `flag`.
 fn flag_words(flag: &Arg, given: &Given, meaning: Option<Meaning>) -> Result<Vec<String>, String> {
     let Given { name, values, .. } = given;
     let long = flag.get_long().unwrap_or_default();
@@ -298,7 +300,7 @@ fn extended_part(name: &str, option: &str, values: &[String]) -> Result<Option<P
     })
 }
 
-/// The flags on one line, or a few of them.
+/// Splits lines of flags from the configuration file into command line arguments.
 fn flags_in(command: &Command, lines: &[String]) -> Vec<String> {
     let words = std::iter::once("cache-node").chain(lines.iter().map(String::as_str));
     let words = arguments::normalize(command.clone(), words.map(OsString::from));
@@ -306,7 +308,7 @@ fn flags_in(command: &Command, lines: &[String]) -> Vec<String> {
     words.filter_map(|word| word.into_string().ok()).collect()
 }
 
-/// A flag by the name of a file: a letter, or a long name with any separators and capitals.
+/// Finds the flag for a setting name: a single letter, or a long name, ignoring case and separators.
 fn find<'c>(command: &'c Command, name: &str, long: &str) -> Option<&'c Arg> {
     let long = plain(long);
     command.get_arguments().find(|flag| {
@@ -317,7 +319,7 @@ fn find<'c>(command: &'c Command, name: &str, long: &str) -> Option<&'c Arg> {
     })
 }
 
-/// A name without capitals and separators, for comparing.
+/// Normalizes a setting name for comparison: lower case, without `-`, `_` or spaces.
 fn plain(name: &str) -> String {
     let letters = name.chars().filter(|letter| !matches!(letter, '-' | '_' | ' '));
     letters.flat_map(char::to_lowercase).collect()
@@ -332,7 +334,7 @@ fn switch(name: &str, values: &[String]) -> Result<bool, String> {
     }
 }
 
-/// Reads parts as one command line.
+/// Parses the file's translated settings as one command line and applies them to `settings`.
 fn apply(parts: &[&Part], settings: Settings, ignored: &mut Vec<String>) -> Result<Settings, ConfigError> {
     let words = parts.iter().flat_map(|part| match part {
         Part::Flags(words) => words.as_slice(),

@@ -44,7 +44,7 @@ pub(super) struct MemcachedNames {
 }
 
 impl MemcachedNames {
-    /// Refuses flags whose absence clients would notice.
+    /// Rejects unsupported flags that cannot be ignored safely, and stray words.
     pub(super) fn refuse_unsupported(&self) -> Result<(), ConfigError> {
         if self.udp_port.as_deref().is_some_and(|port| port != "0") {
             return Err(unsupported(
@@ -61,7 +61,7 @@ impl MemcachedNames {
         Ok(())
     }
 
-    /// The given flags that have no effect.
+    /// Returns the flags on the command line that are accepted but have no effect.
     pub(super) fn ignored(&self) -> impl Iterator<Item = String> {
         [
             (self.disable_cas, "-C"),
@@ -77,10 +77,11 @@ impl MemcachedNames {
     }
 }
 
-/// The folder for `-e FILE` where memcached has left its memory file: a folder beside it, because its format is another one.
+/// The folder for `-e FILE`. If `FILE` is a memcached memory file, whose format is incompatible, returns
+/// `FILE.hearth`.
 pub(super) fn beside_memory_file(file: PathBuf, ignored: &mut Vec<String>) -> PathBuf {
     const MEBIBYTE: u64 = 1 << 20;
-    // memcached makes its file as large as its memory limit.
+    // memcached's memory file is as large as its memory limit, so its size is a whole number of mebibytes.
     let is_memcacheds = std::fs::metadata(&file)
         .is_ok_and(|found| found.is_file() && found.len() > 0 && found.len().is_multiple_of(MEBIBYTE));
     if !is_memcacheds {

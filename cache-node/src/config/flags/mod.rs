@@ -1,4 +1,4 @@
-//! The command line: memcached's flags, long names for them, and flags of Hearth.
+//! Parses the command line: memcached's flags, their long names, and Hearth's own flags.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ mod file;
 mod foreign;
 mod syntax;
 
-/// What a command line asks for.
+/// The action that the command line requests.
 #[derive(Debug)]
 pub enum Invocation {
     /// Start the server.
@@ -41,15 +41,15 @@ pub enum Invocation {
 /// Whether the node runs in the background (`-d`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detach {
-    /// It serves in the foreground.
+    /// The node runs in the foreground.
     No,
-    /// This process must start the background process.
+    /// `-d` was given, so this process must start the node as a background process.
     Asked,
-    /// This is the background process.
+    /// This process is the background process that `-d` started.
     Done,
 }
 
-/// Reads a whole command line, program name included, and the file it may name.
+/// Parses the command line, which starts with the program name, and the configuration file if one is named.
 pub fn parse_args(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, ConfigError> {
     let args = service::arguments::normalize(Flags::command(), args);
     let read = command().try_get_matches_from(args);
@@ -220,7 +220,7 @@ Examples:
   cache-node -m 1024 -e /dev/shm/cache  keep the items over a restart
   cache-node --config node.toml -v      read options from a file, log the start";
 
-/// Lines have at most 70 characters, so that they fit in a terminal of 80 columns.
+/// The help text of `-o`. Its lines have at most 70 characters, so that they fit in a terminal of 80 columns.
 const EXTENDED_HELP: &str = "\
 Set extended options of memcached, separated by commas [default: none]
   idle_timeout=SECONDS     same as --idle-timeout
@@ -246,7 +246,7 @@ const LICENSE: &str = env!("CARGO_PKG_LICENSE");
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (speaks as memcached 1.6.40)");
 
-/// The command line for clap. In `--help`, the paragraphs of an option follow each other without empty lines.
+/// Builds the clap command, and removes the empty lines between the paragraphs of each option in `--help`.
 fn command() -> Command {
     Flags::command().mut_args(|flag| match flag.get_long_help().map(ToString::to_string) {
         Some(text) => flag.long_help(text.replace("\n\n", "\n")),
@@ -255,7 +255,8 @@ fn command() -> Command {
 }
 
 impl Flags {
-    /// The settings of the file with those `given` on the command line, which win; `ignored` gets what changes nothing.
+    /// Overrides the file's settings with those `given` on the command line. Options without effect are added
+    /// to `ignored`.
     fn over(
         &self,
         mut file: Settings,
@@ -269,7 +270,8 @@ impl Flags {
             ..
         } = &self.settings;
         if listen.is_some() || port.is_some() || unix_socket.is_some() {
-            // An address given here replaces the file's addresses whole, port and socket included.
+            // An address on the command line replaces all address settings of the file, including the port
+            // and the Unix socket.
             (file.listen, file.port, file.unix_socket) = (None, None, None);
         }
         let mut settings = file;
@@ -309,7 +311,7 @@ impl Flags {
 
 fn usage(error: &clap::Error) -> ConfigError {
     let text = mistake(error);
-    // No word without an option means anything here.
+    // Drop clap's tip about positional arguments, which have no meaning here.
     let mut text = text
         .split("; tip: to pass ")
         .next()

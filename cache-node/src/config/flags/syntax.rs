@@ -1,5 +1,5 @@
-//! The text of a configuration file as a list of settings: TOML, flat YAML, `NAME=VALUE` of a shell, and flags, one or
-//! more on a line, as Debian's memcached.conf has them. Knows no setting.
+//! Parses a configuration file into a list of settings, without interpreting them. Supports TOML, flat YAML,
+//! shell `NAME=VALUE` lines, and lines of flags as in Debian's memcached.conf.
 
 use std::borrow::Cow;
 
@@ -7,18 +7,18 @@ use toml::de::{DeTable, DeValue};
 
 use super::super::settings::one_line;
 
-/// What a line, or a few, set.
+/// One parsed setting.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Given {
-    /// The name as written; within a table, `TABLE.NAME`. Empty for a line of flags.
+    /// The setting's name as written, or `TABLE.NAME` inside a table. Empty for a line of command line flags.
     pub(super) name: String,
-    /// Numbers and switches as text, too. None where the file says that there is no value.
+    /// The values as text, including numbers and booleans. Empty if the setting has no value.
     pub(super) values: Vec<String>,
-    /// From 1.
+    /// The line number, starting at 1.
     pub(super) line: usize,
 }
 
-/// What is wrong, and on which line.
+/// A syntax error in the configuration file, with its line number.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SyntaxError {
     pub(super) line: usize,
@@ -32,10 +32,10 @@ fn error(line: usize, why: impl Into<String>) -> SyntaxError {
     }
 }
 
-/// What a line should be.
+/// The hint appended to syntax errors.
 const EXPECTED: &str = "expected NAME = VALUE, such as port = 11211 or user = \"memcache\"";
 
-/// Reads a whole file.
+/// Parses the text of a configuration file as TOML, or else line by line.
 pub(super) fn parse(text: &str) -> Result<Vec<Given>, SyntaxError> {
     let toml_error = match DeTable::parse(text) {
         Ok(table) => {
@@ -52,7 +52,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Given>, SyntaxError> {
     lines(text).map_err(|lines_error| if is_toml(text) { toml_error } else { lines_error })
 }
 
-/// Whether a file that is no TOML was meant to be: its first setting has a `=` and no colon before it.
+/// Whether a file that failed to parse was meant as TOML: it starts with a table, or its first setting has
+/// `=` before any colon.
 fn is_toml(text: &str) -> bool {
     let mut lines = text.lines().map(without_comment).filter(|line| !line.is_empty());
     lines.next().is_some_and(|line| {
@@ -104,7 +105,8 @@ fn table_in(
 fn scalar(value: &DeValue<'_>) -> Option<String> {
     Some(match value {
         DeValue::String(text) => text.clone().into_owned(),
-        // Octal digits stay: the only numbers written so are permission bits, which are octal on the command line.
+        // Convert only hex and binary numbers to decimal. Octal is used only for permission bits, which the
+        // command line also takes in octal.
         DeValue::Integer(number) if number.radix() == 16 || number.radix() == 2 => {
             i64::from_str_radix(number.as_str(), number.radix())
                 .ok()?
@@ -118,10 +120,10 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
     })
 }
 
-/// Every format but TOML, a line at a time.
+/// Parses a configuration file line by line. This handles every supported format except TOML.
 fn lines(text: &str) -> Result<Vec<Given>, SyntaxError> {
     let mut all: Vec<Given> = Vec::new();
-    // The name that stood alone in front of a list or of indented settings.
+    // The setting that the following list items or indented settings belong to.
     let mut parent: Option<usize> = None;
     for (number, raw) in (1..).zip(text.lines()) {
         let line = without_comment(raw);
@@ -180,7 +182,7 @@ fn values_in(value: &str, line: usize) -> Result<Vec<String>, SyntaxError> {
     items.map(|item| Ok(plain(item, line)?.into_owned())).collect()
 }
 
-/// Text without its quotes.
+/// Removes the quotes around a value. Rejects unclosed quotes and unsupported YAML syntax.
 fn plain(value: &str, line: usize) -> Result<Cow<'_, str>, SyntaxError> {
     let value = value.trim();
     let inner = unquoted(value);
@@ -204,7 +206,7 @@ fn unquoted(text: &str) -> &str {
     inner.unwrap_or(text)
 }
 
-/// A line without what stands behind `#`, and without blanks around it.
+/// Strips the comment and surrounding whitespace from a line.
 fn without_comment(line: &str) -> &str {
     let mut quote = None;
     let mut before = ' ';
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_with_its_line() {
+    fn a_syntax_error_names_its_line() {
         for (text, line) in [
             ("port = 1\nuser = \"x\n", 2),
             ("port: 1\nuser: 'x\n", 2),

@@ -1,8 +1,9 @@
-//! One client and its socket: read, serve everything complete, write once, wait. The decisions are `Session`'s.
+//! The I/O loop of one connection: read, execute all complete requests, write once, wait. `Session` has the
+//! protocol logic.
 //!
-//! Buffers belong to the thread and are lent for the length of a batch, so that a silent client holds none. Of a client
-//! that sent half a request the node keeps that half; of one that does not take its replies it keeps those, and reads
-//! nothing more.
+//! Buffers belong to the thread and are borrowed for one batch, so an idle client holds none. Only partial
+//! requests and unsent replies are kept. While replies are unsent, the node reads nothing more from that
+//! client.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -28,17 +29,17 @@ use crate::session::{Next, REPLIES_HIGH_BYTES, ServeOutcome, Session};
 /// Why a connection ended.
 #[derive(Debug)]
 pub(crate) enum ConnectionEnd {
-    /// The client left, or asked us to close.
+    /// The client disconnected or sent `quit`.
     Closed,
-    /// The client could not be followed.
+    /// The node closed the connection because it could not parse the input.
     HungUp,
-    /// The client asked the node to stop.
+    /// The client sent `shutdown` to stop the node.
     Shutdown,
-    /// The socket failed.
+    /// Reading from or writing to the socket failed.
     Broken(io::Error),
 }
 
-/// A connection, served to its end by being awaited. `worker` is the index of the thread that does it.
+/// Returns a future that serves the connection until it closes. `worker` is the index of the current thread.
 pub(crate) fn serve<'n, S>(stream: S, node: &'n Node, worker: usize, client: &'n Client) -> Connection<'n, S>
 where
     S: Socket,
@@ -58,21 +59,23 @@ where
     }
 }
 
-/// Bytes read at once: the whole of a deep pipeline.
+/// The size of one socket read. It is large enough for a deep pipeline of requests.
 const READ_BYTES: usize = 64 << 10;
-/// Half a request up to this size is copied aside when its client falls silent; a longer one keeps its buffer.
+/// A partial request up to this size is copied out of the thread's buffer. A longer one takes the buffer with
+/// it.
 const REST_COPY_BYTES: usize = 4 << 10;
-/// A reply buffer that grew beyond this is given back to the allocator.
+/// A reply buffer that has grown beyond this size is freed instead of reused.
 const WRITE_KEEP_BYTES: usize = 512 << 10;
-/// The most a buffer grows before the bytes for it have come, whatever length the client announced.
+/// Limit on how far an input buffer grows ahead of the received data, whatever length the client declared.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// One client being served. A future written by hand: everything from one wait to the next happens in one call with
-/// one set of borrowed buffers, and while it waits it is nothing but these fields.
+/// The future that serves one client connection. It is written by hand, so that all work between two waits
+/// runs in one call with buffers borrowed from the thread. A waiting connection needs only the memory of
+/// these fields.
 ///
 /// ```text
-///            bytes come            replies ready          all taken
-/// Reading ───────────────▶ serve ───────────────▶ write ───────────▶ Reading, Serving (more is here) or Closing
+///            input arrives          replies ready          all sent
+/// Reading ───────────────▶ serve ───────────────▶ write ───────────▶ Reading, Serving (more input) or Closing
 ///                                                   │ client does not read: `unsent` waits, nothing else happens
 /// ```
 pub(crate) struct Connection<'n, S: Socket> {
@@ -82,14 +85,14 @@ pub(crate) struct Connection<'n, S: Socket> {
     client: &'n Client,
     latency: &'n Latency,
     session: Session,
-    /// A reply that takes its time.
+    /// The streaming reply in progress, if any.
     feed: Option<Box<ReplyStream<'n>>>,
-    /// Whether the node keeps something of it while it waits.
+    /// Whether buffers are parked in the node's connection memory.
     is_kept: bool,
     doing: AfterFlush,
-    /// Requests served since the last wait.
+    /// Number of requests served since the connection last waited or yielded.
     turn_requests: usize,
-    /// Items that it waits for, if the node has a flash tier.
+    /// Pending flash reads, if the node has a flash tier.
     fetches: Option<Box<Fetches>>,
 }
 
@@ -104,29 +107,29 @@ impl<S: Socket> Drop for Connection<'_, S> {
     }
 }
 
-/// What comes next once all replies are sent.
+/// The connection's next step once all its replies are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AfterFlush {
-    /// Wait for bytes.
+    /// Wait for more input from the client.
     Reading,
-    /// Serve what is here already.
+    /// Execute the requests that are already in the input buffer.
     Serving,
-    /// Wait for items on flash, then serve what is here.
+    /// Wait for items to be read from flash, then execute the buffered requests.
     Fetching,
-    /// Send the next piece of the feed.
+    /// Send the next piece of the streaming reply.
     Feeding,
-    /// Close for this reason.
+    /// Close the connection for the given reason.
     Closing(CloseCause),
 }
 
-/// Why a connection is closed by us.
+/// Why the node closes a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CloseCause {
-    /// The client asked for it, or the node is stopping.
+    /// The client sent `quit`, or the node is shutting down.
     Asked,
-    /// It could not be followed.
+    /// The input could not be parsed.
     Lost,
-    /// It wants the whole node to stop.
+    /// The client sent `shutdown`.
     Shutdown,
 }
 
@@ -148,7 +151,7 @@ impl<S: Socket> Future for Connection<'_, S> {
 }
 
 impl<S: Socket> Connection<'_, S> {
-    /// Takes back what the node kept meanwhile. `false`: others needed the room.
+    /// Retrieves the parked buffers. Returns `false` if they were dropped to free memory.
     #[inline]
     fn take_back(&self, scratch: &mut Buffers) -> bool {
         if !self.is_kept {
@@ -160,7 +163,7 @@ impl<S: Socket> Connection<'_, S> {
         is_here
     }
 
-    /// Leaves with the node what is needed after the wait.
+    /// Parks the partial request and unsent replies before waiting.
     #[inline]
     fn leave(&mut self, scratch: &mut Buffers) {
         let holds = scratch.kept.allocated_bytes() > 0;
@@ -171,7 +174,8 @@ impl<S: Socket> Connection<'_, S> {
         }
     }
 
-    /// Goes on until there is something to wait for. Leaves nothing in `scratch` that is still needed.
+    /// Reads, executes and writes until the connection must wait. Data that it still needs is left only in
+    /// `scratch.kept`.
     fn advance(
         &mut self,
         task: &mut task::Context<'_>,
@@ -189,7 +193,7 @@ impl<S: Socket> Connection<'_, S> {
                     }
                 }
                 AfterFlush::Serving if self.turn_requests >= self.node.config.requests_per_turn => {
-                    // A client that never stops sending must not keep the others waiting.
+                    // Yield, so that a client that never stops sending cannot starve other connections.
                     self.counters.conn_yields.add(1);
                     self.turn_requests = 0;
                     task.waker().wake_by_ref();
@@ -208,7 +212,7 @@ impl<S: Socket> Connection<'_, S> {
                     continue;
                 }
                 AfterFlush::Closing(why) => {
-                    // The FIN follows the replies. Whether the client still hears it is its own affair.
+                    // Send FIN after the replies. Ignore errors: the client may be gone.
                     let _gone_already = ready!(Pin::new(&mut self.stream).poll_shutdown(task));
                     return Poll::Ready(Ok(match why {
                         CloseCause::Asked => ConnectionEnd::Closed,
@@ -227,7 +231,8 @@ impl<S: Socket> Connection<'_, S> {
                 }
                 Next::Again => {
                     if scratch.output.len() > REPLIES_HIGH_BYTES {
-                        // Large replies take as long as many small ones.
+                        // Large replies cost as much as many small requests, so they use up the connection's
+                        // turn.
                         self.turn_requests = self.node.config.requests_per_turn;
                     }
                     AfterFlush::Serving
@@ -250,7 +255,8 @@ impl<S: Socket> Connection<'_, S> {
         }
     }
 
-    /// Waits for bytes. All input is then in `rest` if that is a long one, else in the thread's buffer.
+    /// Reads from the socket. A long partial request continues in the connection's own buffer `rest`.
+    /// Otherwise all input goes to the thread's buffer.
     fn read(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
         let rest = &mut scratch.kept.rest;
         let in_rest = rest.len() > REST_COPY_BYTES;
@@ -258,8 +264,8 @@ impl<S: Socket> Connection<'_, S> {
             scratch.input.append(rest.pending());
         }
         let input = if in_rest { rest } else { &mut scratch.input };
-        // The thread's buffer may have become this client's `rest` a moment ago. Reading into no room would look like
-        // the end of the stream.
+        // The buffer can have no free space, for example when the thread's buffer has just become this
+        // client's `rest`. A read of zero bytes would look like the end of the stream.
         if input.room().is_empty() {
             input.make_room(READ_BYTES);
         }
@@ -282,7 +288,7 @@ impl<S: Socket> Connection<'_, S> {
         Poll::Ready(Ok(read))
     }
 
-    /// Executes what is complete in the input.
+    /// Executes the complete requests in the input.
     #[inline]
     fn serve(&mut self, scratch: &mut Buffers) -> ServeOutcome {
         scratch.until_sample -= 1;
@@ -292,7 +298,7 @@ impl<S: Socket> Connection<'_, S> {
         self.serve_up_to(self.node.config.requests_per_turn, scratch)
     }
 
-    /// Executes and times one request; those behind it have their turn afterwards.
+    /// Executes one request and records its latency. Later requests run in the next batch.
     #[cold]
     fn serve_timed(&mut self, scratch: &mut Buffers) -> ServeOutcome {
         let (batches, since) = scratch.last_sample;
@@ -307,7 +313,7 @@ impl<S: Socket> Connection<'_, S> {
         served
     }
 
-    /// Executes at most so many requests of the input, wherever that is, and drops them from there.
+    /// Executes up to `requests_max` requests and removes them from the input.
     #[inline]
     fn serve_up_to(&mut self, requests_max: usize, scratch: &mut Buffers) -> ServeOutcome {
         let Buffers {
@@ -342,7 +348,7 @@ impl<S: Socket> Connection<'_, S> {
         served
     }
 
-    /// Sends the replies in one write; what the client does not take waits in `unsent`.
+    /// Sends the buffered replies in one write. Bytes that the socket does not accept are kept in `unsent`.
     fn send(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> io::Result<()> {
         let output = &mut scratch.output;
         if output.is_empty() {
@@ -350,7 +356,7 @@ impl<S: Socket> Connection<'_, S> {
         }
         let written = match self.stream.poll_send(task, output) {
             Poll::Ready(written) => written?,
-            // It asked to be woken; asking again in `send_unsent` does no harm.
+            // The waker is registered. Polling again in `send_unsent` is harmless.
             Poll::Pending => 0,
         };
         self.counters.bytes_written.add(written as u64);
@@ -380,7 +386,7 @@ impl<S: Socket> Connection<'_, S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Starts to read items from flash.
+    /// Starts the flash reads that the current request needs.
     #[cold]
     fn begin_fetch(&mut self) -> AfterFlush {
         if let (Some(fetches), Some(flash)) = (&mut self.fetches, &self.node.flash) {
@@ -390,7 +396,7 @@ impl<S: Socket> Connection<'_, S> {
         AfterFlush::Fetching
     }
 
-    /// Waits until the items are in memory.
+    /// Waits until the requested items have been read from flash into memory.
     #[cold]
     fn fetch(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
         let Some(fetches) = &mut self.fetches else {
@@ -404,7 +410,7 @@ impl<S: Socket> Connection<'_, S> {
         fetched
     }
 
-    /// Begins a reply that takes its time.
+    /// Starts a streaming reply.
     #[cold]
     fn begin_feed(&mut self, order: StreamRequest, out: &mut BytesMut) -> AfterFlush {
         let Some(feed) = ReplyStream::begin(order, self.node, out) else {
@@ -417,7 +423,8 @@ impl<S: Socket> Connection<'_, S> {
         AfterFlush::Feeding
     }
 
-    /// Sends one more piece, all before it being sent, and lets the others have a turn. `Some` if the client left.
+    /// Sends the next piece of a streaming reply, then yields to other connections. Returns `Some` if the
+    /// client disconnected.
     #[cold]
     fn go_on_feeding(
         &mut self,
@@ -446,7 +453,7 @@ impl<S: Socket> Connection<'_, S> {
                 Poll::Pending
             }
             StreamProgress::Later => {
-                // Whatever a watching client says, only its end matters.
+                // Discard input from a watching client. Only the end of the stream matters.
                 let said = ready!(self.stream.poll_receive(task, scratch.input.room()))?;
                 Poll::Ready(Ok((said == 0).then_some(ConnectionEnd::Closed)))
             }
@@ -458,7 +465,7 @@ impl<S: Socket> Connection<'_, S> {
         }
     }
 
-    /// Waits until the socket holds none of our replies any more. Only one that encrypts ever does.
+    /// Flushes the socket's own buffer. Only TLS sockets have one.
     #[inline]
     fn drain_socket(&mut self, task: &mut task::Context<'_>) -> Poll<io::Result<()>> {
         let drained = self.stream.poll_drain(task);
@@ -470,27 +477,26 @@ impl<S: Socket> Connection<'_, S> {
     }
 }
 
-/// What a thread lends to the connection it is serving.
+/// The per-thread buffers that a connection borrows while it runs.
 struct Buffers {
     input: Input,
     output: BytesMut,
-    /// What the connection itself keeps.
+    /// The connection's own partial request and unsent replies.
     kept: Kept,
     rng: SmallRng,
-    /// Batches until one is timed.
+    /// Batches until the next latency sample.
     until_sample: u16,
-    /// What that was set to at the last sample, and the time since.
+    /// The value of `until_sample` at the last sample, and the time since.
     last_sample: (u16, Stopwatch),
 }
 
 thread_local! {
-    /// One set of buffers per thread is enough while clients take their replies; a second one, lent while somebody
-    /// makes us wait, is freed when it comes back.
+    /// The thread's reusable buffers. Only one set is kept, and any extra set is freed.
     static SPARE: Cell<Option<Box<Buffers>>> = const { Cell::new(None) };
 }
 
 impl Buffers {
-    /// Empty buffers with room to read into.
+    /// Takes the thread's reusable buffers, or allocates new ones.
     #[inline]
     fn lend() -> Box<Self> {
         SPARE.take().unwrap_or_else(|| {
@@ -505,7 +511,7 @@ impl Buffers {
         })
     }
 
-    /// Where the input is that is served next.
+    /// The buffer that holds the next input to execute.
     fn pending(&self) -> &Input {
         if self.kept.rest.is_empty() {
             &self.input
@@ -514,10 +520,11 @@ impl Buffers {
         }
     }
 
-    /// Puts aside what is left of the input, with room for the `additional` bytes expected.
+    /// Moves unprocessed input into the connection's own buffer. A long partial request also gets space for
+    /// the `additional` bytes that are expected.
     #[inline]
     fn keep_rest(&mut self, additional: usize) {
-        // Nearly always all is served.
+        // Fast path: usually all input has been consumed.
         if !self.input.is_empty() || self.kept.rest.allocated_bytes() > 0 {
             self.keep_some(additional);
         }
@@ -528,7 +535,7 @@ impl Buffers {
         let (input, rest) = (&mut self.input, &mut self.kept.rest);
         if rest.is_empty() {
             if input.is_empty() {
-                // A request that had its own buffer is served: do not hold its memory.
+                // The request that needed its own buffer has been served, so free that buffer.
                 *rest = Input::default();
                 return;
             }
@@ -540,7 +547,7 @@ impl Buffers {
             input.clear();
         }
         if rest.len() > REST_COPY_BYTES {
-            // Doubling at most: a length is only an announcement until its bytes come.
+            // Grow by at most a factor of two, because the declared length may never arrive.
             let ahead = rest.len().clamp(READ_BYTES, READ_AHEAD_BYTES);
             rest.make_room(additional.clamp(READ_BYTES, ahead));
         }

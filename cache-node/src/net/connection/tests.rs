@@ -1,4 +1,4 @@
-//! One connection over an in-memory pipe of a chosen width.
+//! Tests of the connection loop over an in-memory pipe with a chosen capacity.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ struct ServeOutcome {
     task: JoinHandle<ConnectionEnd>,
 }
 
-/// A served connection whose pipe holds `width` bytes each way.
+/// Starts a node and serves one connection over a pipe that buffers `width` bytes in each direction.
 fn connect(width: usize, change: impl FnOnce(&mut Config)) -> ServeOutcome {
     let mut config = Config {
         shutdown_enabled: true,
@@ -33,7 +33,7 @@ fn connect(width: usize, change: impl FnOnce(&mut Config)) -> ServeOutcome {
     connect_to(&Arc::new(node), width, 9)
 }
 
-/// One more, of the client with this number.
+/// Opens another connection, with this client id.
 fn connect_to(node: &Arc<Node>, width: usize, number: i32) -> ServeOutcome {
     let path = Arc::new("/test".into());
     let client = Arc::new(Client::new(Peer::Unix { path }, number, Seconds(0)));
@@ -60,7 +60,7 @@ impl ServeOutcome {
         );
     }
 
-    /// Lets the connection do all it can.
+    /// Yields until the connection's task has processed all available input.
     async fn settle(&self) {
         for _ in 0..100 {
             tokio::task::yield_now().await;
@@ -94,7 +94,7 @@ async fn quit_closes_after_the_replies() {
 }
 
 #[tokio::test]
-async fn shutdown_ends_the_connection_with_that_wish() {
+async fn shutdown_ends_the_connection_and_requests_a_stop() {
     let mut served = connect(1 << 16, |_| {});
     served.pipe.write_all(b"shutdown\r\n").await.unwrap();
     assert!(matches!(served.task.await.unwrap(), ConnectionEnd::Shutdown));
@@ -149,7 +149,7 @@ async fn a_client_that_does_not_read_is_not_read_from() {
             .write_all(format!("set k 0 0 100000\r\n{value}\r\n").as_bytes())
             .await
             .unwrap();
-        // Far more gets than their replies could be kept for: this must get stuck until somebody reads.
+        // The replies to this many gets exceed every buffer, so the write must block until the client reads.
         write.write_all(&b"get k\r\n".repeat(1_000)).await.unwrap();
         write
     });
@@ -166,7 +166,7 @@ async fn a_client_that_does_not_read_is_not_read_from() {
         tokio::task::yield_now().await;
     }
     assert_eq!(served.node.totals().bytes_read, read_so_far, "went on reading");
-    // Once the client reads, all of it comes.
+    // Once the client starts reading, all replies arrive.
     let mut told = vec![0; 1 << 16];
     let mut total = 0;
     let wanted = 8 + 1_000 * (b"VALUE k 0 100000\r\n".len() + 100_000 + b"\r\nEND\r\n".len());
@@ -180,7 +180,7 @@ async fn a_client_that_does_not_read_is_not_read_from() {
 }
 
 #[tokio::test]
-async fn who_holds_too_much_keeps_nobody_waiting_though_its_connection_has_not_ended() {
+async fn a_client_over_the_memory_budget_blocks_no_other_client_before_it_closes() {
     let mut honest = connect(1 << 16, |config| config.connection_memory_bytes = 500_000);
     let set = [b"set big 0 0 400000\r\n", &[b'v'; 400_000][..], b"\r\n"].concat();
     honest.pipe.write_all(&set).await.unwrap();
@@ -189,7 +189,7 @@ async fn who_holds_too_much_keeps_nobody_waiting_though_its_connection_has_not_e
         .map(|number| connect_to(&honest.node, 4096, number))
         .collect();
     for served in &mut greedy {
-        // Ended in name only: whoever waits for the end of its task waits for ever.
+        // The close callback does nothing, so this test would hang if the node waited for the task to end.
         let clients = &honest.node.workers[0].clients;
         clients.insert(Arc::clone(&served.client), Box::new(|| {}));
         served.pipe.write_all(b"get big\r\n").await.unwrap();
@@ -203,14 +203,14 @@ async fn who_holds_too_much_keeps_nobody_waiting_though_its_connection_has_not_e
         reasons.collect::<Vec<_>>(),
         [CloseReason::Memory, CloseReason::Memory, CloseReason::Normal]
     );
-    // What was taken from it cannot be sent: it hears no half of a reply as if it were whole.
+    // The dropped reply is not sent: the connection closes after a truncated reply.
     let mut told = Vec::new();
     greedy[0].pipe.read_to_end(&mut told).await.unwrap();
     assert!(told.len() < 10_000, "{}", told.len());
 }
 
 #[tokio::test]
-async fn an_idle_client_holds_no_buffer_and_half_a_request_only_itself() {
+async fn a_client_is_idle_except_during_a_partial_request() {
     let mut served = connect(1 << 20, |_| {});
     assert_eq!(served.client.state(), State::Idle);
     served.pipe.write_all(b"set k 0 0 10\r\nhalf").await.unwrap();
@@ -223,7 +223,7 @@ async fn an_idle_client_holds_no_buffer_and_half_a_request_only_itself() {
 }
 
 #[tokio::test]
-async fn an_announced_length_costs_nothing_until_it_comes() {
+async fn a_declared_value_length_allocates_nothing_until_the_data_arrives() {
     let mut served = connect(1 << 20, |config| {
         config.memory_limit_bytes = 4 << 30;
         config.item_size_max_bytes = 1 << 30;
@@ -235,7 +235,7 @@ async fn an_announced_length_costs_nothing_until_it_comes() {
         .unwrap();
     served.settle().await;
     assert_eq!(served.client.state(), State::Reading);
-    // The process would not survive a hundred of these if memory followed the announcement.
+    // If the node allocated the declared length up front, a hundred such requests would exhaust its memory.
     drop(served.pipe);
     assert!(matches!(served.task.await.unwrap(), ConnectionEnd::Closed));
 }

@@ -1,4 +1,5 @@
-//! Every key, for people and for scripts that warm another cache (protocol.txt, "LRU_Crawler").
+//! Key dumps (`lru_crawler metadump` and `mgdump`), used by operators and by scripts that warm another cache.
+//! See protocol.txt, "LRU_Crawler".
 
 use std::task::{Poll, Waker};
 
@@ -12,16 +13,16 @@ use crate::node::Node;
 use crate::store::{self, Item, Seconds};
 use crate::watch::percent_encode;
 
-/// How an item is told.
+/// The line format of a key dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DumpFormat {
-    /// `key=… exp=… la=…`, the key percent-encoded.
+    /// The `metadump` format: `key=… exp=… la=…`, with the key percent-encoded.
     Meta,
-    /// `mg KEY`, ready to be sent back; a key that cannot stand on a line in base64.
+    /// `mg KEY`, ready to be sent as a request. Binary keys are in base64.
     MetaGet,
 }
 
-/// A dump under way: first the items in memory, then those on flash.
+/// A key dump in progress. It lists the items in memory first, then those on flash.
 #[derive(Debug)]
 pub(crate) struct Dump {
     style: DumpFormat,
@@ -30,7 +31,7 @@ pub(crate) struct Dump {
     has_begun_flash: bool,
 }
 
-/// What a line says of an item. Times are Unix seconds.
+/// The fields of one dump line. Times are Unix seconds.
 struct Line<'a> {
     key: &'a [u8],
     expires: Option<u64>,
@@ -133,13 +134,13 @@ fn meta_line(out: &mut BytesMut, line: &Line<'_>) {
     protocol::encode::number(out, line.size_bytes);
     out.extend_from_slice(b" flags=");
     protocol::encode::number(out, u64::from(line.flags));
-    // A lone LF, as memcached.
+    // A `metadump` line ends with LF and no CR, as in memcached.
     out.extend_from_slice(b" \n");
 }
 
 fn get_line(out: &mut BytesMut, key: &[u8]) {
     let mut scratch = Base64Scratch::default();
-    // A binary key too long for base64 cannot be asked for by anybody, either.
+    // Skip a binary key that is too long for base64: no `mg` could name it.
     let Some(key) = Key::new(key)
         .ok()
         .and_then(|key| MetaKey::sendable(key, &mut scratch).ok())

@@ -1,5 +1,5 @@
-//! Replies without an end in sight, written a bounded piece at a time while others are served in between: all keys,
-//! all sizes, events as they happen. Bytes out; who sends them and when is the connection's affair.
+//! Streaming replies: key dumps, `stats sizes` and `watch` events. They are produced in bounded pieces, so
+//! other clients are served in between. The connection does the sending.
 
 mod dump;
 mod on_flash;
@@ -17,47 +17,47 @@ use dump::Dump;
 pub(crate) use dump::DumpFormat;
 use sizes::Sizes;
 
-/// What a client asked for that takes more than one reply's time.
+/// A request with a streaming reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamRequest {
-    /// Every item (`lru_crawler metadump`, `mgdump`).
+    /// A listing of all keys (`lru_crawler metadump` or `mgdump`).
     Dump(DumpFormat),
-    /// How many items there are of each size (`stats sizes`).
+    /// A histogram of item sizes (`stats sizes`).
     Sizes,
-    /// Events, until the client leaves (`watch`).
+    /// A stream of events that runs until the client disconnects (`watch`).
     Watch(EventKinds),
 }
 
-/// Such a reply under way.
+/// A streaming reply in progress.
 pub(crate) enum ReplyStream<'n> {
     Dump(Dump),
     Sizes(Sizes),
     Watch(Subscription<'n>),
 }
 
-/// How a feed stands after a piece.
+/// The state of a streaming reply after one piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamProgress {
-    /// There is more: come again when this is sent and the others have had their turn.
+    /// More is ready. Call again after sending this piece and yielding.
     More,
-    /// There will be more soon: the waker is woken then.
+    /// More is being read. The waker fires when it is ready.
     Soon,
-    /// There will be more, if ever: the waker is woken then. Whatever the client says meanwhile is ignored.
+    /// Waiting indefinitely for an event, which fires the waker. Client input is ignored meanwhile.
     Later,
-    /// That was all.
+    /// The reply is complete.
     Done,
 }
 
-/// Steps of the store's scan in one piece; each locks a shard for some tens of items.
+/// Number of store scan steps per piece of a streaming reply. Each step locks a shard for some tens of items.
 const PIECE_STEPS: usize = 16;
-/// A piece that has grown to this is long enough.
+/// A piece ends once it reaches this size.
 const PIECE_BYTES: usize = 64 << 10;
 
 impl<'n> ReplyStream<'n> {
-    /// Begins, and writes what stands before the first piece. `None` if it cannot be had; the reason is written.
+    /// Starts a stream and writes its header. On failure, writes an error reply and returns `None`.
     pub(crate) fn begin(order: StreamRequest, node: &'n Node, out: &mut BytesMut) -> Option<Self> {
         match order {
-            // memcached's documentation has an `OK` here, which no version of it sends.
+            // memcached's documentation shows an `OK` before a key dump, but no memcached version sends it.
             StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style))),
             StreamRequest::Sizes => Some(Self::Sizes(Sizes::default())),
             StreamRequest::Watch(classes) => {
@@ -71,7 +71,7 @@ impl<'n> ReplyStream<'n> {
         }
     }
 
-    /// Appends the next piece to `out`.
+    /// Appends the next piece of the streaming reply to `out`.
     pub(crate) fn go_on(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> StreamProgress {
         match self {
             Self::Dump(dump) => dump.go_on(node, out, waker),
@@ -86,13 +86,13 @@ impl<'n> ReplyStream<'n> {
         }
     }
 
-    /// Whether this ends only when the client does.
+    /// Whether the stream ends only when the client disconnects.
     pub(crate) fn is_endless(&self) -> bool {
         matches!(self, Self::Watch(_))
     }
 }
 
-/// A walk over all items, a few steps at a time.
+/// An incremental scan over all items in the store.
 #[derive(Debug)]
 struct Scan(Option<ScanCursor>);
 
@@ -101,7 +101,7 @@ impl Scan {
         Self(Some(ScanCursor::default()))
     }
 
-    /// Goes on until a piece is done; `full` says when one has become long. `false` once everything has been seen.
+    /// Scans one piece, stopping early if `full` returns `true`. Returns `false` when the scan is complete.
     fn go_on<T>(
         &mut self,
         node: &Node,

@@ -1,4 +1,5 @@
-//! The items on flash for those who list keys. A thread reads them from the drive, and a connection takes them from it.
+//! Lists the items on flash for key dumps. A helper thread reads the drive and sends the items to the
+//! connection.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -11,24 +12,26 @@ use tracing::warn;
 use crate::node::Node;
 use crate::store::Read;
 
-/// Pieces that may wait until the client takes them. Each has the items of one segment.
+/// Number of batches of listed flash items that may be queued for the client. Each batch holds the items of
+/// one segment.
 const PIECES_WAITING: usize = 2;
 
-/// An item on flash, without its value.
+/// The key and metadata of an item on flash, for a key dump.
 #[derive(Debug)]
 pub(super) struct Listed {
     pub(super) key: Box<[u8]>,
     pub(super) attributes: Attributes,
-    /// Bytes of its value.
+    /// The length of the item's value in bytes.
     pub(super) len: usize,
 }
 
-/// A list under way.
+/// A listing of flash items in progress.
 #[derive(Debug)]
 pub(super) struct OnFlash(Receiver<Vec<Listed>>);
 
 impl OnFlash {
-    /// Starts to read. `None` if there is no flash tier, or no thread for it.
+    /// Starts a thread that lists the items on flash. Returns `None` if there is no flash tier or the thread
+    /// cannot start.
     pub(super) fn begin(node: &Node) -> Option<Self> {
         let flash = Arc::clone(node.flash.as_ref()?);
         let (pieces, list) = channel(PIECES_WAITING);
@@ -42,7 +45,8 @@ impl OnFlash {
         }
     }
 
-    /// The next items, without those that memory has as well. Ready with `None` at the end.
+    /// Returns the next batch of flash items, without those that have expired or are also in memory. Returns
+    /// `None` at the end of the listing.
     pub(super) fn poll(&mut self, node: &Node, waker: &Waker) -> Poll<Option<Vec<Listed>>> {
         let now = node.now().0;
         let at = node.store.seconds(node.now());
@@ -61,7 +65,7 @@ impl OnFlash {
     }
 }
 
-/// Reads all items, one segment after the other, until the client has left.
+/// Lists all items on flash, segment by segment. Stops early if the client disconnects.
 fn read(flash: &Flash, pieces: &Sender<Vec<Listed>>) {
     let mut next = Some(0);
     while let Some(from) = next {

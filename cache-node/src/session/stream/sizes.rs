@@ -1,5 +1,5 @@
-//! How many items there are of each size, in steps of 32 bytes as memcached counts them. Nothing is kept for this
-//! while nobody asks: the items are walked.
+//! `stats sizes`: a histogram of item sizes in 32-byte steps, as in memcached. It is computed on demand by
+//! scanning the store.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use crate::node::Node;
 
 const STEP_BYTES: u32 = 32;
 
-/// A count under way. As many entries as there are different sizes, which the memory for the items bounds.
+/// A size histogram in progress. It has one entry per distinct size, so the store's memory bounds it.
 #[derive(Debug)]
 pub(crate) struct Sizes {
     walk: Scan,

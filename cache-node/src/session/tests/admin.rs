@@ -92,7 +92,7 @@ fn stats_have_every_name_the_exporter_reads_and_each_is_a_number() {
     assert_eq!(value(&told, "rusage_user").matches('.').count(), 1);
 }
 
-/// prometheus/memcached_exporter, `pkg/exporter/exporter.go`.
+/// The field names come from prometheus/memcached_exporter, `pkg/exporter/exporter.go`.
 #[test]
 fn the_exporter_finds_its_fields_in_every_group_and_no_counter_below_zero() {
     let mut talk = Talk::new();
@@ -134,7 +134,7 @@ fn the_exporter_finds_its_fields_in_every_group_and_no_counter_below_zero() {
 }
 
 #[test]
-fn each_name_is_told_once() {
+fn each_statistic_is_reported_once() {
     let mut talk = Talk::new();
     talk.send(b"set a 0 0 1\r\nx\r\n");
     for group in ["", " settings", " items", " slabs", " sizes"] {
@@ -179,7 +179,7 @@ fn classes_appear_with_the_first_item() {
 }
 
 #[test]
-fn what_a_flush_made_room_of_counts_as_reclaimed() {
+fn a_flushed_item_whose_memory_is_reused_counts_as_reclaimed() {
     let mut talk = Talk::new();
     talk.send(b"set a 0 0 1\r\nx\r\n");
     assert_eq!(value(&stats(&mut talk, ""), "reclaimed"), "0");
@@ -285,7 +285,7 @@ fn shutdown_stops_the_node_only_when_allowed() {
 }
 
 #[test]
-fn the_version_told_is_the_one_configured() {
+fn the_reported_version_is_the_configured_one() {
     let mut talk = Talk::with(|config| config.version = "1.6.99 house".to_owned());
     talk.play("> version and words\n < VERSION 1.6.99 house");
     assert_eq!(value(&stats(&mut talk, ""), "version"), "1.6.99");
@@ -331,7 +331,7 @@ fn clients_of_elasticache_find_the_node_that_they_ask() {
 }
 
 #[test]
-fn a_dump_wants_to_know_of_what_and_to_be_alone() {
+fn a_dump_needs_a_valid_class_and_cannot_be_pipelined() {
     check(
         r"> lru_crawler metadump
           < ERROR

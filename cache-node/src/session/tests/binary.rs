@@ -1,11 +1,12 @@
-//! What the recorded exchanges (`tests/it/binary.rs`) do not show: pieces, strangers, watchers, and memcached's bugs left out.
+//! Cases that the recorded exchanges (`tests/it/binary.rs`) do not cover: split frames, unauthenticated
+//! clients, watchers, and memcached bugs that are not reproduced.
 
 use bytes::BytesMut;
 
 use super::Talk;
 use crate::session::Next;
 
-/// A request; the opcode is its opaque, too.
+/// Builds a binary request frame. The opcode is also used as its opaque value.
 fn frame(opcode: u8, extras: &[u8], key: &[u8], value: &[u8]) -> Vec<u8> {
     let body_len = u32::try_from(extras.len() + key.len() + value.len()).unwrap();
     let [_, key_len] = u16::try_from(key.len()).unwrap().to_be_bytes();
@@ -17,7 +18,7 @@ fn frame(opcode: u8, extras: &[u8], key: &[u8], value: &[u8]) -> Vec<u8> {
     [&frame, extras, key, value].concat()
 }
 
-/// Opcode, status and body of each reply.
+/// Parses binary reply frames into (opcode, status, body).
 fn replies(mut bytes: &[u8]) -> Vec<(u8, u16, String)> {
     let mut replies = Vec::new();
     while let Some((head, rest)) = bytes.split_first_chunk::<24>() {
@@ -76,7 +77,7 @@ fn however_the_frames_are_cut_the_replies_are_the_same() {
 }
 
 #[test]
-fn what_a_stranger_wants_to_store_is_not_waited_for() {
+fn a_value_from_an_unauthenticated_client_is_refused_before_it_arrives() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "me:secret\n").unwrap();
     let mut talk = Talk::with(|config| config.auth_file = Some(file.path().to_owned()));
@@ -87,7 +88,7 @@ fn what_a_stranger_wants_to_store_is_not_waited_for() {
 }
 
 #[test]
-fn whoever_is_in_stays_in_and_anybody_is_let_in_where_that_is_wanted() {
+fn accept_any_login_admits_anyone_and_a_failed_second_login_keeps_the_session() {
     let login = frame(0x21, b"", b"PLAIN", b"\0who\0ever");
     let (told, _) = Talk::new().send(&login);
     assert_eq!(

@@ -231,7 +231,7 @@ fn noreply_is_silence_whatever_happens() {
     ] {
         let (reply, _) = talk.send(format!("{silent}\r\n").as_bytes());
         let reply = reply.escape_ascii().to_string();
-        // A length that cannot be read is answered even so: what follows is no data block.
+        // An unparsable length gets an error despite `noreply`, and no data block is read.
         let expected = if silent.contains("bad-chunk") {
             "CLIENT_ERROR bad command line format\\r\\n"
         } else {

@@ -163,7 +163,7 @@ fn jitter_spreads_relative_times_and_leaves_the_others_alone() {
 }
 
 #[test]
-fn what_works_as_a_lock_or_a_promise_is_exact_to_the_second() {
+fn jitter_leaves_the_ttls_of_add_touch_cas_gat_and_vivify_exact() {
     let mut talk = Talk::with(|config| {
         config.ttl_jitter = Jitter {
             permille: 500,

@@ -1,4 +1,4 @@
-//! Items on flash: whatever clients, the drive and restarts do, nobody reads an old value.
+//! Tests that clients never read a stale value from flash, despite drive errors and restarts.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -20,7 +20,7 @@ use crate::flash_tier;
 use crate::node::{Node, Secrets};
 use crate::ttl::Jitter;
 
-/// A file that fails when it is told to.
+/// A flash file whose reads and writes fail while the test sets `fails`.
 struct Faulty {
     file: File,
     fails: Arc<AtomicBool>,
@@ -37,7 +37,7 @@ impl Faulty {
 
 impl Device for Faulty {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        // What fails may have been written in part.
+        // Simulate a failed write that has already written half of its data.
         if let Err(error) = self.check() {
             Device::write(&self.file, &bytes[..bytes.len() / 2], offset)?;
             return Err(error);
@@ -55,14 +55,14 @@ impl Device for Faulty {
     }
 }
 
-/// What a client knows of a key.
+/// The expected value and expiry of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Known {
     value: Vec<u8>,
     expires: Option<UnixSeconds>,
 }
 
-/// A client, and a node that is restarted, killed, and has a drive that fails.
+/// A randomized test run: one client, and a node that is restarted, killed and given flash errors.
 struct History<'f> {
     seed: u64,
     folder: &'f Path,
@@ -74,7 +74,7 @@ struct History<'f> {
     hits: u32,
 }
 
-/// A node of 2 MiB with 16 MiB of flash, at this time.
+/// Starts a node with 2 MiB of memory and 16 MiB of flash, with its clock at `now`.
 fn start(folder: &Path, now: UnixSeconds, fails: &Arc<AtomicBool>) -> Talk {
     let config = Config {
         ttl_jitter: Jitter::NONE,
@@ -106,7 +106,7 @@ impl History<'_> {
         String::from_utf8(reply).unwrap()
     }
 
-    /// A value that tells which write it is from, and is a number.
+    /// A numeric value that identifies its write.
     fn value(&mut self) -> Vec<u8> {
         self.writes += 1;
         let repeats = if self.rng.random_ratio(1, 300) {
@@ -117,7 +117,7 @@ impl History<'_> {
         format!("{:07}", self.writes).repeat(repeats).into_bytes()
     }
 
-    /// What the key must have, if the node has anything.
+    /// The expected state of the key, unless it was evicted.
     fn current(&mut self, key: u32) -> Option<Known> {
         let now = self.talk.node.now();
         let known = self.known.get(&key)?;
@@ -194,7 +194,7 @@ impl History<'_> {
             self.talk.node.save().unwrap();
         }
         let now = self.talk.node.now();
-        // The old process has to give the file back first.
+        // The old node must release the flash file before the new node opens it.
         self.talk.node.flash = None;
         self.talk = Talk::new();
         self.talk = start(self.folder, now, &self.fails);
@@ -225,7 +225,7 @@ impl History<'_> {
 }
 
 #[test]
-fn a_flush_that_is_to_come_holds_over_a_restart() {
+fn a_delayed_flush_still_applies_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let fails = Arc::default();
     let mut talk = start(folder.path(), START, &fails);
@@ -237,7 +237,7 @@ fn a_flush_that_is_to_come_holds_over_a_restart() {
     assert_eq!(talk.send(b"get key\r\n").0, b"END\r\n");
 }
 
-/// `HEARTH_FLASH_SEEDS` plays more.
+/// Set `HEARTH_FLASH_SEEDS` to run more seeds.
 #[test]
 fn no_client_reads_an_old_value_whatever_the_drive_and_restarts_do() {
     let seeds = std::env::var("HEARTH_FLASH_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());

@@ -108,7 +108,7 @@ fn of_two_expiries_on_a_miss_the_later_flag_wins() {
 }
 
 #[test]
-fn a_wish_for_cas_unique_zero_is_no_wish() {
+fn assigning_cas_unique_zero_is_ignored() {
     check(
         r"> ms k 1 E5 c\r\n1
           < HD c5
@@ -362,7 +362,8 @@ fn ma_counts_creates_and_compares() {
 
 #[test]
 fn growing_a_number_keeps_the_marks_and_the_new_ttl() {
-    // memcached loses both when 9 becomes 10 (its own bug list); we do not.
+    // memcached has a known bug that loses the item's marks and the new TTL when 9 becomes 10. Hearth keeps
+    // both.
     check_in_memory(
         r"> ms n 1 T100\r\n9
           < HD
@@ -409,7 +410,7 @@ fn base64_keys_name_the_bytes_they_decode_to() {
 }
 
 #[test]
-fn me_tells_what_is_known() {
+fn me_returns_the_items_metadata() {
     let mut talk = Talk::new();
     talk.play("> me k\n < EN\n > ms k 3 T90\\r\\nabc\n < HD\n ~ 4");
     let (reply, _) = talk.send(b"me k\r\n");

@@ -1,4 +1,4 @@
-//! The semantics as conversations: what a client sends, what it reads, and seconds that pass between.
+//! Protocol tests written as conversations: requests, expected replies and elapsed seconds.
 
 mod admin;
 mod binary;
@@ -25,18 +25,18 @@ use crate::session::stream::{ReplyStream, StreamProgress, StreamRequest};
 use crate::session::{Next, ServeOutcome, Session};
 use crate::ttl::Jitter;
 
-/// A node with a clock that stands still, and one client talking to it.
+/// A test fixture: a node with a manual clock, and one client session.
 pub(super) struct Talk {
     pub(super) node: Node,
     session: Session,
     rng: SmallRng,
-    /// What it waits for, if the node has a flash tier.
+    /// Pending flash reads, if the node has a flash tier.
     fetches: Option<Fetches>,
-    /// Whether all items are on flash only when a command comes.
+    /// Whether all items are moved to flash before each command.
     spills: bool,
 }
 
-/// When every test begins.
+/// The Unix time at which every test's clock starts.
 pub(super) const START: UnixSeconds = UnixSeconds(1_700_000_000);
 
 impl Talk {
@@ -44,7 +44,8 @@ impl Talk {
         Self::with(|_| {})
     }
 
-    /// A node configured by `change`; TTLs are kept to the second unless it says otherwise.
+    /// Creates a test node whose configuration `change` adjusts. TTL jitter is off unless `change` enables
+    /// it.
     pub(super) fn with(change: impl FnOnce(&mut Config)) -> Self {
         let mut config = Config {
             ttl_jitter: Jitter::NONE,
@@ -55,7 +56,7 @@ impl Talk {
         Self::of(Node::new(config, secrets, Clock::manual(START)).unwrap())
     }
 
-    /// A client of this node.
+    /// Creates a client session on the given node.
     fn of(node: Node) -> Self {
         Self {
             node,
@@ -66,7 +67,7 @@ impl Talk {
         }
     }
 
-    /// A node whose items are on flash whenever a command comes.
+    /// Creates a test node that moves all its items to flash before each command.
     pub(super) fn on_flash(folder: &Path) -> Self {
         let mut talk = Self::with(|config| {
             config.flash = Some(FlashFile {
@@ -78,7 +79,7 @@ impl Talk {
         talk
     }
 
-    /// One call of the session on exactly these bytes; answers the replies, too.
+    /// Calls the session once with exactly these bytes. Returns the outcome and the replies.
     pub(super) fn serve(&mut self, input: &[u8], requests_max: usize) -> (ServeOutcome, Vec<u8>) {
         let now = self.node.now();
         let mut cx = Context {
@@ -95,7 +96,7 @@ impl Talk {
         (served, out.to_vec())
     }
 
-    /// Sends bytes as one piece and answers the replies and what the connection would do next.
+    /// Sends `input` to the session at once. Returns the replies and the connection's next action.
     pub(super) fn send(&mut self, mut input: &[u8]) -> (Vec<u8>, Next) {
         let mut told = Vec::new();
         if self.spills {
@@ -122,7 +123,7 @@ impl Talk {
         }
     }
 
-    /// Reads from flash what the last request needs.
+    /// Performs the flash reads that the last request is waiting for.
     fn fetch(&mut self, next: Next) {
         let (Some(fetches), Some(flash)) = (&mut self.fetches, &self.node.flash) else {
             return;
@@ -140,7 +141,7 @@ impl Talk {
         }
     }
 
-    /// A whole feed, or as much of it as there is.
+    /// Collects a streaming reply until it ends or waits for events.
     fn feed(&self, order: StreamRequest) -> Vec<u8> {
         let mut out = BytesMut::new();
         let feed = ReplyStream::begin(order, &self.node, &mut out);
@@ -153,9 +154,11 @@ impl Talk {
         out.to_vec()
     }
 
-    /// Plays a conversation. Lines: `> bytes` sent (CR LF is added), `< bytes` expected (CR LF is added), `~ n`
-    /// seconds pass. Replies are collected from one `>` to the next. `{cas:x}` in an expected line takes the number
-    /// there as `x`, and `{x}` anywhere later is that number.
+    /// Runs a scripted conversation and checks the replies. A line `> bytes` is sent and a line `< bytes` is
+    /// expected, each with CR LF added. A line `~ n` advances the clock by `n` seconds.
+    ///
+    /// Replies are collected from one `>` line to the next. `{cas:x}` in an expected line captures the number
+    /// at that position as `x`, and a later `{x}` stands for that number.
     pub(super) fn play(&mut self, conversation: &str) {
         let mut names: Vec<(String, String)> = Vec::new();
         let mut expected: Vec<String> = Vec::new();
@@ -171,7 +174,7 @@ impl Talk {
                 expected.push(rest.to_owned());
                 continue;
             }
-            // Consecutive `>` lines are one piece: what they answer is checked together.
+            // A request that got no reply and expects none needs no check before the next request.
             if mark == ">" && expected.is_empty() && reply.as_ref().is_some_and(|(_, told)| told.is_empty()) {
                 reply = None;
             }
@@ -222,7 +225,7 @@ fn fill(line: &str, names: &[(String, String)]) -> String {
     })
 }
 
-/// `\r`, `\n`, `\0` and `\xHH` as bytes.
+/// Converts the escapes `\r`, `\n`, `\0` and `\xHH` to bytes.
 fn unescape(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
@@ -242,15 +245,15 @@ fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// The same in memory only: flash does not learn when an item was read last, and whether it was read since it came back.
+/// Plays a conversation without a flash tier, which does not track last access times or the fetched bit
+/// exactly.
 pub(super) fn check_in_memory(conversation: &str) {
     Talk::new().play(conversation);
 }
 
-/// Plays a conversation with a fresh node.
+/// Runs a scripted conversation against a new node, and again against a node that keeps its items on flash.
 pub(super) fn check(conversation: &str) {
     Talk::new().play(conversation);
-    // The same with all items on flash.
     let folder = tempfile::tempdir().unwrap();
     Talk::on_flash(folder.path()).play(conversation);
 }

@@ -1,4 +1,4 @@
-//! What the session makes of streams: pipelines, pieces, floods and garbage.
+//! Tests how a session handles its input stream: pipelined, split, very large and invalid requests.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -48,7 +48,8 @@ fn replies_beyond_the_high_mark_wait_and_none_is_lost_or_repeated() {
     for n in 0..20 {
         talk.send(format!("set k{n} {n} 0 50000\r\n{value}\r\n").as_bytes());
     }
-    // 40 requests of 3 keys: some 6 MB of replies out of a small buffer of requests, then more behind it.
+    // Pipeline 40 gets of 3 keys, which produce about 4 MB of replies from little input. More requests follow
+    // them.
     let mut input = Vec::new();
     let mut expected = Vec::new();
     for n in 0..40 {
@@ -110,7 +111,7 @@ fn gat_over_the_high_mark_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn a_turn_ends_after_so_many_requests() {
+fn a_turn_ends_at_the_request_limit() {
     let mut talk = Talk::new();
     let input = b"mn\r\n".repeat(10);
     let (served, replies) = talk.serve(&input, 4);
@@ -138,7 +139,7 @@ fn a_multiget_of_many_keys_is_one_answer() {
 }
 
 #[test]
-fn who_speaks_the_protocol_that_is_turned_off_is_let_go() {
+fn a_client_that_uses_a_disabled_protocol_is_disconnected() {
     let mut talk = Talk::with(|config| config.protocol = Protocol::Ascii);
     let (reply, next) = talk.send(b"\x80\x0b\x00\x00\x00\x00\x00\x00");
     assert_eq!(next, Next::HangUp);

@@ -1,4 +1,5 @@
-//! The commands for operators (protocol.txt, "Statistics", "flush_all", "verbosity" and below).
+//! Executes the administrative text commands, such as `stats`, `flush_all` and `verbosity` (see
+//! protocol.txt).
 
 use std::sync::atomic::Ordering;
 
@@ -17,7 +18,7 @@ use crate::store::{ScanCursor, Seconds};
 use crate::watch::EventKinds;
 use crate::{log, stats};
 
-/// Answers whatever is not about one item. `Some` ends the run.
+/// Executes a command that is not about a single item. Returning `Some` ends the run.
 pub(super) fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Option<Next> {
     let before = out.len();
     let mut next = None;
@@ -97,12 +98,14 @@ fn detail(cx: &Context<'_>, word: Option<&[u8]>, out: &mut BytesMut) {
     }
 }
 
-/// At most so many bytes of keys in one `stats cachedump`, as memcached.
+/// Maximum size in bytes of a `stats cachedump` reply, as in memcached.
 const DUMP_BYTES: usize = 2 << 20;
-/// At most so many steps of the store's scan in one `stats cachedump`, so that it ends even if all keys are skipped.
+/// Maximum number of store scan steps per `stats cachedump`, so that the command ends even if it skips every
+/// key.
 const DUMP_STEPS: usize = 1 << 16;
 
-/// `stats cachedump class limit`: the old way to list keys, which some clients still use. Class 1 has all items.
+/// Executes `stats cachedump CLASS LIMIT`, the old way to list keys, which some clients still use. All items
+/// are in slab class 1.
 fn cachedump(cx: &Context<'_>, class: Option<&[u8]>, limit: Option<&[u8]>, out: &mut BytesMut) {
     if !cx.node.config.dump_enabled {
         return reply::client_error(out, b"stats cachedump not allowed");
@@ -170,7 +173,7 @@ fn run(cx: &Context<'_>, command: &Admin<'_>, out: &mut BytesMut) -> Option<Next
     None
 }
 
-/// `config get cluster`, the discovery of ElastiCache.
+/// Executes `config get cluster`, ElastiCache's auto-discovery command.
 fn discover(cx: &Context<'_>, out: &mut BytesMut) {
     let node = cx.node;
     let members = node.membership.get().map(Membership::members);
@@ -209,9 +212,9 @@ fn shutdown(cx: &Context<'_>, mode: Option<&[u8]>, out: &mut BytesMut) -> Option
     }
 }
 
-/// memcached's floor of a live change, in MiB.
+/// The smallest `cache_memlimit` that memcached accepts, in MiB.
 const MEMLIMIT_MIN: u64 = 8;
-/// More than this was surely meant in bytes.
+/// A larger `cache_memlimit` was probably given in bytes by mistake.
 const MEMLIMIT_MAX: u64 = 1_000_000_000;
 
 fn cache_memlimit(cx: &Context<'_>, mebibytes: Option<&[u8]>, out: &mut BytesMut) {
@@ -232,8 +235,8 @@ fn cache_memlimit(cx: &Context<'_>, mebibytes: Option<&[u8]>, out: &mut BytesMut
     out.extend_from_slice(line);
 }
 
-/// Whether replies to earlier requests still wait: a feed does not begin behind them. `mn` and retrievals are sent
-/// out before what follows them, in memcached; their last line is known.
+/// Whether replies to earlier requests are still buffered, which forbids starting a stream. Replies to `mn`
+/// and retrievals do not count, because memcached flushes them first.
 fn is_behind_others(out: &BytesMut) -> bool {
     !out.is_empty() && !out.ends_with(b"MN\r\n") && !out.ends_with(reply::END)
 }
@@ -251,7 +254,8 @@ fn watch(cx: &Context<'_>, args: &[u8], out: &mut BytesMut) -> Option<Next> {
     None
 }
 
-/// `lru_crawler metadump` and `mgdump`, of all items or of the classes named: ours are all of class 1.
+/// Starts an `lru_crawler metadump` or `mgdump` of all items or of the named slab classes. Hearth reports
+/// every item in class 1.
 fn dump(cx: &Context<'_>, style: DumpFormat, what: Option<&[u8]>, out: &mut BytesMut) -> Option<Next> {
     let line: &[u8] = match what {
         _any if !cx.node.config.dump_enabled => b"ERROR metadump not allowed\r\n",
@@ -273,7 +277,7 @@ fn dump(cx: &Context<'_>, style: DumpFormat, what: Option<&[u8]>, out: &mut Byte
 
 const BAD_CLASS: &[u8] = b"BADCLASS invalid class id\r\n";
 
-/// Numbers of slab classes (1 to 63) between commas, as bits.
+/// Parses a comma-separated list of slab class numbers (1 to 63) into a bit set.
 fn classes_of(text: &[u8]) -> Option<u64> {
     text.split(|byte| *byte == b',').try_fold(0, |classes, class| {
         let class = unsigned(class).filter(|class| (1..64).contains(class))?;
@@ -281,8 +285,8 @@ fn classes_of(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// There is no crawler to steer: expired items go with their segments. Listing keys is the part that matters; the
-/// switch is remembered for those who ask.
+/// `lru_crawler`. There is no crawler, because expired items are freed with their segments. Only the key
+/// dumps do real work. The enabled flag is stored for `stats settings`.
 fn lru_crawler(
     cx: &Context<'_>,
     word: Option<&[u8]>,
@@ -322,7 +326,7 @@ fn lru_crawler(
     None
 }
 
-/// The queues of this store tune themselves; memcached's switches are taken and change nothing.
+/// `lru`: memcached's tuning commands are validated and ignored.
 fn lru<'a>(
     word: Option<&[u8]>,
     first: Option<&'a [u8]>,
@@ -365,12 +369,12 @@ fn slabs(word: Option<&[u8]>, arg: Option<&[u8]>, to: Option<&[u8]>, out: &mut B
     });
 }
 
-/// There is nothing to move between classes; what memcached would find wrong is told all the same.
+/// `slabs reassign` moves nothing, but returns the same errors as memcached.
 fn reassign(from: Option<&[u8]>, to: Option<&[u8]>) -> &'static [u8] {
     let (Some(from), Some(to)) = (from, to) else {
         return reply::ERROR;
     };
-    // -1 is any class.
+    // In `slabs reassign`, class -1 means any class.
     let class = |text: &[u8]| if text == b"-1" { Some(0) } else { unsigned(text) };
     match (class(from), class(to)) {
         (Some(from), Some(to)) if from == to => b"SAME src and dst class are identical\r\n",
@@ -383,12 +387,12 @@ fn reassign(from: Option<&[u8]>, to: Option<&[u8]>) -> &'static [u8] {
 /// The largest number of a slab class in memcached.
 const CLASS_MAX: u64 = 63;
 
-/// A number, perhaps with a point.
+/// Parses a number that may have a decimal point.
 fn decimal(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// A plain decimal number, of at most ten digits.
+/// Parses an unsigned decimal integer of at most ten digits.
 fn unsigned(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 10 || !text.iter().all(u8::is_ascii_digit) {
         return None;

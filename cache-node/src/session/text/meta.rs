@@ -1,5 +1,5 @@
-//! The meta commands (protocol.txt, "Meta Commands"). Flags are answered in the order they were asked; what an item
-//! says of itself (Z, X, W) comes last. memcached 1.6.45 is the reference, its mistakes left out.
+//! The meta commands (protocol.txt, "Meta Commands"). Reply flags follow the order of the request flags, and
+//! the item state flags (Z, X, W) come last. Behaviour matches memcached 1.6.45, except for its bugs.
 
 use bytes::BytesMut;
 use protocol::encode::meta as encode;
@@ -12,7 +12,7 @@ use crate::session::Next;
 use crate::session::observe::{Action, report};
 use crate::store::{Item, Read, Seconds};
 
-/// `mg`.
+/// Executes the meta get command `mg`.
 pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
     let tells_cas = request.flags.has(b'c') || request.cas_compare.is_some();
@@ -42,7 +42,7 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
     });
     report(cx, lease.key, || Action::Get, &outcome);
     match outcome.status {
-        // The item did not exist while its flags were read: expiry is told as N and T set it, in order.
+        // The item was created by `N`. Its reported TTL follows the `N` and `T` flags in request order.
         Status::Done if outcome.found.is_none() => hit(cx, out, request, None, outcome.cas, true),
         Status::Done => {}
         Status::NotFound if request.flags.quiet() => {}
@@ -57,7 +57,8 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
             }
             encode::end(out);
         }
-        // memcached answers a miss when it cannot make the item; an error says more and wins nothing.
+        // memcached replies with a miss if it cannot create the item. An error is more informative and also
+        // grants no lease.
         failure => {
             out.truncate(before);
             out.extend_from_slice(failure_line(failure));
@@ -66,8 +67,8 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
     None
 }
 
-/// The expiry an item made on a miss is left with when both T and N are given: the later flag wins, as memcached
-/// executes them in order.
+/// Returns the exptime for an item that is created on a miss. If both the `T` and `N` flags are given, the
+/// later one wins, because memcached executes flags in order.
 fn made_with(flags: Flags<'_>, touch: Option<Exptime>, vivify: Exptime) -> Exptime {
     let order = flags.iter().filter_map(|flag| match flag.letter {
         b'T' => touch,
@@ -77,10 +78,11 @@ fn made_with(flags: Flags<'_>, touch: Option<Exptime>, vivify: Exptime) -> Expti
     order.last().unwrap_or(vivify)
 }
 
-/// Room for a reply line: the flags of one request line and numbers for each.
+/// Bytes reserved in the output buffer for a meta reply line with all its flags.
 const LINE_ROOM: usize = 512;
 
-/// Answers a `mg` that found an item, or made one (`None`), which then has this cas unique.
+/// Writes the reply to an `mg` hit. If the request created the item, `item` is `None` and `made_cas` is its
+/// cas unique.
 fn hit(
     cx: &Context<'_>,
     out: &mut BytesMut,
@@ -102,7 +104,7 @@ fn hit(
     for flag in request.flags.iter() {
         match flag.letter {
             b'T' => expires = request.touch.map_or(expires, |exptime| cx.expires(exptime)),
-            // An item that was there does not heed it.
+            // `N` does not affect an existing item.
             b'N' if item.is_none() => expires = request.vivify.map_or(expires, |exptime| cx.expires(exptime)),
             b's' => encode::flag_number(out, b's', len as u64),
             b't' => encode::flag_signed(out, b't', seconds_left(expires, cx.at)),
@@ -133,7 +135,7 @@ fn hit(
     }
 }
 
-/// `ms`.
+/// Executes the meta set command `ms`.
 pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
     let extends = matches!(request.mode, SetMode::Append | SetMode::Prepend);
@@ -179,7 +181,7 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
     None
 }
 
-/// `md`.
+/// Executes the meta delete command `md`.
 pub(super) fn delete(cx: &mut Context<'_>, request: &asked::Delete<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
     let delete = Delete {
@@ -192,7 +194,7 @@ pub(super) fn delete(cx: &mut Context<'_>, request: &asked::Delete<'_>, out: &mu
         assign: request.cas_override,
     };
     let outcome = execute::delete(cx, &delete);
-    // Marked stale or emptied, the item is still there.
+    // An item that is marked stale or emptied still exists, so report a change instead of a delete.
     let stays = request.invalidate || request.remove_value;
     let action = || {
         if stays {
@@ -206,7 +208,7 @@ pub(super) fn delete(cx: &mut Context<'_>, request: &asked::Delete<'_>, out: &mu
     None
 }
 
-/// `ma`.
+/// Executes the meta arithmetic command `ma`.
 pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
     let initial = request
@@ -250,7 +252,7 @@ pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut 
     None
 }
 
-/// `me`: what the store knows of an item, for people.
+/// Executes the meta debug command `me`, which returns an item's metadata in human-readable form.
 pub(super) fn debug(cx: &Context<'_>, request: &Debug<'_>, out: &mut BytesMut) -> Option<Next> {
     cx.counters.cmd_meta.add(1);
     let mut scratch = KeyScratch::new();
@@ -270,7 +272,7 @@ pub(super) fn debug(cx: &Context<'_>, request: &Debug<'_>, out: &mut BytesMut) -
         out.extend_from_slice(b" cas=");
         protocol::encode::number(out, item.cas());
         out.extend_from_slice(if item.fetched { b" fetch=yes" } else { b" fetch=no" });
-        // There are no slab classes; tools expect the field.
+        // Hearth has no slab classes, but tools expect the `cls` field.
         out.extend_from_slice(b" cls=1 size=");
         protocol::encode::number(out, u64::from(item.size_bytes()));
         encode::end(out);
@@ -278,7 +280,7 @@ pub(super) fn debug(cx: &Context<'_>, request: &Debug<'_>, out: &mut BytesMut) -
     None
 }
 
-/// Remaining TTL in seconds; −1 is for ever.
+/// Returns the remaining TTL in seconds, or -1 if the item never expires.
 fn seconds_left(expires: Option<Seconds>, at: Seconds) -> i64 {
     expires.map_or(-1, |expires| i64::from(expires.0.saturating_sub(at.0)))
 }
@@ -288,7 +290,7 @@ fn idle(item: &Item<'_>, at: Seconds) -> u64 {
     u64::from(at.0.saturating_sub(item.last_access.0))
 }
 
-/// Answers whose command changed an item, or did not. `tell` appends what a flag asks of that command alone.
+/// Writes the reply to a meta write command. `tell` appends the command-specific flags.
 fn answer(
     out: &mut BytesMut,
     outcome: &Outcome,
@@ -299,7 +301,7 @@ fn answer(
     answer_with(out, outcome, key, flags, None, tell);
 }
 
-/// The same, with a value for whom all went well.
+/// Like `answer`, but includes `value` on success.
 fn answer_with(
     out: &mut BytesMut,
     outcome: &Outcome,

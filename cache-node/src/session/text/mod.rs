@@ -1,4 +1,4 @@
-//! The text protocol, classic and meta: requests decoded, executed, and their outcomes put into words.
+//! The text protocol, classic and meta: decodes requests, executes them and encodes the replies.
 
 mod admin;
 mod meta;
@@ -18,13 +18,13 @@ use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
 use crate::fetches::Fetches;
 use crate::store::Read;
 
-/// Where a conversation in text stands.
+/// The state of a text protocol connection.
 #[derive(Debug)]
 pub(super) struct Talk {
     decoder: RequestDecoder,
-    /// Keys of the retrieval at the front of the input that are answered already.
+    /// How many keys of the get at the front of the input have already been answered.
     keys_answered: usize,
-    /// Whether the client has yet to say who it is.
+    /// Whether the client still has to authenticate.
     must_log_in: bool,
 }
 
@@ -37,7 +37,7 @@ impl Talk {
         }
     }
 
-    /// Executes every complete request of the run's input and appends the replies.
+    /// Executes every complete text request in the input and appends the replies to `out`.
     pub(super) fn serve<'a>(
         &mut self,
         cx: &mut Context<'_>,
@@ -50,7 +50,7 @@ impl Talk {
             return run.served(next);
         }
         let is_logged = enabled!(Level::TRACE);
-        // Those behind a get in a batch would go unseen.
+        // Batched gets would bypass watchers and request logging.
         let may_batch = !cx.node.is_observed() && !is_logged;
         loop {
             let step = self.decoder.next(&run.input[run.at..]);
@@ -70,7 +70,7 @@ impl Talk {
         }
     }
 
-    /// Serves a client that has not said who it is. `None` once it has, and more input is here.
+    /// Serves an unauthenticated client. Returns `None` once it has logged in and more input is buffered.
     #[cold]
     fn log_in(&mut self, cx: &mut Context<'_>, run: &mut ServeState<'_>, out: &mut BytesMut) -> Option<Next> {
         while self.must_log_in {
@@ -109,8 +109,8 @@ impl Talk {
         (run.at == run.input.len()).then_some(Next::Read { additional: 1 })
     }
 
-    /// Answers a plain retrieval that ends `consumed` bytes from here, and all that follow it in one piece: looked up
-    /// together, their cache misses overlap. `Some` ends the run.
+    /// Serves a plain get of `consumed` bytes and the gets that directly follow it. They are looked up as a
+    /// batch, so their CPU cache misses overlap. Returning `Some` ends the run.
     #[inline]
     fn retrieve<'a>(
         &mut self,
@@ -123,7 +123,7 @@ impl Talk {
         run.at += consumed;
         run.requests += 1;
         if run.at == run.input.len() && first.keys.len() == 1 && cx.fetches.is_none() {
-            // One key asked for alone is the commonest buffer there is.
+            // Fast path for the most common input: a single get of one key.
             single(cx, first.keys.first(), first.with_cas, out);
             return None;
         }
@@ -151,14 +151,15 @@ impl Talk {
             part = gets.flush(cx, out);
         }
         if let Retrieved::Part { consumed, keys } = part {
-            // Whatever was decoded behind the place where the replies got full will be decoded again.
+            // The batch stopped early. Reset the decoder, because the remaining requests will be decoded
+            // again.
             self.decoder = RequestDecoder::new(self.decoder.limits());
             self.keys_answered = keys;
             run.at = consumed;
             return Some(again(cx));
         }
         match beyond? {
-            // Gets of the other kind begin a batch of their own.
+            // `get` and `gets` are not mixed in one batch.
             Step::Request {
                 request: Request::Get(Get { touch: None, .. }),
                 ..
@@ -167,7 +168,7 @@ impl Talk {
         }
     }
 
-    /// Executes anything. `Some` ends the run.
+    /// Handles one decoder step of any kind. Returning `Some` ends the run.
     #[inline(always)]
     fn step(
         &mut self,
@@ -243,7 +244,8 @@ impl Talk {
     }
 }
 
-/// What comes next when a retrieval could not be finished.
+/// Returns the connection's next action after an unfinished get: wait for flash reads if there are any, or
+/// else serve again.
 fn again(cx: &Context<'_>) -> Next {
     if cx.fetches.is_some_and(Fetches::is_waiting) {
         Next::Fetch
@@ -276,10 +278,10 @@ fn must_fetch(cx: &Context<'_>, request: &Request<'_>) -> bool {
     cx.must_fetch(key.as_bytes())
 }
 
-/// The longest part of a request that is logged, bytes: the longest key and its command.
+/// Maximum number of bytes logged per request line. It fits a command with the longest key.
 const LOGGED_BYTES: usize = 300;
 
-/// Logs the first line of a request (`-vvv`). Its value, if it has one, begins after that.
+/// Logs the first line of a request (`-vvv`). The value follows that line, so it is never logged.
 #[cold]
 fn log_line(client: i32, input: &[u8]) {
     let line = input.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -288,10 +290,12 @@ fn log_line(client: i32, input: &[u8]) {
     trace!(client, "{line}");
 }
 
-/// memcached hangs up on what it cannot follow; a binary client at least leaves a trace in somebody's packet dump.
+/// The error for a binary client when only text is enabled. memcached just closes, but this line shows the
+/// cause in a packet capture.
 const BINARY_REFUSED: &[u8] = b"CLIENT_ERROR this server accepts only the text protocol\r\n";
 
-/// Executes any request but a retrieval. `Some` ends the run.
+/// Executes any text request other than a classic get, and writes its reply. Returning `Some` ends the batch
+/// of requests.
 #[inline]
 fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Option<Next> {
     let (outcome, done): (Outcome, &[u8]) = match request {
@@ -360,7 +364,7 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
     None
 }
 
-/// What is said of a request that the store could not carry out, or not on such a value.
+/// The error line for a non-numeric value, a value that is too large, or out of memory.
 fn failure_line(status: Status) -> &'static [u8] {
     match status {
         Status::NonNumeric => reply::NON_NUMERIC,

@@ -1,5 +1,6 @@
-//! `get gets gat gats`: each value is copied once, from the store into the reply buffer. Consecutive gets of one connection
-//! are looked up together. Whatever answers many keys stops when the buffer is full and says how far it came.
+//! `get gets gat gats`. Each value is copied once, from the store into the reply buffer. Consecutive gets of
+//! one connection are looked up as a batch. A multi-key reply pauses when the buffer is full and returns its
+//! position.
 
 use arrayvec::ArrayVec;
 use bytes::BytesMut;
@@ -13,41 +14,45 @@ use crate::session::REPLIES_HIGH_BYTES;
 use crate::session::observe::{Action, report};
 use crate::store::{Item, Lookup, Read, Store, Visit};
 
-/// Keys looked up at once: enough to overlap their cache misses, few enough for the stack.
+/// Maximum number of keys in one batched lookup: enough to overlap their CPU cache misses, and few enough to
+/// fit on the stack.
 const BATCH_KEYS: usize = 64;
 
-/// How far a retrieval came before its replies filled the buffer.
+/// How much of a batch of gets was answered. A batch stops early when the reply buffer is full or an item is
+/// on flash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Retrieved {
-    /// All of it.
+    /// Every key was answered.
     All,
-    /// Everything before the request that ends at or after `consumed`, and the first `keys` keys of that request.
+    /// The batch stopped early. All requests before input offset `consumed` were answered, and the first
+    /// `keys` keys of the next request.
     Part { consumed: usize, keys: usize },
 }
 
-/// Gets gathered from one buffer, in order, not yet looked up; all of them with cas uniques or all without.
+/// Pipelined gets whose keys are collected for one batched lookup. A batch holds only `get` or only `gets`
+/// requests.
 pub(super) struct GetBatch<'a> {
     lookups: ArrayVec<Lookup<'a>, BATCH_KEYS>,
-    /// The requests whose last keys are among `lookups`.
+    /// The end positions of the requests whose last key is in this batch.
     ends: ArrayVec<RequestEnd, BATCH_KEYS>,
     /// How many keys of the first request were answered before this batch.
     skipped: usize,
     with_cas: bool,
-    /// Where in the input the last whole request that was answered ends.
+    /// The input offset after the last fully answered request.
     answered: usize,
 }
 
-/// Where a request ends.
+/// The end of one get request, as a position in the batch's keys and in the input.
 #[derive(Clone, Copy)]
 struct RequestEnd {
-    /// Behind so many keys of the batch.
+    /// The number of batch keys up to the end of this request.
     keys: usize,
-    /// Behind so many bytes of the input.
+    /// The input offset of the end of this request.
     input: usize,
 }
 
 impl<'a> GetBatch<'a> {
-    /// An empty batch; everything before `answered` of the input is answered.
+    /// Creates an empty batch. All requests before input offset `answered` are already answered.
     pub(super) fn new(with_cas: bool, answered: usize) -> Self {
         Self {
             lookups: ArrayVec::new(),
@@ -58,8 +63,8 @@ impl<'a> GetBatch<'a> {
         }
     }
 
-    /// Takes the keys of a retrieval, of which the first `skip` are answered already and whose wire bytes end at
-    /// `end` of the input. Looks up what is gathered whenever the batch is full.
+    /// Adds the keys of a get request that ends at input offset `end`, except the first `skip` keys, which
+    /// are already answered. Flushes the batch whenever it is full.
     pub(super) fn push(
         &mut self,
         cx: &Context<'_>,
@@ -69,7 +74,7 @@ impl<'a> GetBatch<'a> {
         out: &mut BytesMut,
     ) -> Retrieved {
         if keys.len() == 1 && self.lookups.len() < BATCH_KEYS {
-            // The parser has found its ends already.
+            // A single key needs no splitting: the parser has already found it.
             self.lookups.push(cx.store().lookup(keys.first().as_bytes()));
             self.ends.push(RequestEnd {
                 keys: self.lookups.len(),
@@ -99,7 +104,8 @@ impl<'a> GetBatch<'a> {
         Retrieved::All
     }
 
-    /// Answers everything gathered, unless the buffer is full first.
+    /// Looks up all collected keys and writes their replies. Stops early if the reply buffer is full or an
+    /// item is on flash.
     pub(super) fn flush(&mut self, cx: &Context<'_>, out: &mut BytesMut) -> Retrieved {
         let read = if self.with_cas { Read::WithCas } else { Read::Plain };
         let mut replies = Replies {
@@ -126,7 +132,8 @@ impl<'a> GetBatch<'a> {
             cx.sample(*lookup, Touch::Get);
         }
         count_gets(cx, done, hits);
-        // Keys of the request under way: those skipped belong to the first request of the batch only.
+        // Count the answered keys of the unfinished request. Keys from earlier batches count only if it is
+        // this batch's first request.
         let skipped = if request_start == 0 { self.skipped } else { 0 };
         let keys = skipped + done - request_start;
         self.answered = answered;
@@ -140,25 +147,25 @@ impl<'a> GetBatch<'a> {
     }
 }
 
-/// The replies to a batch, written while it is looked up.
+/// Writes the replies to a batch of gets while the store looks up its keys.
 struct Replies<'b, 'k> {
     out: &'b mut BytesMut,
     lookups: &'b [Lookup<'k>],
-    /// The requests not yet ended.
+    /// The requests that still need their `END` line.
     ends: &'b [RequestEnd],
     with_cas: bool,
-    /// Where in the input the last request that was ended ends.
+    /// The input offset after the last fully answered request.
     answered: usize,
-    /// The first key of the request under way.
+    /// The batch index of the first key of the request that is being answered.
     request_start: usize,
     hits: u64,
-    /// The first key that was not answered: there was no room, or its item is on flash.
+    /// The index of the first key left unanswered, because the reply buffer was full or its item is on flash.
     stopped: Option<usize>,
     flash: Option<(&'b Store, &'b Fetches)>,
 }
 
 impl Replies<'_, '_> {
-    /// Notes an item that memory does not have, if flash has it.
+    /// Queues a flash read for a key that is not in memory. Returns `false` if none is needed.
     #[cold]
     fn must_fetch(&self, index: usize) -> bool {
         let key = self.lookups[index];
@@ -173,7 +180,7 @@ impl Visit for Replies<'_, '_> {
     #[inline(always)]
     fn visit(&mut self, index: usize, item: Option<Item<'_>>) {
         if self.stopped.is_some() {
-            // What flash has of the keys behind is read at the same time.
+            // Queue flash reads for the remaining keys too, so that they run in parallel.
             if item.is_none() {
                 self.must_fetch(index);
             }
@@ -201,7 +208,7 @@ impl Visit for Replies<'_, '_> {
     }
 }
 
-/// One key, asked for alone: the whole of a pipeline of one.
+/// Serves a get of one key that is not part of a pipeline.
 #[inline]
 pub(super) fn single(cx: &Context<'_>, key: Key<'_>, with_cas: bool, out: &mut BytesMut) {
     let read = if with_cas { Read::WithCas } else { Read::Plain };
@@ -211,8 +218,8 @@ pub(super) fn single(cx: &Context<'_>, key: Key<'_>, with_cas: bool, out: &mut B
     out.extend_from_slice(reply::END);
 }
 
-/// Answers keys one after the other, starting after `skip` of them: those that get a new expiry, and all while somebody
-/// watches. Says which key is next if the buffer is full first.
+/// Serves keys one at a time, starting at index `skip`. Used for `gat`, `gats` and observed gets. Returns the
+/// index of the next key if the buffer fills up or a flash read is needed.
 pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut BytesMut) -> Option<usize> {
     let read = if get.with_cas { Read::WithCas } else { Read::Plain };
     for (number, key) in get.keys.iter().enumerate().skip(skip) {
@@ -229,7 +236,7 @@ pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut
             None => execute::get(cx, key, read, visit),
         };
         if outcome.status != Status::Done {
-            // Where the new expiry could not be written down: better a miss than an item that outlives what was asked.
+            // If the new expiry could not be stored, reply with a miss instead of an item with the wrong TTL.
             out.truncate(before);
         }
         report(cx, key, || Action::Get, &outcome);

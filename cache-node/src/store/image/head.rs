@@ -1,25 +1,25 @@
-//! The head of an image, and whether a store that is configured now can go on from it.
+//! The head of a store image, and its compatibility check against the current configuration.
 
 use protocol::UnixSeconds;
 
 use super::super::StoreConfig;
 use super::super::geometry::Geometry;
 
-/// What all shards of a store have in common.
+/// The store-wide metadata of a saved store: its layout, hash seeds and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) shards: u32,
     pub(crate) segment_bytes: u32,
     pub(crate) item_size_max_bytes: u64,
-    /// What keys are hashed with.
+    /// The seeds of the key hash.
     pub(crate) seeds: [u64; 4],
-    /// A hash made with them: another build or machine may hash otherwise.
+    /// A test hash with these seeds. It detects a build or machine that hashes differently.
     pub(crate) hash_check: u64,
-    /// When the store's count of seconds began.
+    /// The Unix time at which store time is zero.
     pub(crate) epoch: UnixSeconds,
 }
 
-/// Why an image does not fit the store that is wanted.
+/// Why an image is incompatible with the current configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ImageError {
     #[error("the largest item size (-I) was {was} bytes when the items were saved, and is {is} bytes now")]
@@ -36,13 +36,14 @@ pub(crate) enum ImageError {
     TooLarge,
 }
 
-/// The oldest count of seconds that is gone on with: near expiries are kept to the second for a little longer.
+/// The maximum age of a restored epoch. Expiries have one-second precision only for slightly longer than
+/// this.
 const AGE_MAX_SECONDS: u64 = 4 * 365 * 86_400;
-/// Segments per shard with which a store cut for another memory limit still works well.
+/// The range of segments per shard in which a layout made for another memory limit still works well.
 const SEGMENTS_PER_SHARD: std::ops::RangeInclusive<u32> = 64..=65_536;
 
 impl Head {
-    /// Whether a store of this configuration can go on from an image with this head; if so, cut like it.
+    /// Checks that the image is compatible with this configuration, and returns its geometry and hasher.
     pub(super) fn fit(
         &self,
         config: &StoreConfig,
@@ -90,7 +91,8 @@ pub(in crate::store) fn hasher([a, b, c, d]: [u64; 4]) -> ahash::RandomState {
     ahash::RandomState::with_seeds(a, b, c, d)
 }
 
-/// Keys of several lengths, hashed: each length takes another path through the hash function.
+/// Computes a check value for the hash function from keys of several lengths, because each length takes a
+/// different code path.
 pub(super) fn hash_check(hasher: &ahash::RandomState) -> u64 {
     let key = [b'k'; 250];
     [1, 7, 12, 30, 100, 250].iter().fold(0_u64, |check, &len| {

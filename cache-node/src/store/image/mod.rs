@@ -1,12 +1,11 @@
-//! What of a store outlives its process: a head (how the memory is cut, what keys are hashed with, when its seconds
-//! began) and, for each shard, tables and the bytes of its frames. Positions, cas uniques, expiries and the standing of
-//! items are the same afterwards, because the bytes are.
-//! Files, checksums and versions are the business of whoever keeps the image.
+//! The image of a store that survives a restart: a head (memory layout, hash seeds, epoch) and each shard's
+//! tables and frames. The bytes are saved unchanged, so positions, cas uniques, expiries and read counts are
+//! preserved. The caller handles files, checksums and versions.
 
 mod head;
 mod words;
 
-// Of scoped threads, which no scheduler steps through.
+// A real mutex, because shuttle does not schedule scoped threads.
 use parking_lot::Mutex as PlainMutex;
 use protocol::UnixSeconds;
 
@@ -21,8 +20,8 @@ pub use words::Malformed;
 pub(crate) use words::{Reader, Writer};
 
 impl Store {
-    /// What the images of the shards need to be read again. `drift`: seconds that the wall clock is ahead of the clock
-    /// that this store has been told; expiries follow the wall clock from then on.
+    /// The metadata needed to restore the shard images. `drift` is how many seconds the wall clock is ahead
+    /// of the node's clock. The epoch is shifted by it, so that remaining TTLs are preserved.
     pub(crate) fn head(&self, drift: i64) -> Head {
         Head {
             shards: u32::try_from(self.shards.len()).unwrap_or(u32::MAX),
@@ -38,7 +37,7 @@ impl Store {
         self.shards.len()
     }
 
-    /// Takes a shard out, as an image; an empty one takes its place.
+    /// Removes a shard from the store as an image for saving, and replaces it with an empty shard.
     pub(crate) fn take_shard(&self, number: usize) -> ShardImage {
         let mut held = self.shards[number].0.lock();
         let empty = Shard::new(&self.config, &self.geometry, self.hasher.clone(), 0, None);
@@ -47,8 +46,8 @@ impl Store {
         ShardImage::of(shard)
     }
 
-    /// A store that goes on from an image. `read` is given the number of each shard, from several threads, and reads
-    /// it with the [`ShardReader`].
+    /// Restores a store from an image. `read` is called from several threads with each shard's number, and
+    /// loads it with the [`ShardReader`].
     pub(crate) fn from_image<E: From<ImageError> + Send>(
         head: &Head,
         config: &StoreConfig,
@@ -73,7 +72,8 @@ impl Store {
     }
 }
 
-/// Does numbered jobs on as many threads as there are processors; the first error ends it.
+/// Runs the jobs `0..jobs` on one thread per processor and returns their results in order. Stops at the first
+/// error.
 pub(crate) fn in_parallel<T: Send, E: Send>(
     jobs: usize,
     job: impl Fn(usize) -> Result<T, E> + Sync,

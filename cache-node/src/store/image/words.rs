@@ -1,12 +1,11 @@
-//! Numbers as bytes and back: little-endian, one after another, lists behind their length.
-//! Reading is bounded by the bytes there are; what ends too early or says nonsense is an error.
+//! Serialises little-endian numbers and length-prefixed lists. Truncated or invalid input is an error.
 
-/// Bytes that cannot be what they should be. Their checksum was right, so whoever wrote them was not this program.
+/// Invalid data in a saved store. The checksum was correct, so this program did not write it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the saved files have an invalid value: {0}")]
 pub struct Malformed(pub(crate) &'static str);
 
-/// Appends numbers.
+/// Serialises little-endian numbers and lists into a byte buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
 
@@ -23,7 +22,7 @@ impl Writer {
         self.0.extend_from_slice(&number.to_le_bytes());
     }
 
-    /// The number of things that follow.
+    /// Writes the length of a list.
     pub(crate) fn len(&mut self, len: usize) {
         self.u64(len as u64);
     }
@@ -34,11 +33,11 @@ impl Writer {
     }
 }
 
-/// Takes numbers off the front.
+/// Reads little-endian numbers and lists from the front of a byte slice.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
-    /// What is being read, for the error.
+    /// The name of the part of the file being read, for error messages.
     part: &'static str,
 }
 
@@ -47,7 +46,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, part }
     }
 
-    /// Goes on with another part.
+    /// Sets the part name for later errors.
     pub(crate) fn part(&mut self, part: &'static str) -> &mut Self {
         self.part = part;
         self
@@ -57,7 +56,7 @@ impl<'a> Reader<'a> {
         Malformed(self.part)
     }
 
-    /// An error unless it `holds`.
+    /// Returns an error unless `holds` is true.
     pub(crate) fn demand(&self, holds: bool) -> Result<(), Malformed> {
         if holds { Ok(()) } else { Err(self.malformed()) }
     }
@@ -84,7 +83,7 @@ impl<'a> Reader<'a> {
         usize::try_from(self.u64()?).map_err(|_too_large| self.malformed())
     }
 
-    /// The number of things that follow, each of at least `each` bytes: never more than the bytes left can hold.
+    /// Reads a list length, and checks that so many elements of `each` bytes fit in the remaining input.
     pub(crate) fn len(&mut self, each: usize) -> Result<usize, Malformed> {
         let len = self.usize()?;
         self.demand(
@@ -98,7 +97,7 @@ impl<'a> Reader<'a> {
         (0..self.len(4)?).map(|_| self.u32()).collect()
     }
 
-    /// Nothing may be left over.
+    /// Returns an error if any input is left.
     pub(crate) fn end(self) -> Result<(), Malformed> {
         self.demand(self.rest.is_empty())
     }

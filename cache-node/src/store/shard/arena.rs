@@ -1,16 +1,16 @@
-//! The memory of one shard: extents asked from the system, cut into frames of one size.
-//! A frame serves as a segment of the log or as a page of the index, so one count bounds both.
-//! The memory is fresh, or that of a file which outlives the process; positions are the same in both.
+//! The memory of one shard: extents mapped from the system and divided into equal frames. A frame is either a
+//! log segment or an index page, so one limit bounds both. The memory is anonymous or backed by a file, with
+//! the same positions in both cases.
 
 use std::io;
 
 use mapped::{MappedFile, Region};
 use prefetch_index::prefetch_index;
 
-/// Cache lines start at multiples of this.
+/// The size and alignment of a CPU cache line.
 pub(super) const LINE_BYTES: usize = 64;
 
-/// Where a cell starts: a count of four bytes from the start of the arena, plus one; zero is nowhere.
+/// A cell's position in four-byte units from the start of the arena, plus one. Zero means none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Location(pub(super) u32);
 
@@ -37,27 +37,29 @@ impl Location {
     }
 }
 
-/// Frames by number, bytes by position (frame number times frame size, plus offset).
+/// A shard's memory, divided into numbered frames of equal size. A byte position is the frame number times
+/// the frame size, plus an offset.
 pub(super) struct Arena {
     pub(super) extents: Vec<Region>,
-    /// Where the memory lies, if it is to outlive the process.
+    /// The backing file, if the memory must outlive the process.
     file: Option<MappedFile>,
     frame_shift: u32,
     extent_shift: u32,
-    /// The bits of a position within its extent.
+    /// The mask that extracts a position's offset within its extent.
     extent_mask: usize,
-    /// Frames given back, to be used again before fresh ones: fresh ones are not resident yet.
+    /// Freed frames. They are reused before new frames, which are not resident yet.
     pub(super) free: Vec<u32>,
-    /// Frames below this number have been handed out at least once.
+    /// The number of frames ever allocated. Higher frame numbers have never been used.
     pub(super) made: u32,
-    /// Frames that may be in use at a time.
+    /// The maximum number of frames in use at a time.
     limit: u32,
-    /// Frames that there turned out to be memory for, once the system refused more.
+    /// The number of frames obtained before the system refused more memory.
     ceiling: u32,
 }
 
 impl Arena {
-    /// An arena that owns nothing yet. Both sizes are powers of two, the extent no smaller than the frame.
+    /// Creates an arena without any memory yet. The frame and extent sizes are powers of two, and an extent
+    /// is at least one frame.
     pub(super) fn new(
         frame_bytes: usize,
         extent_bytes: usize,
@@ -82,7 +84,7 @@ impl Arena {
         1 << self.frame_shift
     }
 
-    /// Frames that may still be taken.
+    /// Returns how many more frames can be allocated within the limit.
     #[inline]
     pub(super) fn available(&self) -> u32 {
         self.limit.saturating_sub(self.in_use())
@@ -105,7 +107,7 @@ impl Arena {
         self.limit = frames.min(self.ceiling);
     }
 
-    /// Takes a frame; its bytes are whatever they were.
+    /// Allocates a frame, without clearing it.
     pub(super) fn take(&mut self) -> Option<u32> {
         if self.in_use() >= self.limit {
             return None;
@@ -114,7 +116,7 @@ impl Arena {
             return Some(frame);
         }
         if self.back_next().is_err() {
-            // What there is has to do.
+            // The system refused more memory, so lower the limit to what is allocated.
             self.ceiling = self.made;
             self.limit = self.limit.min(self.made);
             return None;
@@ -124,13 +126,13 @@ impl Arena {
         Some(frame)
     }
 
-    /// Gets memory for the next fresh frame.
+    /// Provides backing memory for the next new frame, mapping another extent if needed.
     fn back_next(&mut self) -> io::Result<()> {
         if self.made == 0
             && let Some(file) = &self.file
             && file.reserve(0, 1 << self.frame_shift).is_err()
         {
-            // Not even one: better a store that dies with the process than none.
+            // The file has no space for even one frame. Fall back to anonymous memory.
             self.file = None;
         }
         let start = self.start_of(self.made);
@@ -141,7 +143,7 @@ impl Arena {
         self.reserve(self.made)
     }
 
-    /// Sees to it that a frame in a file has memory behind it: a file may have holes.
+    /// Allocates file space for a frame, because the file may be sparse.
     pub(super) fn reserve(&self, frame: u32) -> io::Result<()> {
         match &self.file {
             Some(file) => file.reserve(self.start_of(frame) as u64, 1 << self.frame_shift),
@@ -149,7 +151,7 @@ impl Arena {
         }
     }
 
-    /// Memory for the frames after those there is memory for.
+    /// Maps the next extent.
     pub(super) fn new_extent(&mut self) -> io::Result<Region> {
         let len_bytes = 1 << self.extent_shift;
         match &mut self.file {
@@ -158,12 +160,12 @@ impl Arena {
         }
     }
 
-    /// Whether the bytes lie in a file.
+    /// Whether the arena's memory is mapped from a file.
     pub(super) fn is_mapped(&self) -> bool {
         self.file.is_some()
     }
 
-    /// The file, once all memory is given back.
+    /// Takes the backing file. Call this after all extents are unmapped.
     pub(super) fn take_file(&mut self) -> Option<MappedFile> {
         self.file.take()
     }
@@ -193,7 +195,7 @@ impl Arena {
         (pos >> self.extent_shift, pos & self.extent_mask)
     }
 
-    /// The bytes from `pos` to the end of its extent.
+    /// Returns the arena's bytes from `pos` to the end of the extent that contains it.
     #[inline]
     pub(super) fn tail(&self, pos: usize) -> &[u8] {
         let (extent, offset) = self.split(pos);
@@ -201,7 +203,7 @@ impl Arena {
         &extent[offset..]
     }
 
-    /// Asks the processor for so many lines from the one at `pos` on, and does not wait for them. They need not exist.
+    /// Prefetches `lines` cache lines from `pos` on. They may be out of bounds.
     #[inline(always)]
     pub(super) fn fetch_ahead(&self, pos: usize, lines: usize) {
         let (extent, offset) = self.split(pos);
@@ -212,7 +214,7 @@ impl Arena {
         }
     }
 
-    /// The same, to be changed.
+    /// The mutable bytes from `pos` to the end of its extent.
     #[inline]
     pub(super) fn tail_mut(&mut self, pos: usize) -> &mut [u8] {
         let (extent, offset) = self.split(pos);
@@ -225,7 +227,7 @@ impl Arena {
         &mut self.tail_mut(pos)[..len]
     }
 
-    /// The line of 64 bytes that starts at `pos`.
+    /// Returns the 64-byte cache line that starts at `pos`.
     #[inline]
     pub(super) fn line(&self, pos: usize) -> &[u8; LINE_BYTES] {
         self.tail(pos)
@@ -240,7 +242,7 @@ impl Arena {
             .expect("a line lies within its frame")
     }
 
-    /// Copies bytes from one frame to another (or within one, not overlapping).
+    /// Copies `len` bytes from one arena position to another. The ranges must not overlap.
     pub(super) fn copy(&mut self, from: usize, to: usize, len: usize) {
         let ((from_extent, from), (to_extent, to)) = (self.split(from), self.split(to));
         if from_extent == to_extent {
@@ -305,7 +307,8 @@ mod tests {
         let blocks = std::os::unix::fs::MetadataExt::blocks(&std::fs::metadata(&path).unwrap());
         assert!(blocks * 512 >= 3 * 4096, "{blocks} blocks");
 
-        // The next frame would lie beyond what a file may be long: the file refuses, as a full device does.
+        // Put the next frame beyond the maximum file size, so that the allocation fails as it would on a full
+        // device.
         arena.made = u32::MAX - 1;
         arena.set_limit(u32::MAX);
         arena.frame_shift = 31;

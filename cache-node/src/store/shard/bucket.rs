@@ -1,27 +1,28 @@
-//! An index bucket: one cache line of ten slots. Bytes in, bytes out; knows nothing of pages or keys.
+//! The layout of an index bucket: one cache line with ten slots. This module only reads and writes those
+//! bytes.
 //!
 //! ```text
-//!  0..40  ten locations, u32 (0: the slot is empty)
-//! 40..60  ten tags, u16: 14 bits of the hash, and 2 bits of how often the item was read
-//! 60..64  the overflow bucket that goes on, u32 (0: none)
+//!  0..40  ten item locations, u32 (0: the slot is empty)
+//! 40..60  ten tags, u16: 14 bits of the key hash, and the item's read count in 2 bits
+//! 60..64  the number of the next overflow bucket, u32 (0: none)
 //! ```
 
 use super::arena::{LINE_BYTES, Location};
 
 pub(super) const SLOTS: usize = 10;
-/// Reads beyond this number are not counted.
+/// The value at which an item's read count saturates.
 pub(super) const FREQ_MAX: u8 = eviction::READS_MAX;
 
 const TAGS: usize = SLOTS * 4;
 const NEXT: usize = TAGS + SLOTS * 2;
 const TAG_BITS: u32 = 14;
 const TAG_MASK: u16 = (1 << TAG_BITS) - 1;
-/// One in each 16-bit lane of a word.
+/// A word with the value 1 in each 16-bit lane. Multiplying a tag by it copies the tag into all lanes.
 const LANES: u64 = 0x0001_0001_0001_0001;
 
 pub(super) type Line = [u8; LINE_BYTES];
 
-/// The tag of a hash: its top bits, which pick neither shard nor bucket.
+/// Returns the index tag of a key hash: its top 14 bits, which select neither the shard nor the bucket.
 #[inline]
 pub(super) fn tag(hash: u64) -> u16 {
     (hash >> (64 - TAG_BITS)) as u16
@@ -32,13 +33,14 @@ fn word<const N: usize>(line: &Line, at: usize) -> [u8; N] {
     *line[at..].first_chunk().expect("offsets lie within the line")
 }
 
-/// Slots whose tag matches, all ten compared at once. Some may be empty: their location says so.
+/// Returns the bucket's slots whose tag matches, comparing all ten at once. The result may include empty
+/// slots, so check their locations.
 #[inline]
 pub(super) fn matches(line: &Line, tag: u16) -> Matches {
     let wanted = u64::from(tag) * LANES;
     let keep = u64::from(TAG_MASK) * LANES;
     let top = (1 << TAG_BITS) * LANES;
-    // A lane of zero is the only one from which nothing is taken away, so its top bit stays.
+    // The subtraction keeps a lane's top bit only if the lane is zero, that is, if the tag matches.
     let equal = |word: u64| (top - ((word ^ wanted) & keep)) & top;
     let first = equal(u64::from_le_bytes(word(line, TAGS)));
     let second = equal(u64::from_le_bytes(word(line, TAGS + 8)));
@@ -46,7 +48,8 @@ pub(super) fn matches(line: &Line, tag: u16) -> Matches {
     Matches(first >> TAG_BITS | second >> (TAG_BITS - 1) | third >> (TAG_BITS - 2))
 }
 
-/// Slot numbers, lowest lane first. Bit `16 * (slot % 4) + slot / 4` stands for a slot.
+/// An iterator over the matching slots of a bucket. A slot is represented by bit
+/// `16 * (slot % 4) + slot / 4`.
 pub(super) struct Matches(u64);
 
 impl Iterator for Matches {
@@ -83,7 +86,7 @@ fn set_meta(line: &mut Line, slot: usize, meta: u16) {
     line[TAGS + slot * 2..TAGS + slot * 2 + 2].copy_from_slice(&meta.to_le_bytes());
 }
 
-/// How often the item was read lately, up to [`FREQ_MAX`].
+/// Returns the recent read count of the item in a slot, which saturates at [`FREQ_MAX`].
 #[inline]
 pub(super) fn freq(line: &Line, slot: usize) -> u8 {
     (meta(line, slot) >> TAG_BITS) as u8
@@ -105,7 +108,7 @@ pub(super) fn set_next(line: &mut Line, next: u32) {
     line[NEXT..].copy_from_slice(&next.to_le_bytes());
 }
 
-/// One occupied slot, as it is moved between buckets.
+/// The contents of one occupied index slot: an item's location, tag and read count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) loc: Location,

@@ -1,19 +1,21 @@
-//! Ghosts: fingerprints of keys evicted lately, eight per bucket, the oldest forgotten first.
-//! An item that comes back while its ghost is there goes straight to the main queue.
+//! The eviction history ("ghosts"): fingerprints of recently evicted keys, eight per index bucket, replaced
+//! oldest first. A key that is stored again while its fingerprint is present goes directly to the main
+//! eviction queue.
 
 use super::arena::Arena;
 
-/// Bytes of ghosts per bucket: eight fingerprints of 16 bits.
+/// Bytes of eviction history per index bucket: eight 16-bit key fingerprints.
 const GHOST_BYTES: usize = 16;
 
-/// Pages of ghosts, one set per primary bucket of the index, in frames of the arena.
+/// A shard's eviction history: one set of key fingerprints per primary index bucket, stored in arena frames.
 pub(super) struct Ghosts {
     pub(super) pages: Vec<u32>,
-    /// Buckets per page, as a power of two.
+    /// The base 2 logarithm of the number of buckets per page.
     page_shift: u32,
 }
 
-/// The fingerprint: bits that pick neither bucket nor tag. Zero means nobody.
+/// The 16-bit fingerprint of a key, from hash bits that select neither bucket nor tag. Zero marks an empty
+/// slot.
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "16 bits are wanted")]
 fn fingerprint(hash: u64) -> u16 {
@@ -32,7 +34,7 @@ impl Ghosts {
         self.pages.len()
     }
 
-    /// Sees to it that `bucket` has a page; `false` if there is no frame for it.
+    /// Ensures that `bucket` has a ghost page. Returns `false` if no frame is free.
     pub(super) fn reach(&mut self, arena: &mut Arena, bucket: usize) -> bool {
         if bucket >> self.page_shift == self.pages.len() {
             match arena.take() {
@@ -43,12 +45,12 @@ impl Ghosts {
         true
     }
 
-    /// Whether there is a page for each of so many buckets.
+    /// Whether the ghost pages cover this number of buckets.
     pub(super) fn reaches(&self, buckets: usize) -> bool {
         buckets.div_ceil(1 << self.page_shift) <= self.pages.len()
     }
 
-    /// Gives back the pages beyond `buckets`.
+    /// Frees the eviction history pages that an index of `buckets` buckets does not need.
     pub(super) fn shrink_to(&mut self, arena: &mut Arena, buckets: usize) {
         let needed = buckets.div_ceil(1 << self.page_shift);
         while self.pages.len() > needed {
@@ -82,26 +84,27 @@ impl Ghosts {
         self.write(arena, bucket, 0);
     }
 
-    /// A new bucket does not know which of the old one's ghosts are its own: it gets them all.
+    /// Copies all ghosts to the new bucket, because a fingerprint does not show which half it belongs to.
     pub(super) fn split(&self, arena: &mut Arena, old: usize, new: usize) {
         let ghosts = self.read(arena, old);
         self.write(arena, new, ghosts);
     }
 
-    /// Remembers an evicted key.
+    /// Adds an evicted key's fingerprint to the eviction history, replacing the bucket's oldest one.
     #[inline]
     pub(super) fn remember(&self, arena: &mut Arena, bucket: usize, hash: u64) {
         let ghosts = self.read(arena, bucket) << 16 | u128::from(fingerprint(hash));
         self.write(arena, bucket, ghosts);
     }
 
-    /// Whether the key was evicted lately.
+    /// Whether the eviction history has this key's fingerprint, which means that it was probably evicted
+    /// recently.
     #[inline]
     pub(super) fn knows(&self, arena: &Arena, bucket: usize, hash: u64) -> bool {
         Self::lane(self.read(arena, bucket), hash).is_some()
     }
 
-    /// Forgets the key; `true` if it was known.
+    /// Removes the key's fingerprint from the eviction history. Returns `true` if it was there.
     #[inline]
     pub(super) fn forget(&self, arena: &mut Arena, bucket: usize, hash: u64) -> bool {
         let ghosts = self.read(arena, bucket);
@@ -112,13 +115,13 @@ impl Ghosts {
         true
     }
 
-    /// Where among the eight a fingerprint is.
+    /// The lane that holds this hash's fingerprint, if any.
     #[inline]
     fn lane(ghosts: u128, hash: u64) -> Option<u32> {
         const LOW: u128 = 0x0001_0001_0001_0001_0001_0001_0001_0001;
         const TOP: u128 = LOW << 15;
         let differ = ghosts ^ (u128::from(fingerprint(hash)) * LOW);
-        // A borrow runs on only above a lane of zero, so the lowest one found is one.
+        // A borrow can cause false matches only above a true match, so the lowest match is exact.
         let equal = differ.wrapping_sub(LOW) & !differ & TOP;
         (equal != 0).then(|| equal.trailing_zeros() / 16)
     }

@@ -1,29 +1,30 @@
-//! From a hash to the location of a cell: linear hashing over buckets of one cache line, in pages that are frames of
-//! the arena. Grows and shrinks by one bucket at a time, so there is no pause and no size to choose.
-//! Knows hashes and locations; what a key is, its callers know.
+//! The hash index, from key hash to cell location. It uses linear hashing over buckets of one cache line,
+//! stored in arena frames. It grows and shrinks one bucket at a time, so it never pauses and needs no sizing.
+//! Callers compare the keys.
 
 use super::arena::{Arena, LINE_BYTES, Location};
 use super::bucket::{self, Entry, Line, SLOTS};
 use super::ghost::Ghosts;
 
-/// Items per bucket at which the next bucket is split. Higher saves memory, lower saves overflow buckets.
+/// The average number of items per bucket at which the index grows by one bucket. A higher value saves
+/// memory, and a lower one needs fewer overflow buckets.
 const LOAD: usize = 8;
-/// Items per bucket below which the last bucket is merged back.
+/// The average number of items per bucket below which the index shrinks by one bucket.
 const LOAD_MIN: usize = 6;
 
-/// Where a slot is. Good until the index changes shape: an insertion, removal or merge.
+/// The position of an index slot. Valid until the next insertion, removal or merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot {
     line: usize,
     slot: usize,
 }
 
-/// An entry whose tag fits. Good as long as its slot is.
+/// An index entry with a matching tag. Valid as long as its slot is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) struct IndexHit {
     pub(super) slot: Slot,
     pub(super) loc: Location,
-    /// Reads counted so far.
+    /// The item's recent read count, which the eviction policy uses.
     pub(super) freq: u8,
 }
 
@@ -32,24 +33,25 @@ pub(super) struct Index {
     pub(super) pages: Vec<u32>,
     /// Frames that hold the overflow buckets.
     pub(super) overflow_pages: Vec<u32>,
-    /// Overflow buckets handed out so far; their numbers start at one.
+    /// The number of overflow buckets ever allocated. They are numbered from one.
     pub(super) overflow_made: u32,
-    /// First of the overflow buckets given back; they are linked.
+    /// The head of the linked list of freed overflow buckets, or 0 if it is empty.
     pub(super) overflow_free: u32,
-    /// Primary buckets.
+    /// The number of primary buckets in the index.
     pub(super) buckets: usize,
-    /// The next power of two above `buckets`, less one.
+    /// The hash mask for selecting a bucket: `buckets` rounded up to a power of two, minus one.
     mask: usize,
-    /// Buckets per page, as a power of two.
+    /// The base 2 logarithm of the number of buckets per page.
     page_shift: u32,
     pub(super) items: usize,
-    /// Entries of the chains being rewritten.
+    /// Temporary storage for the entries of bucket chains that are being split or merged.
     scratch: Vec<Entry>,
     moved: Vec<Entry>,
 }
 
 impl Index {
-    /// An index with one bucket. The arena must have two frames for it and its ghosts.
+    /// Creates an index with one bucket. The arena must have two free frames: one for the index and one for
+    /// the eviction history.
     pub(super) fn new(arena: &mut Arena, ghosts: &mut Ghosts) -> Self {
         let page = arena.take().expect("a new arena has frames");
         let index = Self::of_pages(arena, vec![page], Vec::new());
@@ -59,7 +61,7 @@ impl Index {
         index
     }
 
-    /// An index of one bucket in these pages.
+    /// Creates an index on already allocated pages, with its bucket count set to one.
     pub(super) fn of_pages(arena: &Arena, pages: Vec<u32>, overflow_pages: Vec<u32>) -> Self {
         Self {
             pages,
@@ -75,13 +77,13 @@ impl Index {
         }
     }
 
-    /// Sets the number of primary buckets, which are there already.
+    /// Sets the number of primary buckets. Their pages must already be allocated.
     pub(super) fn set_buckets(&mut self, buckets: usize) {
         self.buckets = buckets;
         self.mask = buckets.next_power_of_two() - 1;
     }
 
-    /// Whether there are pages for all buckets, and for no more.
+    /// Whether the index has exactly the pages that its buckets need. This validates a restored index.
     pub(super) fn is_within_its_pages(&self) -> bool {
         let pages_for = |buckets: usize| buckets.div_ceil(1 << self.page_shift);
         self.buckets > 0
@@ -98,12 +100,12 @@ impl Index {
         self.buckets
     }
 
-    /// Frames in use for buckets.
+    /// Returns the number of frames that the primary and overflow buckets occupy.
     pub(super) fn frames(&self) -> usize {
         self.pages.len() + self.overflow_pages.len()
     }
 
-    /// The primary bucket of a hash.
+    /// Returns the number of the primary bucket for a key hash.
     #[inline]
     pub(super) fn bucket_of(&self, hash: u64) -> usize {
         #[expect(clippy::cast_possible_truncation, reason = "only the low bits are kept")]
@@ -131,13 +133,14 @@ impl Index {
         Self::pos_in(&self.overflow_pages, self.page_shift, number as usize - 1, arena)
     }
 
-    /// The position of the first line that a search for `hash` reads.
+    /// Returns the arena position of the primary bucket for `hash`, where a lookup starts.
     #[inline]
     pub(super) fn first_line(&self, arena: &Arena, hash: u64) -> usize {
         self.primary(arena, self.bucket_of(hash))
     }
 
-    /// The entry that a search beginning at `line` looks at first, if it finds one there.
+    /// Returns the first entry in the bucket at position `at` whose tag matches `hash`. It does not compare
+    /// keys or follow overflow buckets.
     #[inline(always)]
     pub(super) fn first_match(arena: &Arena, at: usize, hash: u64) -> Option<IndexHit> {
         let line = arena.line(at);
@@ -150,7 +153,8 @@ impl Index {
         })
     }
 
-    /// The first slot whose tag matches and whose location satisfies `is_it`, searched from the hash's first line.
+    /// Searches the bucket chain at `first_line` for the first entry whose tag matches `hash` and whose
+    /// location `is_it` accepts.
     #[inline(always)]
     pub(super) fn find_from<T>(
         &self,
@@ -183,7 +187,7 @@ impl Index {
         }
     }
 
-    /// The entry that names `loc`, which was stored under `hash`.
+    /// Finds the index entry that points to the item at `loc`, whose key has this hash.
     #[inline]
     pub(super) fn entry_of(&self, arena: &Arena, hash: u64, loc: Location) -> Option<IndexHit> {
         let line = self.first_line(arena, hash);
@@ -201,7 +205,8 @@ impl Index {
         bucket::set_freq(arena.line_mut(slot.line), slot.slot, freq);
     }
 
-    /// Counts one more read than `freq`, up to the most that is counted; a hot item's line stays clean.
+    /// Increments the read count `freq`. A saturated count is not written, so a hot item's cache line stays
+    /// clean.
     #[inline(always)]
     pub(super) fn bump(arena: &mut Arena, slot: Slot, freq: u8) {
         if freq < bucket::FREQ_MAX {
@@ -214,7 +219,8 @@ impl Index {
         bucket::set_loc(arena.line_mut(slot.line), slot.slot, loc);
     }
 
-    /// Adds an entry; `false` if that takes a frame and there is none. The key must not be there yet.
+    /// Adds an index entry for a key that is not in the index yet. Returns `false` if this needs a new frame
+    /// and none is free.
     pub(super) fn insert(&mut self, arena: &mut Arena, hash: u64, loc: Location) -> bool {
         let mut at = self.first_line(arena, hash);
         let entry = Entry::new(hash, loc, 0);
@@ -240,8 +246,8 @@ impl Index {
         true
     }
 
-    /// Removes an entry that was stored under `hash`. Only the last bucket of a chain is ever less than full
-    /// afterwards, if it was so before.
+    /// Removes an entry that was stored under `hash`. The hole is filled from the chain's last bucket, so
+    /// that the chain stays compact.
     pub(super) fn remove(&mut self, arena: &mut Arena, hash: u64, hole: Slot) {
         self.items -= 1;
         bucket::clear(arena.line_mut(hole.line), hole.slot);
@@ -271,8 +277,8 @@ impl Index {
         }
     }
 
-    /// Splits one bucket if the load asks for it and a frame can be had. `hash_of` reads the hash of a cell again:
-    /// a slot keeps only part of it.
+    /// Grows the index by splitting one bucket, if the load is too high and memory is available. `hash_of`
+    /// recomputes an item's key hash, because a slot stores only part of it.
     pub(super) fn grow(
         &mut self,
         arena: &mut Arena,
@@ -284,7 +290,7 @@ impl Index {
         }
         let new = self.buckets;
         if new >> self.page_shift == self.pages.len() {
-            // One frame is left alone: whoever is writing an item may need it.
+            // Leave one frame free for the item that is being written.
             if arena.available() < 2 {
                 return;
             }
@@ -315,12 +321,14 @@ impl Index {
         (self.scratch, self.moved) = (entries, moved);
     }
 
-    /// Merges the last bucket back if the index has become much too large; `true` if it did.
+    /// Shrinks the index by merging its last bucket into another, if the load is too low. Returns whether it
+    /// did.
     pub(super) fn shrink(&mut self, arena: &mut Arena, ghosts: &mut Ghosts) -> bool {
         if self.buckets <= 1 << self.page_shift || self.items >= self.buckets * LOAD_MIN {
             return false;
         }
-        // Two chains made into one lose a primary bucket and may need an overflow bucket for it.
+        // Merging two chains removes a primary bucket, so the result may need one more overflow bucket. Make
+        // sure that one is available.
         let Some(spare) = self.take_overflow(arena) else {
             return false;
         };
@@ -343,7 +351,7 @@ impl Index {
         true
     }
 
-    /// Visits the locations in one bucket and its overflow.
+    /// Calls `visit` for every entry in one primary bucket and its overflow buckets.
     pub(super) fn for_each_in(&self, arena: &Arena, bucket: usize, mut visit: impl FnMut(Slot, Location)) {
         if bucket >= self.buckets {
             return;
@@ -364,7 +372,7 @@ impl Index {
         }
     }
 
-    /// Moves all entries of a chain to the scratch list and its overflow buckets to the free list.
+    /// Moves all entries of a bucket chain to the scratch list, and frees the chain's overflow buckets.
     fn collect_chain(&mut self, arena: &mut Arena, bucket: usize) {
         let mut at = self.primary(arena, bucket);
         let mut overflow = 0;
@@ -386,8 +394,9 @@ impl Index {
         }
     }
 
-    /// Writes a chain anew, with overflow buckets that [`collect_chain`](Self::collect_chain) gave back: two halves of
-    /// a chain never need more of them than the whole, and a merge makes sure of one to spare.
+    /// Rewrites a bucket chain with these entries, reusing the overflow buckets that
+    /// [`collect_chain`](Self::collect_chain) freed. They always suffice: a split needs no more than the
+    /// original chain, and a merge reserves a spare one.
     fn write_chain(&mut self, arena: &mut Arena, bucket: usize, entries: &[Entry]) {
         let mut at = self.primary(arena, bucket);
         let mut chunks = entries.chunks(SLOTS).peekable();

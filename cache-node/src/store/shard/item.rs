@@ -1,50 +1,53 @@
-//! How an item lies in a segment: a cell of bytes, a multiple of four long.
+//! The layout of an item in a segment. Each item is stored as a cell whose length is a multiple of four
+//! bytes.
 //!
 //! ```text
 //! header   u64  key length 8 | marks 8 | value length 16 | expiry 28 | last access 4 (high bits)
 //! access   u16  last access, low bits: seconds modulo 2^20 (12 days)
 //! key      1 to 250 bytes
 //! flags    u32, only if not zero
-//! cas      u64, only if it does not follow from where the cell is
-//! value    bytes; of a large item: number of its row in the table of large values, u32, and length, u32
+//! cas      u64, only if it cannot be derived from the cell's position
+//! value    bytes; for a large item: its row in the table of large values, u32, and its length, u32
 //! padding  0 to 3 bytes
 //! ```
 //!
-//! A cell with key length zero is no item: with [`LARGE`] set it is a piece of a large value (its value begins with the
-//! row, u32, and the piece's number, u32); without, it is filler over a gap, and the value length counts words.
+//! A cell with key length zero is not an item. If [`LARGE`] is set, it is a piece of a large value, and its
+//! value begins with the row (u32) and the piece number (u32). Otherwise it is filler that covers a gap, and
+//! its value length counts four-byte words.
 
-/// Bytes before the key.
+/// The size of a cell's header, which precedes the key.
 pub(super) const HEADER_BYTES: usize = 10;
-/// Cells start and end at multiples of this.
+/// The alignment of cells in a segment, in bytes.
 pub(super) const WORD_BYTES: usize = 4;
-/// What stands before the bytes in a piece of a large value, and the whole value of a large item's own cell.
+/// The size of a large value's handle. A handle starts each piece, and takes the place of the value in the
+/// large item's own cell.
 pub(super) const HANDLE_BYTES: usize = 8;
 
-/// Client flags are there.
+/// The cell stores client flags.
 pub(super) const FLAGS: u64 = 1 << 8;
-/// A cas unique is there.
+/// The cell stores an explicit cas unique.
 pub(super) const CAS: u64 = 1 << 9;
-/// A client has been told the cas unique.
+/// The cas unique has been sent to a client.
 pub(super) const OBSERVED: u64 = 1 << 10;
 pub(super) const STALE: u64 = 1 << 11;
 pub(super) const WIN_SENT: u64 = 1 << 12;
 pub(super) const FETCHED: u64 = 1 << 13;
-/// The value lies in pieces.
+/// Header bit: the value is large, and is stored in separate pieces.
 pub(super) const LARGE: u64 = 1 << 14;
-/// Nobody refers to this cell any more.
+/// The cell is no longer referenced.
 pub(super) const DEAD: u64 = 1 << 15;
 
-/// Where the expiry is, and the bits it has there.
+/// The position and mask of the expiry in the header.
 const EXPIRY_SHIFT: u32 = 32;
 const EXPIRY_MASK: u32 = (1 << 28) - 1;
-/// Expiries are kept to the second for the first four years of a store, ...
+/// Expiries up to this store time, about four years, have one-second precision.
 const EXPIRY_EXACT: u32 = 1 << 27;
-/// ... and from there in steps of so many, which reach as far as 32 bits do. None comes later than it was asked for.
+/// Later expiries are rounded down to steps of this many seconds, which covers the full 32-bit range.
 const EXPIRY_STEP: u32 = 32;
 const ACCESS_BITS: u32 = 20;
 const ACCESS_MASK: u32 = (1 << ACCESS_BITS) - 1;
 
-/// An expiry in the bits there are for it.
+/// Packs an expiry into 28 bits.
 #[inline]
 fn pack_expiry(expires: u32) -> u64 {
     u64::from(match expires.checked_sub(EXPIRY_EXACT) {
@@ -61,7 +64,7 @@ fn unpack_expiry(packed: u32) -> u32 {
     }
 }
 
-/// The first ten bytes of a cell.
+/// The ten-byte header of a cell: key and value lengths, state bits, expiry and last access time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     bits: u64,
@@ -69,7 +72,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// A header without marks, last accessed `now`.
+    /// Creates a cell header with no state bits set and `now` as its last access time.
     pub(super) fn new(key_len: usize, value_len: usize, expires: u32, now: u32) -> Self {
         debug_assert!(key_len < 256 && value_len < 65536);
         let bits =
@@ -124,7 +127,7 @@ impl Header {
         }
     }
 
-    /// Zero: never.
+    /// The expiry in store time, or zero for never.
     #[inline]
     pub(super) fn expires(self) -> u32 {
         unpack_expiry(self.packed_expiry())
@@ -140,7 +143,7 @@ impl Header {
         self.bits |= pack_expiry(expires) << EXPIRY_SHIFT;
     }
 
-    /// Reads the bits of the expiry as plain seconds, as they were once kept, and keeps them as today.
+    /// Converts an expiry from the old format (plain seconds) to the packed format.
     pub(super) fn repack_expiry(&mut self) {
         self.set_expires(self.packed_expiry());
     }
@@ -158,7 +161,7 @@ impl Header {
         self.bits = self.bits & !(0xf << 60) | u64::from(now >> 16 & 0xf) << 60;
     }
 
-    /// The second of the last access, if that was less than 12 days ago.
+    /// Returns the item's last access time. It is exact only if the access was less than 12 days ago.
     #[inline]
     pub(super) fn last_access(self, now: u32) -> u32 {
         let kept = (self.bits >> 60) as u32 & 0xf;
@@ -166,7 +169,7 @@ impl Header {
         now.saturating_sub(age)
     }
 
-    /// Where the client flags start, and everything after the key.
+    /// Returns the offset in the cell just after the key, where the optional client flags start.
     #[inline]
     pub(super) fn flags_at(self) -> usize {
         HEADER_BYTES + self.key_len()
@@ -182,23 +185,23 @@ impl Header {
         self.cas_at() + if self.has(CAS) { 8 } else { 0 }
     }
 
-    /// Bytes of the whole cell of an item or piece.
+    /// Returns the total size of the cell in bytes, including header and padding.
     #[inline]
     pub(super) fn cell_bytes(self) -> usize {
         (self.value_at() + self.value_len()).next_multiple_of(WORD_BYTES)
     }
 }
 
-/// Bytes of the cell of an item.
+/// Computes the size in bytes of the cell that an item with these parts needs.
 pub(super) fn cell_bytes(key_len: usize, value_len: usize, has_flags: bool, has_cas: bool) -> usize {
     let optional = if has_flags { 4 } else { 0 } + if has_cas { 8 } else { 0 };
     (HEADER_BYTES + key_len + optional + value_len).next_multiple_of(WORD_BYTES)
 }
 
-/// What a walk through a segment meets.
+/// One record in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Record {
-    /// Nobody's bytes: filler, or a cell that is dead.
+    /// Unused space: filler or a dead cell.
     Gap {
         bytes: usize,
     },
@@ -207,7 +210,7 @@ pub(super) enum Record {
 }
 
 impl Record {
-    /// Reads what starts here.
+    /// Parses the record at the start of `cell`.
     #[inline]
     pub(super) fn read(cell: &[u8]) -> Self {
         let low = u64::from(u32::from_le_bytes(
@@ -238,7 +241,8 @@ impl Record {
     }
 }
 
-/// Covers a gap (a multiple of four bytes, less than 256 KiB) so that the segment can still be walked.
+/// Writes a filler record over unused space, so that a scan of the segment can skip it. The gap must be a
+/// multiple of four bytes and under 256 KiB.
 pub(super) fn write_filler(gap: &mut [u8]) {
     let words = u32::try_from(gap.len() / WORD_BYTES).expect("a gap is within a cell");
     debug_assert!(words < 65536);
@@ -257,7 +261,8 @@ pub(super) fn read_u64(cell: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*cell[at..].first_chunk().expect("the layout says it is there"))
 }
 
-/// The two numbers that stand in the cell of a large item (row, length) and in front of a piece (row, number).
+/// A reference to a large value's row in the table of large values. `number` is the value's length in the
+/// item's own cell, and the piece number in a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) struct Handle {
     pub(in crate::store) row: u32,
@@ -278,10 +283,11 @@ impl Handle {
     }
 }
 
-/// Everything before the value of a cell about to be written.
+/// The parts of a new cell that precede its value: header, key, client flags and cas unique.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordPrefix<'a> {
-    /// The key length, value length, expiry and marks; those for flags and cas are set by [`write`](Self::write).
+    /// The cell's header. [`write`](Self::write) sets the bits that say whether client flags and a cas unique
+    /// follow.
     pub(super) header: Header,
     pub(super) key: &'a [u8],
     pub(super) flags: u32,
@@ -298,7 +304,7 @@ impl RecordPrefix<'_> {
         )
     }
 
-    /// Writes it and answers where the value goes.
+    /// Writes the prefix and returns the slice for the value.
     #[inline(always)]
     pub(super) fn write<'c>(&self, cell: &'c mut [u8]) -> &'c mut [u8] {
         let mut header = self.header;
@@ -378,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_kept_as_plain_seconds_is_kept_as_today() {
+    fn an_expiry_in_the_old_format_is_converted() {
         for expires in [
             0,
             5,

@@ -1,5 +1,6 @@
-//! Large values: kept as pieces in the log, so that they need no memory of their own, cannot fragment it, and are
-//! written, moved and freed a piece at a time. A row in this table names the pieces; the item's cell names the row.
+//! Large values are stored as pieces in the log. They therefore need no separate allocation, cannot fragment
+//! memory, and are written, moved and freed piece by piece. A table row lists a value's pieces, and the
+//! item's cell refers to that row.
 
 use super::Shard;
 use super::arena::Location;
@@ -7,51 +8,53 @@ use super::item::{DEAD, HANDLE_BYTES, HEADER_BYTES, Handle, Header, LARGE, Recor
 use super::ttl_class::CLASSES;
 use crate::store::api::{Lookup, StoreError};
 
-/// Pieces are at most this long, and so is a cell that holds its value itself: what is copied in one go.
+/// Maximum size of a piece, and of a cell with an inline value. It bounds a single copy.
 pub(in crate::store) const CELL_BYTES_MAX: usize = 16 << 10;
-/// The end of a segment is left unused rather than cut a piece shorter than this.
+/// If less than this is left in a segment, the next piece starts a new segment.
 const PIECE_BYTES_MIN: usize = 1 << 10;
-/// Lengths are kept in 32 bits; far more than any item may have (`-I` ends at 1 GiB).
+/// The maximum length of a large value. Lengths must fit in 32 bits, and `-I` allows only 1 GiB anyway.
 const LARGE_BYTES_MAX: usize = 2 << 30;
-/// The most of a shard, in eighths, that one value may take: items may be half as large as all memory, and where they
-/// are there is one shard. The pieces' own bytes come on top.
+/// The largest value, in eighths of a shard, excluding piece headers. An item may be half of all memory, and
+/// such a store has only one shard.
 const VALUE_EIGHTHS: usize = 5;
-/// The most of a shard, in eighths, that values may take which are being written, or dead and still being read.
+/// Limit on pinned memory, in eighths of a shard: values being written, or deleted but still being read.
 const PINNED_EIGHTHS: usize = 6;
-/// Bytes of a piece's cell around its part of the value.
+/// The bytes of header and handle that precede the data in each piece of a large value.
 const PIECE_FRONT_BYTES: usize = HEADER_BYTES + HANDLE_BYTES;
-/// Pieces wait for their item in segments of this class: how long it will live is not known yet.
+/// The TTL class of segments with pieces. A piece is written before its item's TTL is known.
 const PIECE_CLASS: usize = CLASSES - 1;
 
-/// Values of one shard that lie in pieces.
+/// The table of a shard's large values, which are stored in pieces.
 pub(super) struct LargeTable {
     pub(super) rows: Vec<LargeValue>,
     pub(super) unused: Vec<u32>,
-    /// Bytes of values being written, or dead and still being read: they cannot be evicted.
+    /// Total bytes of large values that cannot be evicted: those still being written, and deleted ones still
+    /// being read.
     pub(super) pinned_bytes: usize,
-    /// Bytes of all values.
+    /// Total bytes of all large values in the shard.
     pub(super) bytes: usize,
 }
 
-/// One large value.
+/// The table row of one large value: its pieces, owner and readers.
 #[derive(Debug)]
 pub(super) struct LargeValue {
-    /// Where its pieces are, in order.
+    /// The locations of the value's pieces, in order.
     pub(super) pieces: Vec<Location>,
-    /// Bytes of all pieces together.
+    /// The total length of the value in bytes.
     pub(super) len: usize,
-    /// The hash of its item's key.
+    /// The key hash of the item that the value belongs to.
     pub(super) hash: u64,
-    /// The cell of its item; none while it is being written and when it is dead.
+    /// The location of the owning item's cell. It is unset while the value is being written and after the
+    /// item is removed.
     pub(super) head: Location,
-    /// Being written: no item has it yet.
+    /// Whether the value is still being written and belongs to no item yet.
     pub(super) staged: bool,
-    /// Readers that copy it outside the lock.
+    /// The number of readers that are copying the value outside the shard lock.
     pub(super) readers: u32,
 }
 
 impl LargeValue {
-    /// A row that stands for no value.
+    /// An empty table row that holds no value.
     pub(super) const UNUSED: Self = Self {
         pieces: Vec::new(),
         len: 0,
@@ -88,7 +91,7 @@ impl LargeTable {
         &mut self.rows[row as usize]
     }
 
-    /// A new row, staged.
+    /// Adds a table row for a large value that is about to be written, and returns its number.
     fn add(&mut self, hash: u64, len: usize) -> Option<u32> {
         let value = LargeValue {
             hash,
@@ -109,25 +112,25 @@ impl LargeTable {
 }
 
 impl Shard {
-    /// Values in cells larger than this lie in pieces.
+    /// Returns the maximum cell size. The value of a larger item is stored in pieces.
     pub(super) fn cell_bytes_max(&self) -> usize {
         (self.arena.frame_bytes() / 2).min(CELL_BYTES_MAX)
     }
 
-    /// So many eighths of the shard.
+    /// The size of `count` eighths of the shard, in bytes.
     fn eighths(&self, count: usize) -> usize {
         self.arena.limit() as usize * self.arena.frame_bytes() / 8 * count
     }
 
-    /// Whether a value that lies in pieces may not be so long.
+    /// Whether a large value of `len` bytes exceeds the item size limit or the shard's capacity.
     pub(in crate::store) fn is_too_large(&self, key: Lookup<'_>, len: usize) -> bool {
         len > self.eighths(VALUE_EIGHTHS).min(LARGE_BYTES_MAX) || key.key.len() + len > self.item_bytes_max
     }
 
-    /// Begins a large value: nobody sees it until it is given to an item.
+    /// Starts a large value, which is invisible until it is attached to an item.
     ///
     /// # Errors
-    /// If it is larger than items may be or the shard can take, or too much is being written at this moment.
+    /// If the value is too large for an item or for the shard, or too much memory is pinned.
     pub(in crate::store) fn begin_large(&mut self, key: Lookup<'_>, len: usize) -> Result<u32, StoreError> {
         if self.is_too_large(key, len) {
             self.counters.too_large += 1;
@@ -140,10 +143,10 @@ impl Shard {
         self.large.add(key.hash, len).ok_or(StoreError::OutOfMemory)
     }
 
-    /// Writes the next piece of a value begun; answers how many of the `rest` of its bytes that were.
+    /// Writes the next piece of a staged value. Returns how many bytes of `rest` were written.
     ///
     /// # Errors
-    /// If there is no memory, also after evicting what may be evicted.
+    /// If no memory is free, even after eviction.
     pub(in crate::store) fn write_piece(
         &mut self,
         row: u32,
@@ -188,7 +191,7 @@ impl Shard {
     /// Writes a whole large value at once.
     ///
     /// # Errors
-    /// As for its parts; then nothing is left of it.
+    /// If starting the value or writing a piece fails. The partial value is then freed.
     pub(super) fn write_large(&mut self, key: Lookup<'_>, value: &[u8], now: u32) -> Result<u32, StoreError> {
         let row = self.begin_large(key, value.len())?;
         let mut written = 0;
@@ -204,7 +207,7 @@ impl Shard {
         Ok(row)
     }
 
-    /// Gives a finished value to its item.
+    /// Attaches a completely written large value to the item whose cell is at `head`.
     pub(super) fn adopt_large(&mut self, row: u32, head: Location) {
         let value = self.large.row_mut(row);
         value.head = head;
@@ -213,14 +216,14 @@ impl Shard {
         self.large.pinned_bytes -= len;
     }
 
-    /// Drops a value that no item got.
+    /// Frees a staged value that was not attached to an item.
     pub(in crate::store) fn abandon_if_staged(&mut self, row: u32) {
         if self.large.row(row).staged {
             self.free_pieces(row);
         }
     }
 
-    /// Drops the value of an item that is gone; later, if somebody is reading it.
+    /// Frees the value of a removed item, once its last reader has finished.
     pub(super) fn disown_large(&mut self, row: u32) {
         let value = self.large.row_mut(row);
         value.head = Location::NONE;
@@ -231,7 +234,7 @@ impl Shard {
         }
     }
 
-    /// Drops a value that no item has, whoever wrote or read it.
+    /// Frees a value that belongs to no item, even if it is staged or pinned.
     pub(super) fn free_if_ownerless(&mut self, row: u32) {
         let value = self.large.row(row);
         if value.head.is_none() && (value.staged || !value.pieces.is_empty()) {
@@ -252,7 +255,7 @@ impl Shard {
         self.large.unused.push(row);
     }
 
-    /// Keeps the pieces where a reader will find them, even if the item goes.
+    /// Keeps the value's pieces alive for a reader, even if the item is removed.
     pub(in crate::store) fn pin(&mut self, row: u32) {
         self.large.row_mut(row).readers += 1;
     }
@@ -265,7 +268,7 @@ impl Shard {
         }
     }
 
-    /// One piece's part of the value; `None` after the last.
+    /// Returns the bytes of piece `number` of a large value, or `None` after the last piece.
     pub(in crate::store) fn piece(&self, row: u32, number: usize) -> Option<&[u8]> {
         let loc = *self.large.row(row).pieces.get(number)?;
         let cell = self.arena.tail(loc.pos());

@@ -1,5 +1,5 @@
-//! One shard: index, log, ghosts and large values under one lock, and the operations on them. What it is made of is
-//! nobody else's business: outside of here there are items, bytes and seconds.
+//! One shard: the index, log, eviction history and large values under one lock. Its layout is private: other
+//! modules see only items, bytes and seconds.
 
 mod arena;
 mod bucket;
@@ -41,10 +41,11 @@ pub(crate) use self::tier::was_read;
 pub use self::view::{EvictionListener, Item, Value, Visit};
 pub(super) use self::view::{ItemValue, Source};
 
-/// Longer values are not copied out in one go under the lock.
+/// The longest value that is copied in one step under the shard lock. Longer values are copied piece by
+/// piece.
 pub(super) const LOCKED_COPY_BYTES_MAX: usize = 128 << 10;
 
-/// Everything under one lock.
+/// One independently locked part of the store.
 pub(super) struct Shard {
     arena: Arena,
     index: Index,
@@ -53,25 +54,25 @@ pub(super) struct Shard {
     large: LargeTable,
     reclaim: Reclaim,
     counters: StoreCounters,
-    /// The second at which everything stored so far is to be gone.
+    /// The time of a pending delayed flush.
     flush_at: Option<u32>,
     hasher: RandomState,
     evict: bool,
     item_bytes_max: usize,
-    /// Values put together from an old one and new bytes.
+    /// Scratch buffer for append and prepend.
     scratch: Vec<u8>,
     eviction_listener: Option<Arc<dyn EvictionListener>>,
-    /// Where evicted items go.
+    /// The flash tier, which takes evicted items.
     tier: Option<Tier>,
 }
 
-/// A live item, where the index and the log have it.
+/// The position of an item in the index and the log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FoundItem {
     slot: Slot,
     loc: Location,
     header: Header,
-    /// Reads that the index had counted when it was found.
+    /// The item's read count at the time of the lookup.
     freq: u8,
 }
 
@@ -87,20 +88,20 @@ impl FoundItem {
     }
 }
 
-/// What a search came to.
+/// The result of an index lookup.
 pub(super) enum LookupOutcome {
     Alive(FoundItem),
-    /// It was there, but expired or flushed, and has been taken out.
+    /// The item was expired or flushed, and has been removed.
     Dropped,
     Missing,
 }
 
-/// Lines of a cell that are fetched ahead: header, key and a value of a hundred bytes. The processor sees by itself
-/// where a longer one goes on.
+/// Cache lines of a cell to prefetch: header, key and about 100 bytes of value. The hardware prefetcher
+/// handles longer values.
 const CELL_LINES_AHEAD: usize = 3;
 
 impl Shard {
-    /// An empty shard; its memory lies in `file`, if there is one.
+    /// Creates an empty shard. If `file` is given, the shard's memory is mapped from it.
     pub(super) fn new(
         config: &StoreConfig,
         geometry: &Geometry,
@@ -143,7 +144,7 @@ impl Shard {
         }
     }
 
-    /// Finds an item that is alive; what is gone but was still there is taken out.
+    /// Finds a live item. Removes the item if it is expired or flushed.
     #[inline(always)]
     pub(super) fn find_alive(&mut self, key: Lookup<'_>, now: u32, by_read: bool) -> Option<FoundItem> {
         self.flush_if_due(now);
@@ -154,7 +155,8 @@ impl Shard {
         }
     }
 
-    /// The same, when no flush is due, the search begins at `line`, and `near` is the first entry there that fits.
+    /// Like `find_alive`, from a prefetched position: the bucket at `line` and its first tag match `near`. No
+    /// flush may be due.
     #[inline(always)]
     pub(super) fn seek(
         &mut self,
@@ -178,14 +180,14 @@ impl Shard {
         LookupOutcome::Alive(found)
     }
 
-    /// The item of an entry, if it has this key.
+    /// Returns the item that an index entry points to, if it has this key.
     #[inline(always)]
     fn found_at(&self, near: IndexHit, key: Lookup<'_>) -> Option<FoundItem> {
         let header = self.header_if(near.loc, key)?;
         Some(FoundItem::new(near, header))
     }
 
-    /// The header of the cell at `loc`, if it has this key.
+    /// Returns the header of the item stored at `loc`, if that item has this key.
     #[inline(always)]
     fn header_if(&self, loc: Location, key: Lookup<'_>) -> Option<Header> {
         let cell = self.arena.tail(loc.pos());
@@ -195,7 +197,7 @@ impl Shard {
         same.then_some(header)
     }
 
-    /// Leaves the traces of a visit.
+    /// Updates the item's metadata for a read.
     #[inline(always)]
     pub(super) fn note(&mut self, found: &FoundItem, now: u32, read: Read) {
         let mut header = found.header;
@@ -213,7 +215,7 @@ impl Shard {
         }
     }
 
-    /// The item with this key, alive or not.
+    /// Finds the item with this key, even if it is expired or flushed.
     fn find(&self, key: Lookup<'_>) -> Option<FoundItem> {
         self.find_from(self.index.first_line(&self.arena, key.hash), key)
     }
@@ -226,13 +228,13 @@ impl Shard {
         found.map(|(near, header)| FoundItem::new(near, header))
     }
 
-    /// Expired or flushed.
+    /// Whether the item has expired or was flushed.
     #[inline(always)]
     fn is_gone(&self, found: &FoundItem, now: u32) -> bool {
         found.header.expired(now) || self.log.is_flushed(&self.arena, found.loc.pos())
     }
 
-    /// What a caller may see of an item.
+    /// Builds the read-only view of an item that the store passes to callers.
     #[inline(always)]
     pub(super) fn view(&self, found: &FoundItem, now: u32) -> Item<'_> {
         let header = found.header;
@@ -274,14 +276,14 @@ impl Shard {
         }
     }
 
-    /// Bytes an item takes in the log, pieces included.
+    /// Returns the bytes that an item occupies in the log, including the pieces of a large value.
     pub(super) fn size_of(&self, found: &FoundItem) -> usize {
         let large = self.large_value(found).map_or(0, |handle| handle.number as usize);
         found.header.cell_bytes() + large
     }
 
-    /// Shows the item to `decide` and does what it says. A large value may have been written before: `staged` says
-    /// which slice it stands for; whoever wrote it drops it again if it is still nobody's.
+    /// Passes the item to `decide` and applies the returned change. `staged` is a large value that was
+    /// written in advance. The caller frees it if no item takes it.
     pub(super) fn update<'c, R>(
         &mut self,
         key: Lookup<'_>,
@@ -302,7 +304,8 @@ impl Shard {
                     return Err(StoreError::OutOfMemory);
                 }
                 let stored = self.put(key, found, &new, staged, told, now);
-                // Afterwards: making room may have sent the old item there.
+                // Remove the flash copy after the write, because eviction may just have moved the old item to
+                // flash.
                 self.forget_on_flash(key);
                 stored?
             }
@@ -332,13 +335,13 @@ impl Shard {
         Ok(Updated { result, cas })
     }
 
-    /// Takes an item out: deleted, or gone.
+    /// Removes an item from the index and frees its cell.
     fn unlink(&mut self, hash: u64, found: &FoundItem) {
         self.index.remove(&mut self.arena, hash, found.slot);
         self.kill(found.loc, found.header);
     }
 
-    /// Frees the cell of an item that the index no longer names, and its pieces.
+    /// Frees the cell of an item that was removed from the index, and the pieces of its value if it is large.
     fn kill(&mut self, loc: Location, header: Header) {
         if header.has(item::LARGE) {
             let handle = Handle::read(self.arena.tail(loc.pos()), header);
@@ -348,7 +351,7 @@ impl Shard {
         self.log.kill(&mut self.arena, loc.pos(), header);
     }
 
-    /// Takes out an item that expired or was flushed, met by a request (`by_read`) or on the way.
+    /// Removes and counts an expired or flushed item. `by_read` is true if a read request found it.
     fn drop_gone(&mut self, hash: u64, found: &FoundItem, now: u32, by_read: bool) {
         let flushed = self.log.is_flushed(&self.arena, found.loc.pos());
         self.counters.get_flushed += u64::from(by_read && flushed);
@@ -366,32 +369,32 @@ impl Shard {
         }
     }
 
-    /// Sets or replaces the second at which everything stored so far is gone.
+    /// Schedules a flush for time `at`, replacing any pending one.
     pub(super) fn flush(&mut self, at: u32, now: u32) {
         self.flush_at = Some(at);
         self.flush_if_due(now);
     }
 
-    /// Whether a flush is to come.
+    /// Whether a delayed flush is pending.
     pub(super) const fn awaits_flush(&self) -> bool {
         self.flush_at.is_some()
     }
 
-    /// The row and length of an item's value, if that lies in pieces.
+    /// Returns the table row and length of an item's value if it is a large value stored in pieces.
     #[inline]
     pub(super) fn large_value(&self, found: &FoundItem) -> Option<Handle> {
         let is_large = found.header.has(item::LARGE);
         is_large.then(|| Handle::read(self.arena.tail(found.loc.pos()), found.header))
     }
 
-    /// The same, if reading it would hold the lock for long.
+    /// The value's handle, if the value is too long to copy under the lock.
     #[inline]
     pub(super) fn is_long(&self, found: &FoundItem) -> Option<Handle> {
         self.large_value(found)
             .filter(|handle| handle.number as usize > LOCKED_COPY_BYTES_MAX)
     }
 
-    /// Where a search for `hash` begins; the line there is on its way into the processor's cache.
+    /// Prefetches the first index bucket for `hash` and returns its position.
     #[inline(always)]
     pub(super) fn line_ahead(&self, hash: u64) -> usize {
         let line = self.index.first_line(&self.arena, hash);
@@ -399,7 +402,7 @@ impl Shard {
         line
     }
 
-    /// The entry that a search for `hash` from this line meets first; its cell is on its way.
+    /// Returns the first tag match for `hash` in this bucket and prefetches its cell.
     #[inline(always)]
     pub(super) fn cell_ahead(&self, line: usize, hash: u64) -> Option<IndexHit> {
         let near = Index::first_match(&self.arena, line, hash)?;
@@ -424,7 +427,7 @@ impl Shard {
         self.hasher.hash_one(key_of(&self.arena, loc))
     }
 
-    /// Lets the index grow by a bucket if its load asks for it.
+    /// Adds a bucket to the index if its load is too high.
     fn grow_index(&mut self) {
         let hasher = &self.hasher;
         self.index.grow(&mut self.arena, &mut self.ghosts, |arena, loc| {
@@ -432,7 +435,7 @@ impl Shard {
         });
     }
 
-    /// Visits the live items of so many buckets, beginning `from` one of them. Answers which is next, if any.
+    /// Visits the live items of `buckets` buckets, starting at `from`. Returns the next bucket, if any.
     pub(super) fn scan(
         &mut self,
         from: usize,
@@ -458,12 +461,12 @@ impl Shard {
         (next < all).then_some(next)
     }
 
-    /// From now on, `listener` is asked whether it wants to know whenever an item is evicted.
+    /// Registers a listener for evictions.
     pub(super) fn report_evictions_to(&mut self, listener: Arc<dyn EvictionListener>) {
         self.eviction_listener = Some(listener);
     }
 
-    /// What this shard holds and has done.
+    /// This shard's gauges and counters.
     pub(super) fn counters(&self) -> StoreCounters {
         let frame = self.arena.frame_bytes() as u64;
         let segments = u64::from(self.log.segments()) * frame;
@@ -481,7 +484,7 @@ impl Shard {
     }
 }
 
-/// The key of the item at `loc`.
+/// Returns the key of the item stored at `loc`.
 #[inline]
 fn key_of(arena: &Arena, loc: Location) -> &[u8] {
     let cell = arena.tail(loc.pos());

@@ -1,4 +1,4 @@
-//! How an item is written: in place where nobody can tell the difference, else at the end of the log.
+//! Writes items: in place if no client could notice, otherwise by appending to the log.
 
 use eviction::Queue;
 
@@ -9,24 +9,25 @@ use super::ttl_class;
 use super::{FoundItem, Shard};
 use crate::store::api::{CasPatch, End, Lookup, NewItem, NewValue, Patch, Read, StoreError};
 
-/// Room for joined values that is kept for the next one.
+/// The largest scratch buffer that is kept for reuse.
 const SCRATCH_KEPT_BYTES: usize = 64 << 10;
 
 /// The value of an item about to be stored.
 #[derive(Debug, Clone, Copy)]
 enum CellValue<'a> {
-    /// Goes into the item's cell.
+    /// A value that is stored inline in the item's cell.
     Whole(&'a [u8]),
-    /// Lies in pieces already.
+    /// A large value whose pieces are already written.
     Large(Handle),
 }
 
-/// A large value written before `decide` ran, and what it stands for.
+/// A large value that was written to the shard before the update's `decide` callback ran, and the request
+/// data that it came from.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::store) enum Staged<'c> {
-    /// The value that came with the request.
+    /// The staged pieces hold the request's complete value.
     Value { value: &'c [u8], row: u32 },
-    /// What the item holds with `more` added: so many bytes.
+    /// The item's value with `more` appended or prepended, `len` bytes in total.
     Sum {
         more: &'c [u8],
         end: End,
@@ -36,7 +37,7 @@ pub(in crate::store) enum Staged<'c> {
 }
 
 impl Staged<'_> {
-    /// The value, if it is the whole of `value`.
+    /// The staged row, if it holds exactly `value`.
     fn of_value(self, value: &[u8]) -> Option<u32> {
         match self {
             Self::Value { value: same, row } if std::ptr::eq(same, value) => Some(row),
@@ -44,7 +45,7 @@ impl Staged<'_> {
         }
     }
 
-    /// The value, if it is the item's with these bytes added.
+    /// The staged handle, if it holds the result of this append or prepend.
     fn of_sum(self, body: NewValue<'_>) -> Option<Handle> {
         let wanted = match body {
             NewValue::Replace(_) => return None,
@@ -62,7 +63,7 @@ impl Staged<'_> {
 }
 
 impl Shard {
-    /// Stores an item and answers its cas unique (0 unless `told`).
+    /// Stores an item. Returns its cas unique if `told` says that the client requested it, and otherwise 0.
     #[inline(always)]
     pub(super) fn put(
         &mut self,
@@ -90,7 +91,7 @@ impl Shard {
         result
     }
 
-    /// The same, when the value is put together from the old one and new bytes.
+    /// Stores an append or prepend, concatenating under the lock.
     #[inline(never)]
     fn put_joined(
         &mut self,
@@ -108,7 +109,7 @@ impl Shard {
         result
     }
 
-    /// The value put together from the old one and new bytes.
+    /// Concatenates the item's old value with the appended or prepended bytes.
     fn join(
         &mut self,
         key: Lookup<'_>,
@@ -117,7 +118,7 @@ impl Shard {
     ) -> Result<Vec<u8>, StoreError> {
         let (NewValue::Replace(more) | NewValue::Append(more) | NewValue::Prepend(more)) = body;
         let old_len = found.map_or(0, |found| self.view(found, 0).value.len());
-        // Before it is copied, not after.
+        // Check the size before copying.
         if key.key.len() + old_len + more.len() > self.item_bytes_max {
             return Err(StoreError::TooLarge);
         }
@@ -137,7 +138,7 @@ impl Shard {
         Ok(joined)
     }
 
-    /// The same, when that was done beforehand.
+    /// Stores an append or prepend that was concatenated in advance.
     #[cold]
     fn put_sum(
         &mut self,
@@ -184,7 +185,7 @@ impl Shard {
         }
     }
 
-    /// Stores an item whose value lies in pieces.
+    /// Stores an item whose value is too large for one cell and is kept in pieces.
     #[cold]
     fn put_large(
         &mut self,
@@ -203,7 +204,7 @@ impl Shard {
             return self.put_cell(key.hash, found, front, CellValue::Large(handle), now);
         }
         let row = self.write_large(key, value, now)?;
-        // Making room may have moved or evicted the old item.
+        // Look the key up again: freeing memory for the pieces may have moved or evicted the old item.
         let found = self.find(key);
         let handle = Handle { row, number };
         let result = self.put_cell(key.hash, found, front, CellValue::Large(handle), now);
@@ -211,7 +212,7 @@ impl Shard {
         result
     }
 
-    /// Writes a cell and makes the index point to it.
+    /// Writes an item's cell to the log and points the index entry to it.
     fn put_cell(
         &mut self,
         hash: u64,
@@ -246,7 +247,7 @@ impl Shard {
         Ok(self.told_cas(&front, loc.pos()))
     }
 
-    /// The cas unique of a cell just written, if a client is to be told.
+    /// The cas unique of a cell just written if the client asked for it, otherwise zero.
     #[inline]
     fn told_cas(&self, front: &RecordPrefix<'_>, pos: usize) -> u64 {
         if !front.header.has(item::OBSERVED) {
@@ -255,7 +256,8 @@ impl Shard {
         front.cas.unwrap_or_else(|| self.log.cas_at(&self.arena, pos))
     }
 
-    /// In place only if no client knows the cas unique, which would stay the same, and the TTL class does, too.
+    /// Whether the cell can be overwritten in place. That keeps the cas unique, so no client may have seen
+    /// it. The new cell must also fit and have the same TTL class.
     fn may_overwrite(&self, old: &FoundItem, front: &RecordPrefix<'_>, class: usize) -> bool {
         !old.header.has(item::OBSERVED | item::CAS | item::LARGE)
             && front.cas.is_none()
@@ -263,7 +265,7 @@ impl Shard {
             && self.log.place(&self.arena, old.loc.pos()).1 == class
     }
 
-    /// Overwrites a cell with one that is no longer.
+    /// Overwrites a cell in place with one of the same or a smaller size.
     fn overwrite(&mut self, old: &FoundItem, front: &RecordPrefix<'_>, value: &[u8]) -> u64 {
         let pos = old.loc.pos();
         front.write(self.arena.tail_mut(pos)).copy_from_slice(value);
@@ -278,7 +280,7 @@ impl Shard {
         self.told_cas(front, pos)
     }
 
-    /// Appends a cell that takes the place of another.
+    /// Appends a new cell for an existing key to the log, and frees the old cell.
     fn supersede(
         &mut self,
         old: &FoundItem,
@@ -297,7 +299,7 @@ impl Shard {
         Ok(loc)
     }
 
-    /// Appends a cell under a key that was not there.
+    /// Appends a cell for a new key to the log, and adds the key to the index.
     fn insert(
         &mut self,
         hash: u64,
@@ -324,7 +326,8 @@ impl Shard {
         Ok(loc)
     }
 
-    /// A cas unique grows with each write of its key, wherever that lands, and whatever became of the item before.
+    /// Gives the cell an explicit cas unique if needed. A key's cas unique must grow with every write, in any
+    /// segment and even after a delete.
     #[inline]
     fn give_fresh_cas(&self, front: &mut RecordPrefix<'_>, queue: Queue, class: usize, old_cas: u64) {
         if front.cas.is_none() {
@@ -354,12 +357,13 @@ impl Shard {
         Some(Location::at(pos))
     }
 
-    /// Whether the key was evicted lately.
+    /// Whether the eviction history says that this key was evicted recently.
     pub(super) fn knows_ghost(&self, hash: u64) -> bool {
         self.ghosts.knows(&self.arena, self.index.bucket_of(hash), hash)
     }
 
-    /// Changes marks, expiry and cas unique of an item; the value stays. Answers its cas unique.
+    /// Changes an item's state flags, expiry and cas unique without changing its value. Returns the resulting
+    /// cas unique.
     pub(super) fn patch(
         &mut self,
         found: &FoundItem,
@@ -399,7 +403,7 @@ impl Shard {
         }
     }
 
-    /// Gives an item another cas unique: `None`, one that the store makes.
+    /// Changes an item's cas unique to `cas`, or to a newly generated one if `cas` is `None`.
     fn give_cas(&mut self, found: &FoundItem, cas: Option<u64>, now: u32) -> Result<u64, StoreError> {
         let old_cas = self.cas_of(found);
         let cas = cas.or(old_cas.checked_add(1)).unwrap_or(1);
@@ -415,7 +419,7 @@ impl Shard {
     }
 }
 
-/// What comes before the value of a new item.
+/// Builds the part of a new item's cell that precedes the value: header, key, flags and cas unique.
 #[inline(always)]
 fn front_of<'a>(key: Lookup<'a>, new: &NewItem<'_>, told: bool, now: u32) -> RecordPrefix<'a> {
     let expires = new.expires.map_or(0, |at| at.0.max(1));

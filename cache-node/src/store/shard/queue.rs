@@ -1,7 +1,7 @@
-//! FIFO queues of sealed segments. A queue is a list threaded through the segments' rows, so that any segment can leave
-//! it from the middle.
+//! FIFO queues of full segments. Each queue is a doubly linked list through the segment table, so that a
+//! segment can be removed from the middle.
 
-/// No segment.
+/// The sentinel frame number that means "no segment".
 pub(super) const NONE: u32 = u32::MAX;
 
 /// The neighbours of a segment in its queue.
@@ -18,14 +18,14 @@ impl Links {
     };
 }
 
-/// Rows that can be threaded into queues.
+/// A table row that has the links needed to be in a FIFO queue.
 pub(super) trait Linked {
     fn links(&mut self) -> &mut Links;
-    /// The row behind this one in its queue.
+    /// Returns the number of the next younger row in the same queue.
     fn next(&self) -> u32;
 }
 
-/// One queue: oldest first.
+/// A FIFO queue of segments, from oldest to youngest.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fifo {
     oldest: u32,
@@ -42,7 +42,7 @@ impl Fifo {
         (self.oldest != NONE).then_some(self.oldest)
     }
 
-    /// All of them, from the oldest.
+    /// Iterates over the queue's segments, oldest first.
     pub(super) fn iter<R: Linked>(self, rows: &[R]) -> impl Iterator<Item = u32> {
         let listed = |row: u32| (row != NONE).then_some(row);
         std::iter::successors(listed(self.oldest), move |&row| listed(rows[row as usize].next()))
@@ -60,7 +60,7 @@ impl Fifo {
         self.youngest = row;
     }
 
-    /// Takes out a segment that is in this queue.
+    /// Removes a segment from this queue, at any position.
     pub(super) fn remove(&mut self, rows: &mut [impl Linked], row: u32) {
         let Links { prev, next } = std::mem::replace(rows[row as usize].links(), Links::ALONE);
         match prev {

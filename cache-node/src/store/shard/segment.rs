@@ -1,5 +1,5 @@
-//! The log: segments being filled, sealed and freed. A segment is a frame with a row of figures about it.
-//! Knows how many bytes live where; what they are, its callers know.
+//! The log: fills, seals and frees segments. A segment is a frame with a row of metadata. This module tracks
+//! live bytes but does not interpret them.
 
 use eviction::Queue;
 
@@ -8,38 +8,38 @@ use super::item::{DEAD, Header};
 use super::queue::{Fifo, Linked, Links, NONE};
 use super::ttl_class::CLASSES;
 
-/// Cas uniques from here on are only ever chosen by clients, and nothing follows them: else one such client could use
-/// up the numbers that all others can hold.
+/// Cas uniques from this value up can only be client-assigned, and the store does not advance past them.
+/// Otherwise one client could exhaust the range that all others can represent.
 const CHOSEN_MIN: u64 = 1 << 62;
 
-/// What becomes of a frame.
+/// The life cycle of a memory frame that is used as a log segment.
 ///
 /// ```text
 /// Unused -> Active -> Sealed -> Leaving -> Unused
-///                       '-------------------^   when its last item dies
+///                       '-------------------^   when its last item is removed
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Free, or a page of the index.
+    /// The frame is not a segment: it is free, or holds an index page.
     Unused,
-    /// Being filled.
+    /// New cells are being appended to the segment.
     Active,
-    /// Full, waiting in its queue.
+    /// The segment takes no more cells, and waits in its eviction queue.
     Sealed,
-    /// Out of its queue: being emptied, or waiting for that because all in it has expired.
+    /// Removed from its queue: being emptied, or fully expired and waiting to be emptied.
     Leaving,
 }
 
-/// The row of one segment.
+/// The metadata of one log segment, a row in the shard's segment table.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Segment {
-    /// Which one it is among all segments ever opened: the high part of cas uniques.
+    /// The segment's sequence number, which forms the high part of cas uniques.
     pub(super) seq: u64,
-    /// Bytes written.
+    /// Bytes written to the segment so far, including dead cells.
     pub(super) used: u32,
-    /// Bytes in cells that somebody refers to.
+    /// Bytes in live cells.
     pub(super) live: u32,
-    /// When the last of its items expires; `u32::MAX` if one never does.
+    /// The latest expiry of any item in the segment, or `u32::MAX` if an item never expires.
     pub(super) last_expiry: u32,
     pub(super) links: Links,
     pub(super) state: State,
@@ -58,7 +58,7 @@ impl Linked for Segment {
 }
 
 impl Segment {
-    /// The row of a frame that is no segment.
+    /// The table row for a frame that is not used as a segment.
     pub(super) const UNUSED: Self = Self {
         seq: 0,
         used: 0,
@@ -71,23 +71,22 @@ impl Segment {
     };
 }
 
-/// All segments of a shard.
+/// A shard's item log: all its segments and their eviction queues.
 pub(super) struct Log {
-    /// By frame.
+    /// The segment table, indexed by frame number.
     pub(super) rows: Vec<Segment>,
     fifos: [Fifo; 2],
     pub(super) active: [[u32; CLASSES]; 2],
     pub(super) next_seq: u64,
-    /// Segments opened before this one were flushed.
+    /// Segments with a lower sequence number are flushed.
     pub(super) flushed_below: u64,
-    /// Added to every cas unique made here.
+    /// The offset added to every cas unique that this shard generates.
     pub(super) cas_base: u64,
-    /// The largest cas unique that a client was told. What is stored from then on has a larger one, whatever its key held
-    /// before, and wherever it lands.
+    /// The largest cas unique sent to a client. Every later write gets a larger one.
     told: u64,
-    /// Segments in use.
+    /// The number of segments in use.
     pub(super) segments: u32,
-    /// Segments in use, by queue.
+    /// The number of segments in use in each eviction queue.
     pub(super) by_queue: [u32; 2],
 }
 
@@ -111,37 +110,36 @@ impl Log {
         &self.rows[frame as usize]
     }
 
-    /// Rows of all frames that were ever segments.
+    /// Returns the segment table, indexed by frame number. It includes rows of frames that are now unused.
     pub(super) fn rows(&self) -> &[Segment] {
         &self.rows
     }
 
-    /// Segments in use.
     pub(super) fn segments(&self) -> u32 {
         self.segments
     }
 
-    /// Segments of one queue, those being filled included.
+    /// Returns the number of segments in an eviction queue, including those still being filled.
     pub(super) fn segments_in(&self, queue: Queue) -> u32 {
         self.by_queue[queue as usize]
     }
 
-    /// The segment that has waited longest.
+    /// Returns the oldest sealed segment of an eviction queue.
     pub(super) fn oldest(&self, queue: Queue) -> Option<u32> {
         self.fifos[queue as usize].oldest()
     }
 
-    /// The segments that wait in a queue, from the oldest.
+    /// Iterates over the sealed segments of an eviction queue, oldest first.
     pub(super) fn sealed(&self, queue: Queue) -> impl Iterator<Item = u32> {
         self.fifos[queue as usize].iter(&self.rows)
     }
 
-    /// Makes a sealed segment the youngest of a queue.
+    /// Appends a sealed segment to the end of an eviction queue.
     pub(super) fn line_up(&mut self, queue: Queue, frame: u32) {
         self.fifos[queue as usize].push(&mut self.rows, frame);
     }
 
-    /// Bytes left in the segment being filled.
+    /// Returns the free bytes in the active segment of this eviction queue and TTL class.
     pub(super) fn room(&self, arena: &Arena, queue: Queue, class: usize) -> usize {
         match self.active[queue as usize][class] {
             NONE => 0,
@@ -149,8 +147,8 @@ impl Log {
         }
     }
 
-    /// Room for a cell: its position, or `None` if that takes a frame and there is none.
-    /// `expires` as in a header (zero: never).
+    /// Allocates `bytes` for a cell and returns its position, or `None` if a new frame is needed and none is
+    /// free. An `expires` of zero means never.
     pub(super) fn append(
         &mut self,
         arena: &mut Arena,
@@ -196,7 +194,8 @@ impl Log {
         self.active[queue as usize][class] = frame;
     }
 
-    /// Ends the filling of a segment, if there is one.
+    /// Seals the active segment of this eviction queue and TTL class, if there is one, and appends it to the
+    /// queue.
     fn seal(&mut self, arena: &mut Arena, queue: Queue, class: usize) {
         let frame = std::mem::replace(&mut self.active[queue as usize][class], NONE);
         if frame == NONE {
@@ -209,7 +208,7 @@ impl Log {
         }
     }
 
-    /// Seals the segments being filled for which `which` says so.
+    /// Seals the active segments that `which` selects.
     pub(super) fn seal_where(&mut self, arena: &mut Arena, which: impl Fn(&Segment) -> bool) {
         for queue in [Queue::Small, Queue::Main] {
             for class in 0..CLASSES {
@@ -221,7 +220,7 @@ impl Log {
         }
     }
 
-    /// Takes a sealed segment out of its queue, to be emptied.
+    /// Removes a sealed segment from its eviction queue, so that memory reclaim can empty it.
     pub(super) fn take_out(&mut self, frame: u32) {
         let row = &mut self.rows[frame as usize];
         debug_assert_eq!(row.state, State::Sealed);
@@ -230,7 +229,7 @@ impl Log {
         self.fifos[queue as usize].remove(&mut self.rows, frame);
     }
 
-    /// Puts a segment back that could not be emptied.
+    /// Returns a segment that could not be emptied to the end of its eviction queue.
     pub(super) fn put_back(&mut self, frame: u32) {
         let row = &mut self.rows[frame as usize];
         row.state = State::Sealed;
@@ -238,7 +237,7 @@ impl Log {
         self.fifos[queue as usize].push(&mut self.rows, frame);
     }
 
-    /// Frees a segment in which nothing lives.
+    /// Frees a segment that has no live cells.
     pub(super) fn free(&mut self, arena: &mut Arena, frame: u32) {
         let row = &mut self.rows[frame as usize];
         debug_assert_eq!(row.live, 0);
@@ -252,14 +251,15 @@ impl Log {
         arena.give_back(frame);
     }
 
-    /// Marks a cell dead; its segment is freed if it is sealed and that was the last.
+    /// Marks a cell as dead. Frees its segment if that is sealed and has no live cells left.
     pub(super) fn kill(&mut self, arena: &mut Arena, pos: usize, mut header: Header) {
         header.set(DEAD, true);
         header.write(arena.tail_mut(pos));
         self.lose(arena, pos, header.cell_bytes());
     }
 
-    /// Counts bytes of a cell as dead.
+    /// Subtracts `bytes` from the live bytes of the segment that contains `pos`, and frees a sealed segment
+    /// that becomes empty.
     pub(super) fn lose(&mut self, arena: &mut Arena, pos: usize, bytes: usize) {
         let frame = arena.frame_of(pos);
         let row = &mut self.rows[frame as usize];
@@ -271,21 +271,21 @@ impl Log {
         }
     }
 
-    /// Notes that an item in the segment of `pos` expires at `expires` (zero: never).
+    /// Raises the latest expiry of the segment that contains `pos` to `expires`, where zero means never.
     pub(super) fn expects(&mut self, arena: &Arena, pos: usize, expires: u32) {
         let row = &mut self.rows[arena.frame_of(pos) as usize];
         row.last_expiry = row.last_expiry.max(if expires == 0 { u32::MAX } else { expires });
     }
 
-    /// The queue and TTL class of the segment of `pos`.
+    /// Returns the eviction queue and TTL class of the segment that contains `pos`.
     #[inline]
     pub(super) fn place(&self, arena: &Arena, pos: usize) -> (Queue, usize) {
         let row = &self.rows[arena.frame_of(pos) as usize];
         (row.queue, usize::from(row.class))
     }
 
-    /// The cas unique of what is written at `pos`: where that is in the whole history of the log. Unique because no
-    /// position is written twice between two openings of its segment, except in place where nobody has seen it.
+    /// The implicit cas unique of the cell at `pos`: its offset in the whole history of the log. It is unique
+    /// because a position is overwritten only if no client has seen its cas unique.
     #[inline]
     pub(super) fn cas_at(&self, arena: &Arena, pos: usize) -> u64 {
         let frame = arena.frame_of(pos);
@@ -293,14 +293,15 @@ impl Log {
         self.cas_of(arena, self.rows[frame as usize].seq, offset)
     }
 
-    /// The number of the next segment: one whose cas uniques are all larger than those told.
+    /// The sequence number of the next segment, chosen so that its cas uniques exceed all that were sent to
+    /// clients.
     pub(super) fn upcoming_seq(&self, arena: &Arena) -> u64 {
         let words = (arena.frame_bytes() / 4) as u64;
         self.next_seq
             .max(self.told.saturating_sub(self.cas_base).div_ceil(words))
     }
 
-    /// Notes that a client is told this cas unique.
+    /// Records that this cas unique is sent to a client.
     #[inline]
     pub(super) fn tell(&mut self, cas: u64) {
         if cas > self.told && cas < CHOSEN_MIN {
@@ -308,13 +309,13 @@ impl Log {
         }
     }
 
-    /// After a restart: whatever was told lies below the next segment.
+    /// After a restart, assumes that every cas unique below the next segment was sent to a client.
     pub(super) fn tell_all(&mut self, arena: &Arena) {
         self.told = self.cas_of(arena, self.next_seq, 0).wrapping_sub(1);
     }
 
-    /// The cas unique that a cell about to be written has to carry, because the one that follows from its place is not
-    /// larger than `old` and all that clients were told. `None`: it is.
+    /// The explicit cas unique that a new cell needs. Returns `None` if its implicit one already exceeds
+    /// `old` and all cas uniques sent to clients.
     #[inline]
     pub(super) fn fresh_cas(
         &self,
@@ -330,7 +331,8 @@ impl Log {
         known.checked_add(1)
     }
 
-    /// The cas unique that the next cell of that size would have.
+    /// Returns the position-derived cas unique that a cell of `bytes` bytes would get if it were appended
+    /// now.
     pub(super) fn next_cas(&self, arena: &Arena, queue: Queue, class: usize, bytes: usize) -> u64 {
         if self.room(arena, queue, class) < bytes {
             return self.cas_of(arena, self.upcoming_seq(arena), 0);
@@ -347,19 +349,19 @@ impl Log {
             .wrapping_add((offset / 4) as u64 + 1)
     }
 
-    /// All that was written so far is gone; segments opened from here on are not.
+    /// Flushes all existing segments. Segments opened later are not affected.
     pub(super) fn flush(&mut self, arena: &mut Arena) {
         self.seal_where(arena, |_| true);
         self.flushed_below = self.next_seq;
     }
 
-    /// Whether what is at `pos` was flushed.
+    /// Whether the item at `pos` was invalidated by a `flush_all`.
     #[inline]
     pub(super) fn is_flushed(&self, arena: &Arena, pos: usize) -> bool {
         self.flushed_below > 0 && self.rows[arena.frame_of(pos) as usize].seq < self.flushed_below
     }
 
-    /// Whether nothing in a segment can be alive at `now`.
+    /// Whether every item in the segment is expired or flushed at `now`.
     pub(super) fn is_over(&self, segment: &Segment, now: u32) -> bool {
         segment.last_expiry <= now || segment.seq < self.flushed_below
     }

@@ -1,5 +1,5 @@
-//! Items that leave memory go to flash, if the store has such a tier. All of this happens under the lock of the shard, so
-//! that memory and flash never disagree: an item that is in both is the same in both.
+//! Writes evicted items to the flash tier. This runs under the shard lock, so an item in both memory and
+//! flash is always identical.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use protocol::UnixSeconds;
 use super::{FoundItem, Item, Shard, Staged, key_of};
 use crate::store::api::{Lookup, NewItem, Seconds, StoreError};
 
-/// Marks of an item, as the flash tier keeps them.
+/// The bits in which the flash tier stores an item's fetched, stale and win flags.
 const FETCHED: u8 = 1;
 const STALE: u8 = 2;
 const WIN_SENT: u8 = 4;
@@ -19,7 +19,7 @@ pub(crate) fn was_read(attributes: &Attributes) -> bool {
     attributes.marks & FETCHED != 0
 }
 
-/// The flash tier, and the zero of the store's seconds: flash counts Unix seconds, since its items outlive the store.
+/// The flash tier and the store's epoch. Flash uses Unix time, because its items outlive the store.
 #[derive(Clone)]
 pub(in crate::store) struct Tier {
     pub(in crate::store) flash: Arc<Flash>,
@@ -27,9 +27,10 @@ pub(in crate::store) struct Tier {
 }
 
 impl Tier {
-    /// Writes an item that is about to leave memory, if it is worth it. `false` if the item is lost.
+    /// Writes an item that is being evicted, if the admission policy accepts it. Returns `false` if the item
+    /// is lost.
     fn keep(&self, key: &[u8], item: &Item<'_>) -> bool {
-        // Cas uniques grow in steps: the high bits of the product are as good as random.
+        // Hash the cas unique to get a pseudo-random number.
         let draw = item.cas().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
         if eviction::is_worth_flash(item.fetched, self.flash.is_full(), draw) {
             self.write(key, item)
@@ -38,8 +39,8 @@ impl Tier {
         }
     }
 
-    /// Writes an item, unless it came from flash and did not change. `false` if too much waits to be written, or the drive
-    /// is broken.
+    /// Writes an item to flash, unless flash already has its current version. Returns `false` if the write
+    /// buffer is full or the drive has failed.
     pub(in crate::store) fn write(&self, key: &[u8], item: &Item<'_>) -> bool {
         if self.flash.find(key).is_some() {
             return true;
@@ -67,7 +68,7 @@ impl Tier {
         u32::try_from(self.epoch.0 + u64::from(at.0)).unwrap_or(u32::MAX)
     }
 
-    /// The item of a record, as the store takes it. `None` if it has expired.
+    /// Converts a flash record into an item for the store. Returns `None` if it has expired.
     pub(in crate::store) fn item<'r>(&self, record: &'r Record, now: Seconds) -> Option<NewItem<'r>> {
         let Attributes {
             flags,
@@ -101,7 +102,8 @@ impl Shard {
         self.tier = Some(tier);
     }
 
-    /// Hands an item to the flash tier before it leaves memory. `false` if it is not there afterwards.
+    /// Offers an item to the flash tier before it is evicted from memory. Returns whether the item is then on
+    /// flash.
     pub(super) fn keep_on_flash(&self, found: &FoundItem, now: u32) -> bool {
         self.tier.as_ref().is_some_and(|tier| {
             let key = key_of(&self.arena, found.loc);
@@ -109,7 +111,7 @@ impl Shard {
         })
     }
 
-    /// Takes an item back into memory. It does not count as stored once more.
+    /// Copies an item from flash back into memory, without counting it as a newly stored item.
     pub(super) fn restore(
         &mut self,
         key: Lookup<'_>,
@@ -122,7 +124,7 @@ impl Shard {
         Ok(cas)
     }
 
-    /// Forgets what flash has under a key that was changed in memory.
+    /// Invalidates the flash copy of a key that changed in memory.
     #[inline(always)]
     pub(super) fn forget_on_flash(&self, key: Lookup<'_>) {
         if let Some(tier) = &self.tier {
@@ -130,7 +132,7 @@ impl Shard {
         }
     }
 
-    /// Where flash has the item, if memory does not.
+    /// The item's location on flash, if it is not in memory.
     pub(in crate::store) fn place_on_flash(&mut self, key: Lookup<'_>, now: u32) -> Option<Place> {
         if self.find_alive(key, now, false).is_some() {
             return None;
@@ -138,7 +140,7 @@ impl Shard {
         self.tier.as_ref()?.flash.find(key.key)
     }
 
-    /// Moves everything to flash, for tests.
+    /// Evicts all of the shard's items to flash. Only for tests.
     #[cfg(test)]
     pub(in crate::store) fn spill(&mut self, now: u32) {
         let mut keys = Vec::new();

@@ -1,14 +1,14 @@
-//! TTL classes: items that will expire at about the same time lie in the same segments, so that a segment expires
-//! as a whole and its memory comes back without looking at its items one by one for their time.
+//! TTL classes group items with similar TTLs into the same segments. A segment then tends to expire as a
+//! whole, so its memory is reclaimed without searching for single expired items.
 
-/// Number of classes.
+/// The number of TTL classes into which a shard groups its segments.
 pub(super) const CLASSES: usize = 4;
 
-/// The longest TTL of each class but the last, in seconds: a minute, a quarter of an hour, four hours. The last class
-/// holds longer ones and items that never expire.
+/// The maximum TTL in seconds of each TTL class except the last: 1 minute, 15 minutes and 4 hours. The last
+/// class holds longer TTLs and items that never expire.
 const LONGEST: [u32; CLASSES - 1] = [60, 15 * 60, 4 * 60 * 60];
 
-/// The class of an item that expires at `expires` (zero: never), seen from `now`.
+/// Returns the TTL class at time `now` for an item that expires at `expires`, where zero means never.
 #[inline]
 pub(super) fn class_of(expires: u32, now: u32) -> usize {
     if expires == 0 {

@@ -1,4 +1,4 @@
-//! What callers see of a stored item. These views borrow from the shard.
+//! Read-only views of stored items, which the store passes to callbacks. They borrow from the shard.
 
 use bytes::BytesMut;
 
@@ -6,37 +6,39 @@ use super::{FoundItem, Shard};
 use crate::store::api::Seconds;
 use crate::sync::Mutex;
 
-/// A live item, seen under the shard lock: it cannot leave the callback.
+/// A read-only view of a live item. It borrows from the shard, so it cannot outlive the callback that
+/// receives it.
 #[derive(Clone, Copy)]
 pub struct Item<'a> {
-    /// The client's opaque number.
+    /// The opaque client flags.
     pub flags: u32,
-    /// The value.
+    /// The item's value bytes.
     pub value: Value<'a>,
-    /// When it stops being visible; `None`: never.
+    /// The expiry time, or `None` for never.
     pub expires: Option<Seconds>,
-    /// Read since it was stored (before this visit).
+    /// Whether the item had been read since it was stored, not counting the current access.
     pub fetched: bool,
-    /// Marked stale by an invalidating delete.
+    /// Whether the item was marked stale by an invalidating delete.
     pub stale: bool,
-    /// A client has already been told to refill it.
+    /// A client has already won the lease to refill the item.
     pub win_sent: bool,
-    /// Last read or write (before this visit).
+    /// The time of the item's last read or write before the current access.
     pub last_access: Seconds,
     pub(in crate::store) source: Source<'a>,
 }
 
-/// Where the rest can be looked up: what few callers ask for is not computed for all.
+/// The source of the cas unique and the size, which are computed only on demand.
 #[derive(Clone, Copy)]
 pub(in crate::store) enum Source<'a> {
-    /// Under the lock.
+    /// The locked shard.
     Shard(&'a Shard, FoundItem),
-    /// Looked up before the lock was released.
+    /// The cas unique and size, copied from the shard before its lock was released.
     Detached { cas: u64, size_bytes: u32 },
 }
 
 impl Item<'_> {
-    /// The cas unique. Only to be told to a client under [`Read::WithCas`](crate::store::Read::WithCas) or
+    /// Returns the item's cas unique. It may be sent to a client only if the item was read with
+    /// [`Read::WithCas`](crate::store::Read::WithCas) or
     /// [`Read::PeekWithCas`](crate::store::Read::PeekWithCas).
     #[inline(always)]
     #[must_use]
@@ -47,7 +49,7 @@ impl Item<'_> {
         }
     }
 
-    /// Bytes it takes in the store, index apart.
+    /// The item's size in the store, excluding the index.
     #[must_use]
     pub fn size_bytes(&self) -> u32 {
         let bytes = match self.source {
@@ -58,10 +60,11 @@ impl Item<'_> {
     }
 }
 
-/// Takes what [`get_many`](crate::store::Store::get_many) finds. A trait, so that an implementation can ask to be inlined: an
-/// item handed over in a call costs more than reading it.
+/// Receives the results of [`get_many`](crate::store::Store::get_many). It is a trait so that implementations
+/// can force inlining: passing an item through a call costs more than reading it.
 pub trait Visit {
-    /// The item of the key with this index, or `None`, under the lock of its shard.
+    /// Receives the item for the key at `index`, or `None` on a miss. The item's shard may be locked during
+    /// the call.
     fn visit(&mut self, index: usize, item: Option<Item<'_>>);
 }
 
@@ -77,32 +80,33 @@ impl<F: FnMut(usize, Option<Item<'_>>)> Visit for F {
 pub struct Value<'a>(pub(in crate::store) ItemValue<'a>);
 
 impl<'a> Value<'a> {
-    /// Length in bytes.
+    /// Returns the length of the value in bytes.
     #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has no bytes.
+    /// Whether the value is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The whole value when it lies in one place (every value up to the large threshold does).
+    /// Returns the value as one slice, or `None` for a large value that is stored in pieces.
     #[inline]
     #[must_use]
     pub fn as_slice(&self) -> Option<&'a [u8]> {
         self.0.as_slice()
     }
 
-    /// Visits the bytes in order, one slice for ordinary items, several for large ones.
+    /// Passes the value to `visit` in order: as one slice for an ordinary item, or as several for a large
+    /// one.
     pub fn for_each_chunk(&self, visit: impl FnMut(&[u8])) {
         self.0.for_each_chunk(visit);
     }
 
-    /// Appends the bytes.
+    /// Appends the whole value to `out`.
     #[inline(always)]
     pub fn copy_to(&self, out: &mut BytesMut) {
         match self.as_slice() {
@@ -120,15 +124,15 @@ impl<'a> Value<'a> {
 
 /// A listener for evictions. The store calls it while a shard is locked, so it must not call the store.
 pub trait EvictionListener: Send + Sync {
-    /// Whether the listener needs events now.
+    /// Whether the listener currently wants eviction events.
     fn wants_evictions(&self) -> bool;
 
     /// Called before an item is evicted.
     fn evicted(&self, key: &[u8], item: &Item<'_>, now: Seconds);
 }
 
-/// See [`Value`], which is what callers get. The bytes are in the cell of the item, in pieces under the lock, or in
-/// pinned pieces, which can be copied without holding the lock for all of them.
+/// The internal form of a [`Value`]. The bytes are inline in the item's cell, in pieces of a locked shard, or
+/// in pinned pieces that are locked one at a time.
 #[derive(Clone, Copy)]
 pub(in crate::store) enum ItemValue<'a> {
     Whole(&'a [u8]),
@@ -169,7 +173,7 @@ impl<'a> ItemValue<'a> {
                     .map_while(|number| shard.piece(*row, number))
                     .for_each(visit);
             }
-            // The lock is taken anew for each piece: others get their turn in between.
+            // Lock for each piece separately, so that other threads can run in between.
             Self::Pinned { shard, row, .. } => {
                 for number in 0.. {
                     let shard = shard.lock();

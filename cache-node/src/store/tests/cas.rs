@@ -1,4 +1,5 @@
-//! Cas uniques: unique per write, growing per key, the same while the item is the same, wherever it moves.
+//! Tests of cas uniques: each write gets a new one, they grow per key, and moving an item in memory does not
+//! change its cas unique.
 
 use std::collections::HashMap;
 
@@ -24,7 +25,7 @@ fn a_cas_unique_survives_relocation() {
         .collect();
     for n in 0..40_000 {
         set(&store, format!("filler{n}").as_bytes(), &[b'f'; 100], now).unwrap();
-        // Read often enough to be promoted, not evicted.
+        // Read the items often enough that they are promoted instead of evicted.
         get(&store, keys[n % keys.len()].as_bytes(), now);
     }
     let counters = store.counters();
@@ -42,7 +43,7 @@ fn each_write_of_a_key_has_a_larger_cas_unique() {
     let now = now(&store);
     let mut last = 0;
     for n in 0..5000_u32 {
-        // Different TTL classes lie in different segments, opened at different times.
+        // Vary the TTL, because each TTL class has its own segments, which were opened at different times.
         let expires =
             [None, Some(30), Some(600), Some(7200)][n as usize * 7 % 4].map(|ttl| Seconds(now.0 + ttl));
         set_until(&store, b"key", &vec![b'v'; n as usize % 300], expires, now).unwrap();
@@ -62,7 +63,7 @@ fn each_write_of_a_key_has_a_larger_cas_unique() {
     }
 }
 
-/// What a client was told of an item that is gone must not fit the next one under its key.
+/// The cas unique of a removed item must not match a later item with the same key.
 #[test]
 fn a_cas_unique_never_comes_back_whatever_became_of_its_item() {
     let config = StoreConfig {
@@ -105,7 +106,7 @@ fn a_cas_unique_never_comes_back_whatever_became_of_its_item() {
 }
 
 #[test]
-fn a_value_nobody_was_told_the_cas_unique_of_is_overwritten_in_place() {
+fn a_value_whose_cas_unique_was_never_read_is_overwritten_in_place() {
     let store = store(4 << 20);
     let now = now(&store);
     set(&store, b"counter", b"00001", now).unwrap();

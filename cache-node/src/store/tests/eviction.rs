@@ -1,4 +1,4 @@
-//! What leaves when memory is short, and that the limit holds.
+//! Tests of eviction order and the memory limit.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -15,7 +15,7 @@ fn items_that_are_read_outlive_a_flood_of_items_that_are_not() {
         set(&store, key.as_bytes(), &[b'h'; 100], now).unwrap();
         get(&store, key.as_bytes(), now);
     }
-    // Ten times the memory, each read of a hot key twenty floods apart.
+    // Write ten times the memory size, and read a hot key after every 20 writes.
     for n in 0..80_000_usize {
         set(&store, format!("flood{n}").as_bytes(), &[b'f'; 100], now).unwrap();
         if n % 20 == 0 {
@@ -51,7 +51,7 @@ fn a_key_that_comes_back_soon_after_its_eviction_is_remembered() {
 }
 
 #[test]
-fn a_store_that_may_not_evict_refuses_and_takes_again_what_is_deleted() {
+fn a_store_without_eviction_refuses_writes_and_reuses_deleted_space() {
     let config = StoreConfig {
         memory_limit_bytes: 1 << 20,
         shards: Some(1),
@@ -74,7 +74,7 @@ fn a_store_that_may_not_evict_refuses_and_takes_again_what_is_deleted() {
     );
     assert_eq!(store.counters().evicted, 0);
     assert!(store.counters().out_of_memory >= 2);
-    // Every other item goes: no segment is empty, so this needs compaction.
+    // Delete every second item. No segment becomes empty, so reusing the memory requires compaction.
     for n in (0..fits).step_by(2) {
         assert!(delete(&store, format!("{n}").as_bytes(), now));
     }
@@ -105,7 +105,7 @@ fn memory_never_exceeds_the_limit_whatever_is_stored() {
         let mut len_max = 10;
         for n in 0..60_000_u32 {
             if n % 5000 == 0 {
-                // The mix of sizes changes over and over, which moves memory between index and log.
+                // Change the item sizes repeatedly, which shifts memory between the index and the log.
                 len_max = [10, 200, 3000, 60_000][rng.random_range(0..4)];
             }
             let value = vec![b'v'; rng.random_range(0..len_max)];

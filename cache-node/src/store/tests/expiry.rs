@@ -1,4 +1,4 @@
-//! Expiry and flushes: gone at their second, not before, and their memory comes back by itself.
+//! Tests of expiry and flushes: items disappear at the exact second, and background work frees their memory.
 
 use super::{delete, get, later, now, set, set_until, settle, store};
 use crate::store::{Change, Patch, Read, Seconds};
@@ -115,7 +115,7 @@ fn a_flush_takes_all_stored_before_it_and_nothing_stored_after_it_in_the_same_se
 }
 
 #[test]
-fn a_flush_to_come_is_replaced_by_a_later_one() {
+fn a_pending_flush_is_replaced_by_a_later_one() {
     let store = store(4 << 20);
     let now = now(&store);
     set(&store, b"key", b"value", now).unwrap();

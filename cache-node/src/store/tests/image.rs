@@ -1,4 +1,4 @@
-//! A store that goes on from its image is the store it was. The model test restarts, too; here is what it cannot see.
+//! Tests that a restored store equals the saved one, in aspects that the model test cannot observe.
 
 use std::io::{Cursor, Read as _};
 
@@ -10,7 +10,7 @@ use super::{START, get, later, now, observe, set, set_until, settle};
 use crate::store::image::{Head, ImageError, Malformed};
 use crate::store::{Read, Store, StoreConfig};
 
-/// A store as bytes: its head, and tables and frames of each shard.
+/// A saved store held in memory: its head, and the tables and frames of each shard.
 pub(super) struct Image {
     head: Head,
     shards: Vec<(Vec<u8>, Vec<u8>)>,
@@ -78,7 +78,7 @@ fn config(memory_limit_bytes: u64) -> StoreConfig {
     }
 }
 
-/// A full store: items of all sizes, evictions, half-emptied segments, a flush to come.
+/// A full store with mixed item sizes, evictions, partly emptied segments and a pending flush.
 fn busy_store(config: &StoreConfig, seed: u64) -> Store {
     let store = Store::new(config.clone(), START);
     let now = now(&store);
@@ -142,7 +142,7 @@ fn every_gauge_is_what_it_was_and_every_item_has_its_value_cas_unique_and_expiry
     );
     assert_eq!(restored.used_bytes, gauges.used_bytes);
     assert_eq!(look(&after), before);
-    // The flush to come still comes.
+    // The pending flush still takes effect.
     assert!(before.iter().flatten().count() > 1000);
     assert_eq!(after.counters().flushed, 0);
     settle(&after, later(at, 5000));
@@ -150,7 +150,7 @@ fn every_gauge_is_what_it_was_and_every_item_has_its_value_cas_unique_and_expiry
 }
 
 #[test]
-fn ghosts_and_standing_survive() {
+fn eviction_history_and_read_counts_survive_a_restart() {
     let config = config(4 << 20);
     let store = Store::new(config.clone(), START);
     let at = now(&store);
@@ -275,6 +275,6 @@ fn tables_that_make_no_sense_are_refused_without_a_panic() {
         });
         refused += u32::from(restored.expect("no panic"));
     }
-    // A changed checksum tells what nonsense does not: a cas base or a hash may be any number.
+    // Some corruption is detectable only by the checksum, because a cas base or a hash may be any number.
     assert!(refused > 150, "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Large values: whole or not there, bounded, and nobody waits for their copies.
+//! Tests that large values are atomic, bounded, and copied without blocking other threads.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -73,7 +73,8 @@ fn a_long_value_stays_whole_for_its_reader_though_it_is_replaced_meanwhile() {
     let old = pattern(500_000, 1);
     set(&store, b"key", &old, now).unwrap();
     let read = store.get(store.lookup(b"key"), now, Read::Plain, |item| {
-        // The lock is not held while a long value is read, so others can do this.
+        // The shard lock is not held while a long value is read, so the callback can write to the store as
+        // another thread would.
         let item = item.unwrap();
         let mut read = Vec::new();
         item.value.for_each_chunk(|chunk| {
@@ -213,7 +214,7 @@ fn values_of_all_lengths_are_added_to_at_both_ends() {
 }
 
 #[test]
-fn a_long_value_added_to_at_once_from_many_sides_loses_nothing() {
+fn concurrent_appends_to_a_long_value_are_not_lost() {
     const EACH: usize = 40;
     let store = store(32 << 20);
     let at = now(&store);
@@ -225,7 +226,8 @@ fn a_long_value_added_to_at_once_from_many_sides_loses_nothing() {
                 for n in 0..EACH {
                     let end = if n % 2 == 0 { End::Front } else { End::Back };
                     extend(store, b"key", &[thread; 10], end).unwrap();
-                    // Others write to the shard between the pieces.
+                    // Also write another key to the shard, so that writes interleave with other threads'
+                    // piecewise copies.
                     set(store, &[thread], &[thread; 500], at).unwrap();
                 }
             });

@@ -1,4 +1,4 @@
-//! The store's promises, tested through its one door. Every random run has a seed that a failure prints.
+//! Tests of the store through its public interface. A failing random test prints its seed.
 
 mod cas;
 mod eviction;
@@ -12,10 +12,10 @@ use protocol::UnixSeconds;
 
 use super::{Change, NewItem, Read, Seconds, Store, StoreConfig, StoreError};
 
-/// When every test's store is made.
+/// The Unix time at which every test's store is created.
 const START: UnixSeconds = UnixSeconds(1_750_000_000);
 
-/// A store of one shard.
+/// Creates a store with one shard and the given memory limit.
 fn store(memory_limit_bytes: u64) -> Store {
     Store::new(
         StoreConfig {
@@ -35,7 +35,7 @@ fn later(now: Seconds, seconds: u32) -> Seconds {
     Seconds(now.0 + seconds)
 }
 
-/// The value of a key, if it is there.
+/// Returns a copy of the key's value, or `None` on a miss.
 fn get(store: &Store, key: &[u8], now: Seconds) -> Option<Vec<u8>> {
     store.get(store.lookup(key), now, Read::Plain, |item| {
         item.map(|item| {
@@ -46,7 +46,7 @@ fn get(store: &Store, key: &[u8], now: Seconds) -> Option<Vec<u8>> {
     })
 }
 
-/// Stores a plain item.
+/// Stores an item without flags or expiry.
 fn set(store: &Store, key: &[u8], value: &[u8], now: Seconds) -> Result<u64, StoreError> {
     set_until(store, key, value, None, now)
 }
@@ -78,14 +78,14 @@ fn delete(store: &Store, key: &[u8], now: Seconds) -> bool {
     updated.expect("a delete needs no memory").result
 }
 
-/// The cas unique as a client is told it.
+/// Reads the cas unique as `gets` would, without counting an access.
 fn observe(store: &Store, key: &[u8], now: Seconds) -> Option<u64> {
     store.get(store.lookup(key), now, Read::PeekWithCas, |item| {
         item.map(|item| item.cas())
     })
 }
 
-/// Ticks until there is nothing left to do.
+/// Runs the store's background maintenance until no work is left.
 fn settle(store: &Store, now: Seconds) {
     let ticks = (0..1_000_000).take_while(|_| store.tick(now, 256)).count();
     assert!(ticks < 1_000_000, "the background work ends");

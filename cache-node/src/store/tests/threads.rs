@@ -1,4 +1,4 @@
-//! Several threads at once: no update is lost, no value is ever a mixture, whatever is evicted under them.
+//! Concurrency tests of the store: no update is lost and no value mixes two writes, even during eviction.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,7 +32,8 @@ fn no_update_is_lost_between_threads() {
             scope.spawn(move || {
                 for n in 0..20_000 {
                     let key = [b"a", b"b", b"c"][n % 3];
-                    // Half of the updates are made with what `decide` sees, half with a cas unique seen before.
+                    // Half of the threads increment inside the atomic update. The other half use a read
+                    // followed by a cas.
                     if thread % 2 == 0 {
                         let mut digits = String::new();
                         let updated = store.update(store.lookup(key), now, Read::Plain, b"", |item| {
@@ -74,7 +75,7 @@ fn compare_and_add(store: &Store, key: &[u8]) -> bool {
     updated.unwrap().result
 }
 
-/// A value that says whose it is and is the same byte from there on.
+/// A value made of its key followed by one repeated byte.
 fn stamped(key: u32, rng: &mut SmallRng, len_max: usize) -> Vec<u8> {
     let mut value = key.to_le_bytes().to_vec();
     value.resize(4 + rng.random_range(0..len_max), rng.random());
@@ -109,7 +110,7 @@ fn values_are_whole_while_threads_write_read_and_evict() {
                         match n % 5 {
                             0 | 1 => {
                                 let value = stamped(key, &mut rng, len_max);
-                                // With large values all memory may be in the hands of writers at a moment.
+                                // With large values, writes in progress may briefly pin all memory.
                                 let _refused = set(store, &key.to_le_bytes(), &value, now);
                             }
                             2 => {

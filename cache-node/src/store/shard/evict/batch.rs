@@ -1,20 +1,21 @@
-//! The next few cells of a segment being emptied, found together so that their cache misses overlap.
+//! Collects the next few cells of a segment that is being emptied, and prefetches their index buckets so that
+//! the CPU cache misses overlap.
 
 use super::super::Shard;
 use super::super::arena::Location;
 use super::super::item::{Handle, Record};
 use super::Cursor;
 
-/// Cells looked at together.
+/// The maximum number of cells that memory reclaim processes in one batch.
 pub(super) const BATCH: usize = 16;
 
-/// Some cells of a segment being emptied, with the hashes of their items.
+/// A batch of live cells from a segment that is being emptied, each with its position and key hash.
 pub(super) struct Batch {
     pub(super) cells: [(usize, u64); BATCH],
     pub(super) len: usize,
-    /// Cells passed, dead ones included.
+    /// The number of cells examined for this batch, including dead ones.
     pub(super) looked_at: usize,
-    /// The offset after the last of them.
+    /// The segment offset just after the last examined cell.
     pub(super) end: usize,
 }
 

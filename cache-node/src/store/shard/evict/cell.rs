@@ -1,4 +1,4 @@
-//! What becomes of a cell of a segment being emptied: it is gone already, moves on, or is evicted.
+//! Handles one cell of a segment that is being emptied: drops, moves or evicts it.
 
 use eviction::Verdict;
 
@@ -11,7 +11,7 @@ use super::ReclaimReason;
 use crate::store::api::Seconds;
 
 impl Shard {
-    /// Decides about one cell of a segment being emptied.
+    /// Drops, moves or evicts one cell of a segment that is being emptied.
     pub(super) fn reclaim_cell(&mut self, pos: usize, hash: u64, aim: ReclaimReason, now: u32) {
         let loc = Location::at(pos);
         match Record::read(self.arena.tail(pos)) {
@@ -50,7 +50,8 @@ impl Shard {
         }
     }
 
-    /// Drops an item for space, and remembers its key for a while. With a flash tier it goes there.
+    /// Evicts an item from memory, offering it to the flash tier first. The eviction policy decides whether
+    /// its key enters the eviction history.
     pub(in crate::store::shard) fn evict_item(&mut self, found: &FoundItem, hash: u64, now: u32) {
         if !self.keep_on_flash(found, now) {
             self.report_eviction(found, now);
@@ -63,7 +64,7 @@ impl Shard {
         }
     }
 
-    /// Counts an item that is about to be lost, and tells those who watch.
+    /// Counts an eviction and reports it to watchers.
     fn report_eviction(&mut self, found: &FoundItem, now: u32) {
         let header = found.header;
         if let Some(eviction_listener) = self
@@ -83,7 +84,8 @@ impl Shard {
         self.counters.last_evicted_idle_seconds = u64::from(now.saturating_sub(header.last_access(now)));
     }
 
-    /// A piece shares the fate of its item, which lies elsewhere; if it has none yet, it is being written and stays.
+    /// Moves or evicts a piece of a large value according to its item. A piece without an item is being
+    /// written or read, and is kept.
     fn reclaim_piece(&mut self, loc: Location, header: Header, hash: u64, aim: ReclaimReason, now: u32) {
         let handle = Handle::read(self.arena.tail(loc.pos()), header);
         let owner = self.owner_of(handle.row, hash);
@@ -107,7 +109,7 @@ impl Shard {
         let bytes = header.cell_bytes();
         let class = ttl_class::CLASSES - 1;
         let Some(pos) = self.log.append(&mut self.arena, to, class, 0, bytes) else {
-            // No frame to go to. What is still being written or read stays, and so does its segment.
+            // No frame is free. A value that is being written or read stays, and so does its segment.
             if let Some(owner) = owner
                 && self.evict
             {
@@ -120,7 +122,7 @@ impl Shard {
         self.log.kill(&mut self.arena, loc.pos(), header);
     }
 
-    /// The item whose value a row of the large table is; `None` while it is being written or when it is dead.
+    /// The item that owns a large value, or `None` if the value is staged or its item was removed.
     fn owner_of(&self, row: u32, hash: u64) -> Option<FoundItem> {
         let loc = self.large.row(row).head;
         if loc.is_none() {

@@ -1,4 +1,5 @@
-//! Which segment is emptied next: one that is over, one that is mostly garbage, or the oldest of a queue.
+//! Chooses the next segment to empty: a fully expired one, else one with much garbage, else the oldest of a
+//! queue.
 
 use eviction::Queue;
 
@@ -6,13 +7,13 @@ use super::super::Shard;
 use super::super::segment::State;
 use super::{Cursor, ReclaimReason};
 
-/// Live bytes in percent of those written below which a segment is worth compacting.
+/// A segment is worth compacting if less than this percentage of its written bytes is still live.
 const GARBAGE_PERCENT: u64 = 85;
-/// Segment rows looked at in one go.
+/// The number of segment table rows that one step of a search for expired or compactable segments checks.
 const ROWS: usize = 512;
 
 impl Shard {
-    /// The next segment to empty.
+    /// Chooses the next segment that memory reclaim empties, or returns `None` if there is nothing to do.
     pub(super) fn choose(&mut self, now: u32) -> Option<Cursor> {
         self.look_for_expired(now);
         if let Some(frame) = self.reclaim.over.pop() {
@@ -40,13 +41,13 @@ impl Shard {
         })
     }
 
-    /// The oldest segment of the queue that gives way.
+    /// The oldest segment of the queue that S3-FIFO evicts from.
     fn oldest(&self) -> Option<u32> {
         let other = |queue| match queue {
             Queue::Small => Queue::Main,
             Queue::Main => Queue::Small,
         };
-        // A queue full of values that are just being written is left alone for once.
+        // Skip a queue once if its oldest segment is blocked by values being written.
         let first = match self.reclaim.stuck {
             Some(queue) => other(queue),
             None => eviction::victim(self.log.segments_in(Queue::Small), self.log.segments()),
@@ -54,7 +55,8 @@ impl Shard {
         self.log.oldest(first).or_else(|| self.log.oldest(other(first)))
     }
 
-    /// The sealed segment with the smallest share of live bytes among the next few, if that is small enough.
+    /// Among the next few segments, returns the sealed one with the smallest share of live bytes, if it is
+    /// worth compacting.
     fn most_garbage(&mut self) -> Option<u32> {
         let rows = self.log.rows();
         let start = if self.reclaim.garbage_row < rows.len() {
@@ -77,7 +79,8 @@ impl Shard {
         (share < GARBAGE_PERCENT).then(|| u32::try_from(frame).ok())?
     }
 
-    /// Looks at some rows for segments in which everything has expired or was flushed; all of them once a second.
+    /// Continues the scan for segments whose items are all expired or flushed. A new scan of the segment
+    /// table starts once per second.
     pub(super) fn look_for_expired(&mut self, now: u32) {
         if self.reclaim.expiry_row == usize::MAX {
             if self.reclaim.expiry_at == now {

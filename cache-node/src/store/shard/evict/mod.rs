@@ -1,5 +1,6 @@
-//! How memory comes back, a few cells at a time: what has expired or was flushed, then garbage, then what S3-FIFO
-//! would evict. A segment is emptied from its start; whoever holds the lock does a bounded piece of that and goes.
+//! Incremental memory reclaim. It first frees expired and flushed segments, then compacts garbage, then
+//! evicts by S3-FIFO. A segment is emptied from its start, and each lock holder does a bounded amount of that
+//! work.
 
 mod batch;
 mod cell;
@@ -11,33 +12,34 @@ use eviction::Queue;
 
 use super::Shard;
 
-/// Cells looked at for each item written while memory is short, besides those for its size.
+/// Cells examined per write while memory is short, plus more in proportion to the write's size.
 const CELLS_PER_WRITE: usize = 16;
-/// Bytes of cells looked at for each item written, besides those for its size.
+/// Bytes examined per write while memory is short, plus more in proportion to the write's size.
 const BYTES_PER_WRITE: usize = 16 << 10;
-/// Free frames that we keep at hand: one in this many, within bounds.
+/// The reserve of free frames: one frame in this many, within the bounds below.
 const RESERVE_SHARE: u32 = 128;
 const RESERVE: (u32, u32) = (3, 8);
-/// How often emergency reclaim may go over all of the log before an item is refused.
+/// How many passes over the whole log emergency reclaim may make before a write fails as out of memory.
 const EMERGENCY_PASSES: usize = 4;
 
-/// Where reclaim stands.
+/// The progress of memory reclaim.
 pub(super) struct Reclaim {
     cursor: Option<Cursor>,
-    /// Segments with nothing alive in them, waiting to be emptied.
+    /// Segments whose items are all expired or flushed, waiting to be freed.
     over: Vec<u32>,
-    /// The next row to be looked at for expiry, and the second of the current round.
+    /// The next segment table row that the scan for expired segments checks. `expiry_at` is the time at which
+    /// that scan began.
     expiry_row: usize,
     expiry_at: u32,
-    /// The next row to be looked at for garbage.
+    /// The next segment table row to check when searching for a segment to compact.
     garbage_row: usize,
-    /// The queue whose oldest segment could not be emptied just now.
+    /// The eviction queue whose oldest segment could not be emptied in the last attempt.
     stuck: Option<Queue>,
-    /// Bytes looked at so far.
+    /// Total bytes examined by reclaim.
     passed_bytes: usize,
-    /// Frames to keep free.
+    /// The number of frames that reclaim tries to keep free for new writes.
     reserve: u32,
-    /// Frames that may be in use; the arena's own limit is higher while a lowered one is approached.
+    /// The target limit on frames in use. After it is lowered, the arena's own limit follows gradually.
     limit: u32,
 }
 
@@ -51,11 +53,11 @@ struct Cursor {
 /// Why a segment is being emptied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReclaimReason {
-    /// All in it is expired or flushed.
+    /// All its items are expired or flushed.
     Clear,
-    /// Much of it is dead: the rest moves together.
+    /// It has many dead cells, so the live ones are compacted.
     Compact,
-    /// It is the oldest of its queue.
+    /// The segment is the oldest in its eviction queue, so its items are evicted or promoted.
     Evict,
 }
 
@@ -74,14 +76,14 @@ impl Reclaim {
         }
     }
 
-    /// Forgets which segments it was about to empty, and answers which those are.
+    /// Cancels the reclaim in progress and returns the affected segments.
     pub(super) fn cancel_reclaim(&mut self) -> Vec<u32> {
         let mut frames = std::mem::take(&mut self.over);
         frames.extend(self.cursor.take().map(|cursor| cursor.frame));
         frames
     }
 
-    /// A flush made segments over: look at all of them again.
+    /// Restarts the scan for expired segments after a flush.
     pub(super) fn look_again(&mut self) {
         self.expiry_row = 0;
     }
@@ -92,8 +94,8 @@ fn reserve_of(frames: u32) -> u32 {
 }
 
 impl Shard {
-    /// Sees to it that an item can be written; `false` if all memory is held by what cannot be evicted. There is
-    /// nothing to do as long as each write reclaims its share.
+    /// Ensures a free frame for a write. Returns `false` if nothing can be evicted. Usually does no work,
+    /// because each write reclaims its share.
     #[inline]
     pub(super) fn ensure_reserve(&mut self, now: u32) -> bool {
         self.arena.available() > 0 || self.make_room(now)
@@ -111,8 +113,9 @@ impl Shard {
         self.arena.available() > 0
     }
 
-    /// Reclaims in proportion to what was written, if memory is short; more, the shorter it is. Should the reserve
-    /// run out, because nearly all that is met was read lately, then what is met finds no frame to move to, and goes.
+    /// Reclaims in proportion to the bytes written if memory is short, and more if it is nearly exhausted. If
+    /// the reserve runs out because most items were read recently, those items cannot be moved and are
+    /// evicted.
     #[inline]
     pub(super) fn reclaim_for_write(&mut self, now: u32, written_bytes: usize) {
         if self.arena.limit() > self.reclaim.limit {
@@ -126,14 +129,15 @@ impl Shard {
         }
     }
 
-    /// Changes the number of frames that may be in use. A lower one is approached as segments are emptied.
+    /// Sets the shard's limit on frames in use. A lower limit takes effect gradually as segments are emptied.
     pub(in crate::store) fn set_limit(&mut self, frames: u32) {
         self.reclaim.limit = frames;
         self.reclaim.reserve = reserve_of(frames);
         self.approach_limit();
     }
 
-    /// Lowers the arena's limit as far as frames are free, or raises it.
+    /// Moves the arena's frame limit toward the target. It is raised at once, but lowered only as frames
+    /// become free.
     fn approach_limit(&mut self) {
         let Reclaim { limit, reserve, .. } = self.reclaim;
         if self.arena.limit() != limit {
@@ -142,7 +146,8 @@ impl Shard {
         }
     }
 
-    /// Background work: expired and flushed segments, and the reserve. Answers whether there is more.
+    /// Does one step of background work: frees expired and flushed segments, and refills the reserve of free
+    /// frames. Returns whether more work remains.
     pub(in crate::store) fn tick(&mut self, now: u32, cells: usize) -> bool {
         self.flush_if_due(now);
         self.look_for_expired(now);
@@ -155,7 +160,7 @@ impl Shard {
         shrunk || above_limit || self.is_clearing() || self.reclaim.expiry_row != usize::MAX
     }
 
-    /// Whether segments are known in which everything has expired or was flushed.
+    /// Whether any fully expired or flushed segments are still waiting to be freed.
     fn is_clearing(&self) -> bool {
         !self.reclaim.over.is_empty()
             || matches!(
@@ -167,12 +172,13 @@ impl Shard {
             )
     }
 
-    /// Merges buckets of an index that has become too large; `true` if there may be more to merge.
+    /// Shrinks an oversized index by up to `buckets` buckets. Returns `true` if it may shrink further.
     fn shrink_index(&mut self, buckets: usize) -> bool {
         (0..buckets).all(|_| self.index.shrink(&mut self.arena, &mut self.ghosts))
     }
 
-    /// Empties segments until so many cells or bytes have been looked at. `false` if there was nothing to empty.
+    /// Empties segments until `cells` cells or `bytes` bytes have been examined. Returns `false` if there was
+    /// nothing to empty.
     fn reclaim(&mut self, now: u32, mut cells: usize, mut bytes: usize) -> bool {
         while cells > 0 && bytes > 0 {
             let Some(cursor) = self.reclaim.cursor.or_else(|| self.choose(now)) else {

@@ -1,4 +1,4 @@
-//! An item's cell, copied to the end of a queue.
+//! Moves an item's cell to the end of a queue.
 
 use eviction::Queue;
 
@@ -9,8 +9,8 @@ use super::super::ttl_class;
 use super::super::{FoundItem, Shard};
 
 impl Shard {
-    /// Copies an item's cell to the end of a queue. `freq`: what the index shall say of it from now on; `cas`: another
-    /// cas unique than it has. `None` if there is no frame for it; then nothing has changed.
+    /// Copies an item's cell to the end of a queue, optionally with a new read count `freq` and a new `cas`
+    /// unique. Returns `None`, and changes nothing, if no frame is free.
     pub(in crate::store::shard) fn relocate(
         &mut self,
         found: &FoundItem,
@@ -25,7 +25,7 @@ impl Shard {
         let class = ttl_class::class_of(header.expires(), now);
         let bytes = header.cell_bytes();
         let old_cas = self.cas_of(found);
-        // A cas unique that a client has seen stays; one nobody has seen must not fall behind one seen before it.
+        // A cas unique that a client has seen must not change, and an unseen one must not decrease.
         let follows = || self.log.next_cas(&self.arena, queue, class, bytes) > old_cas;
         let add_cas = !header.has(item::CAS) && (cas.is_some() || header.has(item::OBSERVED) || !follows());
         let new_bytes = if add_cas {

@@ -1,14 +1,14 @@
-//! The bytes of a shard's memory, frame after frame, on their way out and in. Memory is given back as it is visited on
-//! the way out, and taken as it is visited on the way in, so that a store is never there twice.
+//! Visits a shard's frames for saving and restoring. Memory is released during a save and mapped during a
+//! restore, extent by extent, so the store never needs twice its size.
 
 use std::io;
 
 use super::super::arena::Arena;
 
-/// Bytes visited in one go: what stays in a processor's cache until its checksum is made.
+/// Bytes visited at a time, few enough to stay in the CPU cache for the checksum.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Which of the frames below `made` are in use.
+/// Returns, for each of the first `made` frames, whether it is in use.
 fn used(made: u32, free: &[u32]) -> Vec<bool> {
     let mut used = vec![true; made as usize];
     for &frame in free {
@@ -19,8 +19,8 @@ fn used(made: u32, free: &[u32]) -> Vec<bool> {
     used
 }
 
-/// Visits the bytes of one extent's frames in use, in order and in pieces, each with its position in the shard's
-/// memory. The extent begins at `start`.
+/// Passes the used frames of one memory extent to `visit`, in order and in pieces, each with its position in
+/// the shard. `start` is the extent's own position.
 fn visit_extent(
     start: u64,
     extent: &mut [u8],
@@ -41,7 +41,7 @@ fn visit_extent(
     Ok(())
 }
 
-/// Visits the frames in use, and gives the memory behind them back.
+/// Passes the arena's used frames to `visit` for saving, and releases each extent's memory afterwards.
 pub(super) fn leave(
     arena: &mut Arena,
     visit: &mut impl FnMut(u64, &mut [u8]) -> io::Result<()>,
@@ -56,7 +56,7 @@ pub(super) fn leave(
     Ok(())
 }
 
-/// Gets memory for an arena that knows its frames but has none yet, and visits the frames in use.
+/// Maps the memory of a restored arena, and passes its used frames to `visit` for loading or verifying.
 pub(super) fn enter(
     arena: &mut Arena,
     visit: &mut impl FnMut(u64, &mut [u8]) -> io::Result<()>,
@@ -71,6 +71,6 @@ pub(super) fn enter(
         visit_extent(start, &mut extent, used, frame_bytes, visit)?;
         arena.extents.push(extent);
     }
-    // Those not in use may be holes.
+    // Free frames may be holes in the file, so allocate them.
     arena.free.iter().try_for_each(|&frame| arena.reserve(frame))
 }

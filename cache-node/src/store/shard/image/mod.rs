@@ -1,4 +1,4 @@
-//! A shard on its way out of one process and into the next: its tables, and the bytes of its frames as they are.
+//! Saves and restores a shard across a restart: its tables and the raw bytes of its frames.
 
 mod frames;
 mod tables;
@@ -15,7 +15,7 @@ use crate::store::StoreConfig;
 use crate::store::geometry::Geometry;
 use crate::store::image::{ImageError, Malformed};
 
-/// One shard on its way out, taken from its store.
+/// A shard that was removed from its store to be saved.
 pub(crate) struct ShardImage {
     shard: Shard,
     pub(crate) tables: Vec<u8>,
@@ -28,13 +28,13 @@ impl ShardImage {
         Self { shard, tables }
     }
 
-    /// Whether the bytes lie in a file already, at the positions that they are visited with.
+    /// Whether the shard's memory is mapped from its file, so that saving need not copy the frames.
     pub(crate) fn is_mapped(&self) -> bool {
         self.shard.arena.is_mapped()
     }
 
-    /// Visits the bytes of the frames in use, in order, each piece with its position, and frees their memory; memory in
-    /// a file stays there. Answers how long the file is then, or ought to be.
+    /// Visits the frames in use in order, in pieces with their positions, and unmaps them. File-backed data
+    /// stays in its file. Returns the required file length.
     pub(crate) fn leave(mut self, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
         let arena = &mut self.shard.arena;
         frames::leave(arena, &mut |at, piece| visit(at, piece))?;
@@ -46,10 +46,10 @@ impl ShardImage {
     }
 }
 
-/// A shard read, waiting for the others.
+/// A restored shard that is not yet part of a store.
 pub(crate) struct RestoredShard(Shard);
 
-/// Reads shards of one store.
+/// The store-wide settings needed to restore saved shards.
 pub(crate) struct ShardReader<'a> {
     pub(in crate::store) config: &'a StoreConfig,
     pub(in crate::store) geometry: &'a Geometry,
@@ -57,10 +57,11 @@ pub(crate) struct ShardReader<'a> {
 }
 
 impl ShardReader<'_> {
-    /// A shard without the bytes of its frames; they will lie in `file`, if there is one.
+    /// Restores a shard's tables, without loading the contents of its frames yet. If `file` is given, the
+    /// frames will be mapped from it.
     ///
     /// # Errors
-    /// If the tables make no sense, or more memory is in use than the configuration gives.
+    /// If the tables are invalid, or the shard uses more memory than the configuration allows.
     pub(crate) fn read_tables<E: From<Malformed> + From<ImageError>>(
         &self,
         tables: &[u8],
@@ -88,20 +89,20 @@ impl From<RestoredShard> for Shard {
 }
 
 impl RestoredShard {
-    /// Bytes of the frames in use.
+    /// Returns the total size in bytes of the shard's frames in use.
     pub(crate) fn frames_bytes(&self) -> u64 {
         let arena = &self.0.arena;
         u64::from(arena.in_use()) * arena.frame_bytes() as u64
     }
 
-    /// How long a file is that holds the frames at their positions.
+    /// Returns the expected length of the shard's frame file, including the gaps of free frames.
     pub(crate) fn file_bytes(&self) -> u64 {
         let arena = &self.0.arena;
         arena.start_of(arena.made) as u64
     }
 
-    /// Gets memory, and visits the bytes of the frames in use, in order, each piece with its position: to be filled, or,
-    /// in a file, to be looked at.
+    /// Maps the shard's memory and visits the frames in use in order, in pieces with their positions. The
+    /// caller fills each piece, or only checksums it if the memory is file-backed.
     pub(crate) fn enter(
         &mut self,
         mut visit: impl FnMut(u64, &mut [u8]) -> io::Result<()>,
@@ -109,7 +110,7 @@ impl RestoredShard {
         frames::enter(&mut self.0.arena, &mut visit)
     }
 
-    /// Items whose expiries are kept as plain seconds get them as today.
+    /// Converts all expiries from the old format (plain seconds) to the packed format.
     pub(crate) fn repack_expiries(&mut self) {
         let Shard { arena, log, .. } = &mut self.0;
         for (frame, segment) in (0..).zip(&log.rows) {
@@ -123,7 +124,7 @@ impl RestoredShard {
                 if let Record::Item(mut header) = record {
                     let before = header;
                     header.repack_expiry();
-                    // Memory that stays as it is stays clean.
+                    // Avoid dirtying pages that do not change.
                     if header != before {
                         header.write(cell);
                     }
@@ -135,7 +136,7 @@ impl RestoredShard {
 }
 
 impl Shard {
-    /// No segment half emptied, no value held by somebody who is gone.
+    /// Cancels reclaim in progress and frees large values that have no item.
     fn prepare_for_image(&mut self) {
         for frame in self.reclaim.cancel_reclaim() {
             self.log.put_back(frame);

@@ -1,4 +1,4 @@
-//! The tables of a shard, in numbers as `words.rs` writes them:
+//! The file format of a saved shard's tables, encoded with the helpers in `words.rs`:
 //!
 //! ```text
 //! arena    frames made u32, free frames list
@@ -9,7 +9,7 @@
 //!                    queue u8, class u8, seq u64, used u32, live u32, last expiry u32
 //!          active frames 8 x u32 (small, main; by class), sealed frames of small list, of main list (oldest first)
 //! large    rows u64, each: pieces list; unless empty: length u64, hash u64, head u32
-//! shard    bytes of items u64, second of a flush to come u32 (none: the largest)
+//! shard    bytes of items u64, time of a pending flush u32 (u32::MAX: none)
 //! ```
 
 use eviction::Queue;
@@ -27,7 +27,7 @@ use crate::store::image::{Malformed, Reader, Writer};
 
 const FLUSH_NONE: u32 = u32::MAX;
 
-/// The tables of a shard that is prepared for its image.
+/// Serialises a shard's tables for saving. `prepare_for_image` must have been called on the shard.
 pub(super) fn write(shard: &Shard) -> Vec<u8> {
     let mut out = Writer::default();
     let Arena { made, free, .. } = &shard.arena;
@@ -72,7 +72,7 @@ fn log_tables(log: &Log, arena: &Arena, out: &mut Writer) {
                 continue;
             }
             State::Active => out.u8(1),
-            // None is leaving any more.
+            // No segment is `Leaving` here, because reclaim was cancelled.
             State::Sealed | State::Leaving => out.u8(2),
         }
         out.u8(row.queue as u8);
@@ -91,7 +91,7 @@ fn log_tables(log: &Log, arena: &Arena, out: &mut Writer) {
     }
 }
 
-/// A shard without the bytes of its frames.
+/// Parses and validates saved tables into a shard whose frame contents are not loaded yet.
 pub(super) fn read(tables: &[u8], mut arena: Arena, reader: &ShardReader<'_>) -> Result<Shard, Malformed> {
     let mut words = Reader::new(tables, "the table of frames");
     arena.made = words.u32()?;

@@ -1,5 +1,5 @@
-//! A long random run agrees with a plain map: what the store answers is what was stored last, or, when memory is
-//! short, nothing; never something else.
+//! Model test: a long random run compared with a plain map. A read returns the last stored value, or a miss
+//! if memory is short, and never anything else.
 
 mod steps;
 
@@ -12,7 +12,7 @@ use super::START;
 use super::image::{image, restore};
 use crate::store::{Item, Read, Seconds, Store, StoreConfig, StoreError};
 
-/// What the map says of a key.
+/// The model's state for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Expected {
     value: Vec<u8>,
@@ -20,9 +20,9 @@ struct Expected {
     expires: Option<Seconds>,
     stale: bool,
     win_sent: bool,
-    /// Told to a client since the last change.
+    /// The cas unique sent to a client since the last change, if any.
     cas: Option<u64>,
-    /// The largest cas unique ever told for the key while it existed.
+    /// The largest cas unique sent to a client during this key's lifetime.
     cas_floor: u64,
 }
 
@@ -38,7 +38,7 @@ struct Run {
     misses_by_eviction: u64,
     config: StoreConfig,
     restarts: u32,
-    /// Items evicted before the last restart.
+    /// The number of items evicted before the last restart, which resets the store's counters.
     evicted_before: u64,
 }
 
@@ -65,7 +65,7 @@ impl Run {
     }
 
     fn key(&self, key: u32) -> Vec<u8> {
-        // Lengths from 1 to 250, the same for the same key.
+        // Pad each key number to its own fixed length of up to 250 bytes.
         let mut bytes = format!("{key}:").into_bytes();
         bytes.resize(bytes.len().max(key as usize * 7 % 251), b'k');
         bytes
@@ -94,7 +94,7 @@ impl Run {
         }
     }
 
-    /// Time passes: what has expired leaves the map.
+    /// Removes expired items from the model after the clock has advanced.
     fn forget_gone(&mut self) {
         let now = self.now;
         self.map
@@ -131,7 +131,7 @@ impl Run {
         }
     }
 
-    /// The store goes on from its image, in what could be another process.
+    /// Simulates a restart by saving and restoring the store.
     fn restart(&mut self) {
         let at = self.store.unix_seconds(self.now);
         let (before, image) = (self.store.counters(), image(&self.store));
@@ -158,7 +158,7 @@ impl Run {
         }
     }
 
-    /// Compares what a visit saw with the map. Nothing seen is an eviction.
+    /// Compares a read with the model. An unexpected miss counts as an eviction.
     fn compare(&mut self, key: u32, seen: Option<Expected>) {
         let Some(seen) = seen else {
             self.misses_by_eviction += u64::from(self.map.remove(&key).is_some());
@@ -233,7 +233,7 @@ impl Run {
         }
     }
 
-    /// Notes what a put did. `before`: what `decide` saw.
+    /// Records the result of a write in the model.
     fn stored(&mut self, key: u32, result: Result<u64, StoreError>, new: Option<Expected>) {
         match (result, new) {
             (Ok(_), Some(new)) => {
@@ -249,7 +249,7 @@ impl Run {
             }
             (Ok(_), None) => {}
             (Err(StoreError::OutOfMemory | StoreError::TooLarge), _) => {
-                // The old item may have been evicted to make room; a later visit will tell.
+                // The old item may have been evicted. A later read detects that.
             }
         }
     }
@@ -258,7 +258,7 @@ impl Run {
         for _ in 0..steps {
             self.step();
         }
-        // At the end everything that is left is right, by the way of a scan, too.
+        // Finally, check all remaining items with a scan.
         let mut seen = HashMap::new();
         let mut cursor = Some(super::super::ScanCursor::default());
         while let Some(at) = cursor {

@@ -1,4 +1,5 @@
-//! The steps of a run that change an item: each is done to the store and to the map, and both must say the same.
+//! The write operations of the model test. Each is applied to both the store and the model, and the results
+//! must agree.
 
 use rand::RngExt;
 
@@ -42,7 +43,7 @@ impl Run {
         self.stored(key, result.map(|updated| updated.cas), Some(new));
     }
 
-    /// A compare and swap with the cas unique told before, which must succeed, or with another.
+    /// A cas with either the last cas unique read, which must succeed, or a wrong one.
     pub(super) fn cas(&mut self, key: u32) {
         let (bytes, value, right) = (self.key(key), self.value(), self.rng.random_ratio(3, 4));
         let told = self.map.get(&key).and_then(|expected| expected.cas);
