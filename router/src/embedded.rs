@@ -1,4 +1,4 @@
-//! A router in this process, and the whole program behind one function: the doors `loadtest` and the tests come in by.
+//! Entry points for `loadtest` and the tests: an in-process router, and the whole program as one function.
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -21,7 +21,7 @@ use crate::route::tree::Config;
 use crate::startup;
 use crate::startup::running::{Running, Signals};
 
-/// A running router. Dropping it stops it; [`Handle::shutdown`] lets it answer what it was asked first.
+/// A running router. Dropping the handle stops it. [`Handle::shutdown`] first answers the open requests.
 pub struct Handle {
     running: Running,
 }
@@ -36,19 +36,19 @@ impl std::fmt::Debug for Handle {
 }
 
 impl Handle {
-    /// Where clients connect.
+    /// The address on which the router accepts clients.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.running.addr
     }
 
-    /// Where the admin HTTP server listens, if it does.
+    /// The address of the admin HTTP server, if it is enabled.
     #[must_use]
     pub fn admin_addr(&self) -> Option<SocketAddr> {
         self.running.admin_addr
     }
 
-    /// Answers what was asked, then stops; waits for that.
+    /// Answers the open requests, stops the router, and waits until it has stopped.
     pub fn shutdown(mut self) {
         self.running.drain();
     }
@@ -63,10 +63,10 @@ pub fn start(options: Options) -> anyhow::Result<Handle> {
     Ok(Handle { running })
 }
 
-/// Exit code of a command line or configuration that cannot be served.
+/// Exit code for an invalid command line or configuration.
 const BAD_CONFIG: u8 = 2;
 
-/// The whole program: `args` starts with the program's name.
+/// Runs the router program and returns its exit code. `args` starts with the program's name.
 pub fn process_main<I, T>(args: I) -> ExitCode
 where
     I: IntoIterator<Item = T>,
@@ -131,7 +131,7 @@ fn answer(text: &str) -> ExitCode {
     }
 }
 
-/// What is to be told instead of serving, if that is what was asked for.
+/// The output of options such as `--schema` that print and exit. `None` if the router should serve.
 fn tell(options: &Options) -> Option<Result<String, String>> {
     let configuration =
         |options: &Options| startup::configuration(options).map_err(|error| error.to_string());
@@ -177,7 +177,7 @@ fn tell(options: &Options) -> Option<Result<String, String>> {
     options.check_config.then(checked)
 }
 
-/// Opens what a start opens beside the configuration, as far as that disturbs no router that runs.
+/// Checks the files, addresses and folders that startup needs, without disturbing a running router.
 fn check_places(options: &Options) -> Result<(), String> {
     for (flag, file) in [
         ("--admin-token", &options.admin_token),
@@ -191,7 +191,7 @@ fn check_places(options: &Options) -> Result<(), String> {
     if let Some(file) = &options.coordinator_login {
         Login::read(file).map_err(|error| format!("--coordinator-login {}: {error}", file.display()))?;
     }
-    // On any free port: a router that runs may have the one that is asked for.
+    // Bind any free port, because a running router may hold the configured one.
     let listens = |flag: &str, host: &str| {
         let bare = host.trim_matches(['[', ']']);
         let bound = match bare.parse::<std::net::IpAddr>() {
@@ -216,7 +216,7 @@ fn check_places(options: &Options) -> Result<(), String> {
         ),
     ];
     for (flag, folder) in folders {
-        // A folder that is not there yet is made where the nearest one above it is.
+        // A missing folder will be created, so check its nearest existing ancestor.
         let there = folder.and_then(|folder| folder.ancestors().find(|folder| folder.exists()));
         if let Some(there) = there {
             writable(there).map_err(|error| format!("{flag}: {}: {error}", there.display()))?;
@@ -225,14 +225,14 @@ fn check_places(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a file can be made in `folder`: one is, and is removed again.
+/// Checks that `folder` is writable by creating and removing a file.
 fn writable(folder: &Path) -> std::io::Result<()> {
     let probe = folder.join(format!(".check-config-{}", std::process::id()));
     std::fs::File::create(&probe)?;
     std::fs::remove_file(&probe)
 }
 
-/// The pools whose keys are misses after a change of their servers, a line each.
+/// Returns a warning line for each pool in which a change of servers causes misses.
 fn cold(config: &Config) -> String {
     let hashed = config.pools.iter().filter(|view| view.hashed.is_some());
     let cold = hashed.filter(|view| view.ring().is_none() || !config.is_alone(view));
@@ -256,7 +256,8 @@ fn log_to_stderr() -> Result<(), String> {
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal());
-    // Another subscriber may be there already: the program around us logs then.
+    // A program that embeds the router may have installed its own log subscriber. That subscriber is then
+    // kept.
     let _ = tracing_subscriber::registry().with(lines).with(filter).try_init();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What holds for the whole process: settings from the command line, and what workers and the admin side share.
+//! Process-wide state: the command-line settings, and what the workers and the admin server share.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -38,7 +38,7 @@ use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::upstream::connection;
 
-/// From the command line; never changes.
+/// Settings from the command line. They never change.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub limits: RequestLimits,
@@ -46,33 +46,34 @@ pub(crate) struct Settings {
     pub flush: FlushPolicy,
     pub shutdown_enabled: bool,
     pub shadow_requests_max: usize,
-    /// Clients speak the binary protocol, or are hung up on.
+    /// Clients must use the binary protocol. Others are disconnected.
     pub enable_sasl: bool,
-    /// Whether a login succeeds where none is required.
+    /// Whether any login succeeds when the router requires no authentication.
     pub accept_any_login: bool,
     pub version_string: String,
     pub conn_limit: usize,
-    /// What the clients of one worker may take, in bytes; always room for two of the longest values.
+    /// Memory limit for one worker's clients, in bytes. It fits at least two values of the maximum size.
     pub client_memory: u64,
-    /// The longest that a busy worker waits for more to do.
+    /// The longest time that a busy worker waits to batch more work.
     pub batch_delay: Duration,
-    /// How long a worker looks for replies before it sleeps.
+    /// How long a worker polls for replies before it sleeps.
     pub busy_poll: Duration,
     pub threads: usize,
-    /// What this router does while it does not reach its coordinator.
+    /// What this router does while it cannot reach its coordinator.
     pub on_partition: OnPartition,
-    /// How long new servers may take what they lack from the old ones, and how many items a second in the background.
+    /// How long new servers may fetch missing items from the old ones. `warm_rate` limits the background
+    /// copy, in items per second.
     pub warm_for: Duration,
-    /// How long a server keeps its place that does not answer, and that its source no longer names.
+    /// How long a server keeps its place when it does not answer and discovery no longer lists it.
     pub replace_after: Duration,
     pub warm_rate: Option<u32>,
     pub defaults: Defaults,
-    /// For macros in configurations.
+    /// The values that macros in the configuration file can use.
     pub outside: BuildContext,
-    /// Sessions with servers and clients.
+    /// TLS state for server and client connections.
     pub tls: Tls,
     pub started: Instant,
-    /// Shown by `__mcrouter__.options`.
+    /// The option names and values that `get __mcrouter__.options` returns.
     pub options: Vec<(String, String)>,
 }
 
@@ -120,7 +121,7 @@ impl Settings {
     }
 }
 
-/// What the command line says of all pools and routes.
+/// The defaults for all pools and routes, from the command line.
 fn defaults(options: &Options, tls: &Tls) -> Defaults {
     Defaults {
         server_timeout: options.server_timeout,
@@ -175,7 +176,7 @@ fn defaults(options: &Options, tls: &Tls) -> Defaults {
     }
 }
 
-/// The options by mcrouter's names.
+/// Lists the router's options under mcrouter's names, for `__mcrouter__.options`.
 fn shown_options(options: &Options, threads: usize) -> Vec<(String, String)> {
     let shown = [
         ("num_proxies", threads.to_string()),
@@ -230,38 +231,38 @@ fn shown_path(path: Option<&Path>) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }
 
-/// This host, for routes that choose by it: its name as the system has it.
+/// The system's host name, for routes that choose by host.
 fn host_id() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// How the last configuration went.
+/// The result of the last configuration load.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct ConfigStatus {
-    /// Where it comes from: a file's path, or "command line".
+    /// The configuration's source: a file path, or "command line".
     pub origin: String,
     pub last_attempt_unix: u64,
     pub last_success_unix: u64,
     pub failures: u64,
-    /// The files that it was read from, and the MD5 of each.
+    /// The files that the configuration was read from, and the MD5 of each.
     pub sources: Vec<(String, String)>,
-    /// Why the last attempt failed, if it did.
+    /// Why the last attempt to load the configuration failed, if it did.
     pub last_error: Option<String>,
 }
 
 impl Shared {
-    /// What is pending for each server of the configuration in use.
+    /// The pending deletes of each server in the current configuration.
     pub(crate) fn pending(&self) -> Vec<PendingStatus> {
         self.invalidations.statuses(self.config.load().servers())
     }
 }
 
-/// How far the change of servers is.
+/// The progress of a server change.
 pub(crate) struct ChangeStatus {
     pub phase: Mutex<Phase>,
-    /// Why a change waits that this router has postponed.
+    /// Why this router has postponed a change, if it has.
     pub delay: Mutex<Option<Delay>>,
-    /// What becomes of keys that move.
+    /// Counters for keys that move between servers.
     pub moving: Arc<MovingCounters>,
 }
 
@@ -275,48 +276,48 @@ impl Default for ChangeStatus {
     }
 }
 
-/// What workers, admin and main thread share. Nothing here is touched on a request's way.
+/// State shared by the workers, the admin server and the main thread. It is not touched on the request path.
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
     pub registry: Arc<Registry>,
-    /// Who may log in; `None`: nobody has to.
+    /// The users that may log in. `None` if no login is required.
     pub users: Option<Users>,
     /// The configuration in use.
     pub config: ArcSwap<Config>,
     pub status: Mutex<ConfigStatus>,
-    /// Servers that an operator has taken out of use, by name.
+    /// The names of the servers that an operator has drained.
     pub drained: Mutex<BTreeSet<String>>,
-    /// Invalidations that are pending for replicas.
+    /// The pending deletes for replicas.
     pub invalidations: Arc<Invalidations>,
-    /// Clients of all workers.
+    /// The number of client connections of all workers.
     pub clients: AtomicUsize,
-    /// Servers that are out of their pools' rings, and how many times that was done.
+    /// Servers ejected from their pools' hash rings, and the total number of ejections.
     pub ejected: ArcSwap<Ejected>,
     pub ejections: AtomicU64,
-    /// The cluster that this router is of, if it is of one.
+    /// The cluster that this router belongs to, if any.
     pub cluster: Option<Arc<Cluster>>,
-    /// The change of servers under way.
+    /// The status of the change of servers that is in progress.
     pub change: ChangeStatus,
-    /// What servers may still have from before it.
+    /// Stale values that servers may still hold from before a server change.
     pub old_values: OldValues,
-    /// What clients and other routers are told of the servers.
+    /// The server lists published to clients and other routers.
     pub server_lists: ServerLists,
-    /// What names stand for.
+    /// Resolves host names and discovery sources.
     pub names: Resolver,
-    /// Wakes workers for their deadlines.
+    /// The timer thread, which wakes workers at their deadlines.
     pub timer: TimerThread,
-    /// Times all servers were flushed, begun and ended.
+    /// Incremented when a flush of all servers begins, and again when it ends.
     pub flushes: Arc<AtomicU64>,
-    /// What requests left where they had failed over to.
+    /// Writes that failover left on fallback servers.
     pub strays: Arc<GutterWrites>,
-    /// Changes of the database, if there are rules for them.
+    /// Deletes the keys of changed database rows. It is set if there are invalidation rules.
     pub database: Option<Arc<Database>>,
-    /// The runtime of what is not the clients' traffic, once it runs: it has timers, which workers do without.
+    /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
     pub background: OnceLock<Handle>,
 }
 
 impl Shared {
-    /// What changes of servers wait for, in this router and in its cluster.
+    /// Why server changes are delayed, in this router and in its cluster.
     pub(crate) fn delays(&self) -> BTreeSet<Delay> {
         let view = self
             .cluster

@@ -1,5 +1,5 @@
-//! A request to one server allocates nothing, whatever route handles stand above it: a whole router over sockets, in a
-//! process that counts its allocations.
+//! Checks that a request to one server causes no heap allocation, whichever route handles it passes. The test
+//! runs a whole router over sockets, in a process that counts its allocations.
 
 use std::alloc::System;
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// The replies of a memcached of today to the requests that the tests send; it makes them without allocating.
+/// Answers the tests' requests as a current memcached would, without allocating.
 fn answer(request: &[u8], stream: &mut TcpStream) -> std::io::Result<()> {
     for line in request.split_inclusive(|byte| *byte == b'\n') {
         let reply: &[u8] = match line.get(..3).unwrap_or_default() {
@@ -19,7 +19,7 @@ fn answer(request: &[u8], stream: &mut TcpStream) -> std::io::Result<()> {
             b"set" => b"STORED\r\n",
             b"del" => b"DELETED\r\n",
             b"ver" => b"VERSION 1.6.45\r\n",
-            // The value of the set before it.
+            // This line is the data block of the preceding `set`, and needs no reply.
             b"val" => continue,
             _ => b"ERROR\r\n",
         };
@@ -57,12 +57,13 @@ fn ask(client: &mut TcpStream, request: &[u8]) {
     );
 }
 
-/// Requests of a round.
+/// The number of requests in one round of the test.
 const ROUND: usize = 20;
 
-/// The fewest allocations of the whole process in a round: something else may go on beside one of them, not beside all.
+/// The minimum allocations of the whole process per round. Background work may disturb some rounds, but not
+/// all.
 fn allocations(client: &mut TcpStream, request: &[u8]) -> usize {
-    // Buffers grow to the size that they keep.
+    // Warm up, so that buffers reach their final size.
     for _ in 0..5 * ROUND {
         ask(client, request);
     }
@@ -81,7 +82,8 @@ fn allocations(client: &mut TcpStream, request: &[u8]) -> usize {
     fewest
 }
 
-/// Handles that ask one server unless it fails. Those that change the request make another one of it, which allocates.
+/// Route handles that send to one server unless it fails. Handles that rewrite the request are left out,
+/// because they allocate.
 const ROUTES: [&str; 16] = [
     r#""PoolRoute|A""#,
     r#"{"type": "OperationSelectorRoute", "default_policy": "PoolRoute|A"}"#,
@@ -124,7 +126,7 @@ fn a_request_to_one_server_allocates_nothing() {
         let router = router::embedded::start(options.expect("flags")).expect(route);
         let mut client = TcpStream::connect(router.addr()).expect("connected");
         for request in ["get key\r\n", "set key 0 0 5\r\nvalue\r\n", "delete key\r\n"] {
-            // It looks first whether there is more than a lease to delete.
+            // A delete through `LeaseRoute` first checks whether the item is more than a lease.
             if route.contains("LeaseRoute") && request.starts_with("delete") {
                 continue;
             }

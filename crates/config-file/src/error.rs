@@ -1,4 +1,4 @@
-//! What is wrong with a configuration, and where.
+//! Configuration errors, with the location of the mistake.
 
 use std::fmt::Display;
 
@@ -6,13 +6,14 @@ use std::fmt::Display;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {message}")]
 pub struct ConfigError {
-    /// `pools.A.servers[3]`, `route.children[0].type`; for text that is no JSON, line and column.
+    /// The location of the error, such as `pools.A.servers[3]` or `route.children[0].type`. For invalid JSON
+    /// it is the line and column.
     pub path: String,
     pub message: String,
 }
 
 impl ConfigError {
-    /// A mistake where the checker is; it adds the place.
+    /// An error without a location. The caller adds the path.
     pub fn here(message: impl Display) -> Self {
         Self {
             path: String::new(),
@@ -21,10 +22,11 @@ impl ConfigError {
     }
 }
 
-/// How keys begin that are remarks to readers and mean nothing: mcrouter knows no key that does.
+/// Prefixes of JSON keys that are comments and are ignored. No mcrouter setting starts with one.
 pub const REMARKS: [&str; 3] = ["_", "//", "#"];
 
-/// "unknown WHAT NAME; did you mean NEAREST?", or the list when nothing is near.
+/// Builds the message "unknown WHAT NAME; did you mean NEAREST?". If no known name is similar, the message
+/// lists them all.
 pub fn unknown(what: &str, name: &str, known: &[&str]) -> String {
     format!("unknown {what} {name:?}; {}", service::did_you_mean(name, known))
 }

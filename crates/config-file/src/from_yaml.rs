@@ -1,10 +1,11 @@
-//! A configuration in YAML, as the JSON that the rest reads. Each value stays on its line, so that errors name the right one.
+//! Converts a YAML configuration to JSON. Each value stays on its line, so that errors report the right line
+//! number.
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::Number;
 
-/// Whether this text is YAML rather than JSON: its first line begins with a name. twemproxy's file is YAML too, and no
-/// configuration of ours.
+/// Whether a configuration is YAML rather than JSON, which is so if its first line begins with a name. A
+/// twemproxy file is YAML too, but is excluded because it is not a router configuration.
 pub(super) fn is_yaml(text: &str) -> bool {
     let mut lines = text
         .trim_start_matches('\u{feff}')
@@ -17,16 +18,16 @@ pub(super) fn is_yaml(text: &str) -> bool {
     has_name && !lines.any(|line| line.starts_with("listen:"))
 }
 
-/// The same as JSON.
+/// Converts YAML text to JSON text.
 ///
 /// # Errors
-/// What is no YAML, or has no counterpart, with its line.
+/// Invalid YAML, or YAML with no JSON equivalent, with its line.
 pub(super) fn json(text: &str) -> Result<String, String> {
     let mut writer = Writer::default();
     let mut documents = 0;
     // The name that the next value belongs to.
     let mut name = String::new();
-    // The line ends of any system.
+    // Normalise line endings.
     let text = text
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")
@@ -88,7 +89,7 @@ const SWITCHES: &[&str] = &[
     "use_ssl",
 ];
 
-/// A value without quotes: a number, a switch, nothing, or text.
+/// Converts an unquoted scalar to a JSON number, boolean, null or string.
 fn plain(value: &str, name: &str) -> String {
     if SWITCHES.contains(&name) {
         match value.to_ascii_lowercase().as_str() {
@@ -109,23 +110,24 @@ fn quoted(value: &str) -> String {
     serde_json::Value::from(value).to_string()
 }
 
-/// JSON as far as it is written.
+/// Builds the JSON text.
 #[derive(Default)]
 struct Writer {
     json: String,
-    /// Line ends written.
+    /// The number of newlines written to the JSON output so far.
     lines: usize,
-    /// Lists and mappings that are not closed: whether it is a mapping, and how many names and values it has.
+    /// The stack of unclosed YAML lists and mappings. Each entry says whether it is a mapping, and how many
+    /// keys and values it has so far.
     open: Vec<(bool, usize)>,
 }
 
 impl Writer {
-    /// Whether a name of a mapping comes next.
+    /// Whether the next YAML value is the key of a mapping.
     fn is_at_name(&self) -> bool {
         matches!(self.open.last(), Some((true, written)) if written % 2 == 0)
     }
 
-    /// Writes what stands between the last value and the one that begins on `line`.
+    /// Writes the separator and the newlines before a value that starts on `line`.
     fn separate(&mut self, line: usize) {
         match self.open.last() {
             Some((true, written)) if written % 2 == 1 => self.json.push(':'),

@@ -1,4 +1,5 @@
-//! From a configuration's text to plain JSON: comments, macros, pools and imports from other files.
+//! Turns the text of a configuration into plain JSON: removes comments, expands macros, and reads pools and
+//! imports from other files.
 
 pub mod error;
 mod from_yaml;
@@ -16,16 +17,17 @@ use serde_json::{Value, json};
 
 use error::ConfigError;
 
-/// The prefix of a pool that is in a file of its own.
+/// The prefix that marks a pool as defined in a separate file.
 const FILE: &str = "file:";
 
 /// The largest configuration file that is read. Two thousand pools of ten servers are less than 1 MiB.
 const FILE_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// What `%…%` may name in every file, by mcrouter's names.
+/// Parameters that every file can use as `%name%`, with mcrouter's names.
 pub type Params = BTreeMap<String, Value>;
 
-/// The parameters of this process, and those of `--config-params`.
+/// Returns the parameters that macros can use: the built-in ones, such as `hostid`, and those of
+/// `--config-params`.
 pub fn params(
     host_id: &str,
     threads: usize,
@@ -42,7 +44,7 @@ pub fn params(
         ("num-proxies", json!(threads)),
         ("router-name", json!("router")),
         ("service-name", json!("router")),
-        // The protocol whose requests are routed, by mcrouter's name for it.
+        // mcrouter's name for the protocol that is routed.
         ("router-info-name", json!("Memcache")),
     ];
     own.into_iter()
@@ -51,16 +53,16 @@ pub fn params(
         .collect()
 }
 
-/// A configuration that was read.
+/// A configuration as plain JSON, with the files that it was read from.
 #[derive(Debug, Clone)]
 pub struct Source {
     pub value: Value,
-    /// The files it was read from and their texts, its own first.
+    /// The paths and contents of all files read, the main file first.
     pub files: Vec<(PathBuf, String)>,
 }
 
 impl Source {
-    /// Whether all files still say the same.
+    /// Whether all files still have the same contents.
     pub fn unchanged(files: &[(PathBuf, String)]) -> bool {
         files
             .iter()
@@ -68,10 +70,10 @@ impl Source {
     }
 }
 
-/// The text of a configuration file as JSON.
+/// Reads a configuration file as JSON text. A YAML file is converted.
 ///
 /// # Errors
-/// Why it cannot be read.
+/// Returns the reason why the file cannot be read.
 pub fn text(path: &Path) -> Result<String, String> {
     let text = as_saved(path)?;
     if from_yaml::is_yaml(&text) {
@@ -80,7 +82,8 @@ pub fn text(path: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// The text of a file, however it was saved. UTF-8 stays as it is, to the byte: who watches the file compares it.
+/// Reads a text file in any supported encoding. UTF-8 is returned byte for byte, because the file watcher
+/// compares it.
 fn as_saved(path: &Path) -> Result<String, String> {
     let size = std::fs::metadata(path).map_or(0, |file| file.len());
     if size > FILE_MAX_BYTES as u64 {
@@ -95,21 +98,21 @@ fn as_saved(path: &Path) -> Result<String, String> {
     }
 }
 
-/// The files by name, and the MD5 of each.
+/// Returns the path and the MD5 of each file.
 pub fn digests(files: &[(PathBuf, String)]) -> Vec<(String, String)> {
     let digest = |(path, text): &(PathBuf, String)| (path.display().to_string(), md5_of(text));
     files.iter().map(digest).collect()
 }
 
-/// What is said of every configuration, outside of it.
+/// Inputs to every configuration that come from outside its file.
 #[derive(Debug, Clone, Default)]
 pub struct BuildContext {
     pub params: Params,
-    /// mcrouter's runtime variables, if there is a file of them.
+    /// The file with mcrouter's runtime variables, if there is one.
     pub runtime_vars: Option<PathBuf>,
 }
 
-/// Reads a configuration whose file says `text`.
+/// Parses and expands the configuration `text` that was read from `path`.
 pub fn read(path: &Path, text: String, outside: &BuildContext) -> Result<Source, ConfigError> {
     let params = &outside.params;
     let parsed = parse(&text)?;
@@ -166,7 +169,7 @@ pub const DEFAULT_PREFIX: &str = "/././";
 
 /// Reads JSON with comments and trailing commas.
 pub fn parse(text: &str) -> Result<Value, ConfigError> {
-    // The byte-order mark with which editors on Windows save UTF-8.
+    // Skip the byte-order mark that editors on Windows put at the start of UTF-8 files.
     let text = text.trim_start_matches('\u{feff}');
     let options = jsonc_parser::ParseOptions {
         allow_comments: true,

@@ -1,4 +1,4 @@
-//! Where things stand in the text of a configuration file: keys that are given twice, and the line of a setting.
+//! Source positions in a configuration file: finds duplicate keys and the line of a setting.
 
 use std::collections::HashMap;
 
@@ -8,11 +8,12 @@ use jsonc_parser::{CollectOptions, ParseOptions, parse_to_ast};
 
 use super::error::{ConfigError, REMARKS};
 
-/// How deep lists and objects may stand in each other.
+/// Maximum nesting depth of lists and objects.
 const DEPTH_MAX: usize = 100;
 
 impl ConfigError {
-    /// The same mistake, naming the file: `FILE:LINE:COLUMN`, `FILE:LINE: PATH`, or `FILE: PATH` if no line of it says that.
+    /// Adds the file name to the error: `FILE:LINE:COLUMN`, `FILE:LINE: PATH`, or `FILE: PATH` if the line is
+    /// unknown.
     pub fn of_file(self, file: &std::path::Path) -> Self {
         let has_line = self.path.starts_with(|first: char| first.is_ascii_digit());
         let line = match has_line {
@@ -28,7 +29,7 @@ impl ConfigError {
     }
 }
 
-/// The line of a place in `text`, counted from 1.
+/// Returns the line number of byte offset `at` in `text`, starting at 1.
 fn line(text: &str, at: usize) -> usize {
     text.as_bytes()[..at]
         .iter()
@@ -37,8 +38,8 @@ fn line(text: &str, at: usize) -> usize {
         + 1
 }
 
-/// Refuses what is nested too deeply, and a key that stands twice in one object: the first of the two would not count. Text that is
-/// no JSON is left to the parser.
+/// Rejects excessive nesting, and duplicate keys in an object, of which the first would be silently ignored.
+/// Syntax errors are left to the parser.
 pub(super) fn check(text: &str, options: &ParseOptions) -> Result<(), ConfigError> {
     match parse_to_ast(text, &CollectOptions::default(), options) {
         Ok(parsed) => parsed.value.map_or(Ok(()), |value| check_value(text, &value, 0)),
@@ -73,7 +74,7 @@ fn check_value(text: &str, value: &Value<'_>, depth: usize) -> Result<(), Config
         Value::Object(object) => {
             let mut seen: HashMap<&str, usize> = HashMap::with_capacity(object.properties.len());
             for property in &object.properties {
-                // Blanks around a name mean nothing.
+                // Whitespace around a key is ignored.
                 let name = property.name.as_str().trim();
                 let first = seen.insert(name, property.start());
                 if let Some(first) = first.filter(|_| !REMARKS.iter().any(|mark| name.starts_with(mark))) {
@@ -93,8 +94,8 @@ fn check_value(text: &str, value: &Value<'_>, depth: usize) -> Result<(), Config
     }
 }
 
-/// The line of a setting, by its path: `pools.A.servers[3]`. `None` if the text does not have it as it is, for example because a
-/// macro makes it. What is missing is where it would stand.
+/// The line of the setting at a path such as `pools.A.servers[3]`. For a missing last key, returns the line
+/// of its parent. `None` if the path is not in the text, for example because a macro generates it.
 pub(super) fn line_of(text: &str, path: &str) -> Option<usize> {
     let parsed = parse_to_ast(text, &CollectOptions::default(), &ParseOptions::default()).ok()?;
     let mut here = parsed.value?;
@@ -128,7 +129,7 @@ enum Step {
     Index(usize),
 }
 
-/// The first step of a path, and the rest of it.
+/// Splits a JSON path such as `pools.A.servers[3]` into its first key or index, and the rest.
 fn next_step(path: &str) -> Option<(Step, &str)> {
     if let Some(inside) = path.strip_prefix("[\"") {
         let end = inside.find("\"]")?;

@@ -1,25 +1,26 @@
-//! mcrouter's runtime variables (`--runtime-vars-file`): numbers that operators change apart from the configuration. Here
-//! they are written into the configuration before it is checked, and their file is watched like it.
+//! mcrouter's runtime variables (`--runtime-vars-file`): numbers that operators change separately from the
+//! configuration. The router substitutes them into the configuration before validating it, and watches both
+//! files for changes.
 
 use serde_json::{Map, Value, json};
 
 use super::error::ConfigError;
 
-/// Settings that may come from a variable of the name that another setting gives.
+/// Pairs of a key that names a runtime variable and the setting that the variable overrides.
 const RANGES: [(&str, &str); 2] = [
     ("key_fraction_range_rv", "key_fraction_range"),
     ("index_range_rv", "index_range"),
 ];
-/// A hash whose weights are a variable, and what it is with the weights in place.
+/// The hash function that takes its weights from a variable, and the one that replaces it after substitution.
 const WEIGHTED: (&str, &str) = ("WeightedCh3Rv", "WeightedCh3");
 const WEIGHTS_RV: &str = "weights_rv";
 
-/// Whether `key` names a variable, whose value stands beside it by the time that settings are read.
+/// Whether `key` names a runtime variable. Its value is substituted before the settings are read.
 pub fn is_named_by(key: &str) -> bool {
     key == WEIGHTS_RV || RANGES.iter().any(|(named_by, _)| *named_by == key)
 }
 
-/// Writes what `vars` say into all places of `config` that name a variable.
+/// Substitutes the values of `vars` wherever `config` names a variable.
 pub(super) fn write_into(config: &mut Value, vars: &Value) -> Result<(), ConfigError> {
     if !vars.is_object() {
         return Err(wrong("expected an object"));
@@ -46,13 +47,13 @@ fn write(value: &mut Value, vars: &Value) -> Result<(), ConfigError> {
     }
 }
 
-/// A variable that is not there leaves the setting as it is.
+/// Substitutes range variables. A missing variable leaves the setting unchanged.
 fn ranges(fields: &mut Map<String, Value>, vars: &Value) -> Result<(), ConfigError> {
     for (named_by, setting) in RANGES {
         let Some(name) = fields.get(named_by).and_then(Value::as_str) else {
             continue;
         };
-        // Shares of all keys may stand together, by a shorter name.
+        // Key fractions may be grouped under `key_fractions`, by a shorter name.
         let short = name.strip_prefix("key_fraction_range_").unwrap_or(name);
         let range = match vars
             .get("key_fractions")
@@ -71,7 +72,7 @@ fn ranges(fields: &mut Map<String, Value>, vars: &Value) -> Result<(), ConfigErr
     Ok(())
 }
 
-/// A hash has to have its weights.
+/// Substitutes hash weights. A missing variable is an error.
 fn weights(fields: &mut Map<String, Value>, vars: &Value) -> Result<(), ConfigError> {
     if fields.get("hash_func").is_none_or(|name| name != WEIGHTED.0) {
         return Ok(());
@@ -98,7 +99,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_names_a_variable_says_what_the_variable_says() {
+    fn variables_are_substituted_into_the_configuration() {
         let mut config = json!({"shadows": [
             {"key_fraction_range_rv": "range", "key_fraction_range": [0, 1]},
             {"key_fraction_range_rv": "absent", "key_fraction_range": [0, 1]},

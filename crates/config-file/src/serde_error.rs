@@ -6,7 +6,7 @@ use serde::de::{Error, Expected, Unexpected};
 
 use super::error::{ConfigError, unknown};
 
-/// What serde expects, without the names of types.
+/// Rephrases what serde expected, without Rust type names.
 fn words(expected: &dyn Expected) -> String {
     let expected = expected.to_string();
     let names = |word: &str| expected.contains(word);
@@ -25,7 +25,7 @@ fn words(expected: &dyn Expected) -> String {
     }
 }
 
-/// What serde complains of, in words for who wrote the file. The checker adds the place.
+/// Phrases serde's errors for the author of the configuration. The checker adds the path.
 impl Error for ConfigError {
     fn custom<T: Display>(message: T) -> Self {
         Self::here(message)

@@ -1,4 +1,4 @@
-//! twemproxy's configuration file, put into ours: each key stays on the server where twemproxy looks for it.
+//! Converts a twemproxy configuration file to ours. Each key stays on the server where twemproxy puts it.
 
 use std::str::FromStr;
 
@@ -7,25 +7,25 @@ use serde_json::{Map, Value, json};
 
 use super::yaml::{self, Setting, Settings};
 
-/// What twemproxy does when its file says nothing.
+/// twemproxy's default hash function.
 pub const HASH: &str = "fnv1a_64";
 
-/// A pool of twemproxy's as our configuration.
+/// A twemproxy pool converted to a router configuration, with notes for the operator.
 #[derive(Debug)]
 pub struct Converted {
     pub config: Value,
-    /// What stands in the file and not in the configuration, and what to do about it.
+    /// Settings that could not be put into the configuration, with what to do instead.
     pub notes: Vec<String>,
 }
 
-/// Converts the pool of this name, or the only one.
+/// Converts the named pool, or the only one.
 ///
 /// # Errors
-/// What is no file of twemproxy's, or has no counterpart, with its line.
+/// An invalid twemproxy file or an unsupported setting, with its line.
 pub fn convert(text: &str, pool: Option<&str>) -> Result<Converted, String> {
     let pools = yaml::read(text.trim_start_matches('\u{feff}'))?;
     let names: Vec<&str> = pools.iter().map(|(name, _)| name.as_str()).collect();
-    // A file may have pools for Redis beside those for memcached.
+    // A twemproxy file may have Redis pools as well as memcached pools.
     let for_memcached: Vec<&(String, Settings)> =
         pools.iter().filter(|(_, pool)| !speaks_redis(pool)).collect();
     let (name, settings) = match (pool, pools.as_slice()) {
@@ -63,10 +63,11 @@ fn speaks_redis(pool: &Settings) -> bool {
     matches!(pool.get("redis"), Some((_, Setting::Text(text))) if ["true", "yes", "on"].contains(&text.to_ascii_lowercase().as_str()))
 }
 
-/// What `--convert FILE [POOL]` prints: our configuration, and what to do besides.
+/// Returns the output of `--convert FILE [POOL]`: the router configuration, and notes on the remaining manual
+/// steps.
 ///
 /// # Errors
-/// As [`convert`], with the file's name.
+/// As for [`convert`], with the file's name added.
 pub fn convert_file(file: &str, pool: Option<&str>) -> Result<(String, Vec<String>), String> {
     let read = super::as_saved(std::path::Path::new(file)).and_then(|text| convert(&text, pool));
     let Converted { config, notes } = read.map_err(|why| format!("{file}: {why}"))?;
@@ -97,7 +98,7 @@ impl Pool<'_> {
             .ok_or_else(|| format!("line {line}: {name} is {expected}, not {text:?}"))
     }
 
-    /// A switch; libyaml's words for it.
+    /// Reads a boolean setting in any of libyaml's spellings.
     fn is_on(&self, name: &str) -> Result<bool, String> {
         match self.text(name)?.map(str::to_ascii_lowercase).as_deref() {
             None | Some("false" | "no" | "off") => Ok(false),
@@ -169,7 +170,7 @@ impl Pool<'_> {
         })
     }
 
-    /// What is a flag here, and what nobody knows.
+    /// Adds notes for settings that are command-line flags here, and rejects unknown settings.
     fn tell_the_rest(&mut self) -> Result<(), String> {
         const READ: [&str; 16] = [
             "auto_eject_hosts",
@@ -211,7 +212,7 @@ impl Pool<'_> {
         }
     }
 
-    /// The servers with their names, and their weights.
+    /// Returns the named servers of a twemproxy pool, and their weights.
     fn servers(&self) -> Result<(Vec<String>, Vec<u32>), String> {
         let Some((_, Setting::List(listed))) = self.settings.get("servers") else {
             return Err("a pool needs its list of servers, such as `servers: [10.0.0.1:11211:1]`".to_owned());
@@ -226,7 +227,7 @@ impl Pool<'_> {
     }
 }
 
-/// `HOST:PORT:WEIGHT`, `/PATH:WEIGHT`, and perhaps a name behind it.
+/// Parses a twemproxy server: `HOST:PORT:WEIGHT` or `/PATH:WEIGHT`, optionally followed by a name.
 fn server(written: &str) -> Option<(String, u32)> {
     let mut words = written.split_whitespace();
     let (place, name) = (words.next()?, words.next());
@@ -242,7 +243,7 @@ fn server(written: &str) -> Option<(String, u32)> {
             false => place.to_owned(),
         }
     };
-    // Keys go by the name; what has none is called as it is written.
+    // Key placement uses the server's name, which defaults to its address as written.
     let name = name.unwrap_or(place);
     Some((
         if name == address {

@@ -10,30 +10,30 @@
 
 use std::collections::BTreeMap;
 
-/// The settings of a pool, each with its line.
+/// The settings of a twemproxy pool, each with its line number.
 pub(super) type Settings = BTreeMap<String, (usize, Setting)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Setting {
     Text(String),
-    /// Each with its line.
+    /// List items, each with its line number.
     List(Vec<(usize, String)>),
 }
 
-/// A line that says something: its number, how far it is indented, and its text without the remark.
+/// A non-empty line: its number, its indentation, and its text without the comment.
 struct Line<'t> {
     number: usize,
     indent: usize,
     text: &'t str,
 }
 
-/// Reads a file: the pools in their order.
+/// Parses a twemproxy file into its pools, in order.
 ///
 /// # Errors
-/// What is no such file, with its line.
+/// A syntax error, with its line.
 pub(super) fn read(text: &str) -> Result<Vec<(String, Settings)>, String> {
     let mut pools: Vec<(String, Settings)> = Vec::new();
-    // The list that items belong to.
+    // The name of the setting that the following `- item` lines belong to.
     let mut list: Option<String> = None;
     for line in lines(text) {
         let wrong = |what: &str| format!("line {}: {what}", line.number);
@@ -97,7 +97,7 @@ fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
     lines.filter(|line| !line.text.is_empty() && !["---", "..."].contains(&line.text))
 }
 
-/// What stands before a `#` that begins a remark.
+/// Strips a trailing `#` comment.
 fn without_remark(line: &str) -> &str {
     let mut quote = None;
     let mut before = ' ';
@@ -113,7 +113,7 @@ fn without_remark(line: &str) -> &str {
     line
 }
 
-/// `name: value`
+/// Splits a YAML line of the form `name: value`.
 fn pair(text: &str) -> Option<(String, &str)> {
     let (name, value) = text
         .split_once(": ")

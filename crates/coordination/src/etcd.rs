@@ -1,5 +1,5 @@
-//! etcd 3.4 or newer, spoken to through its JSON gateway: numbers of 64 bits are strings there, keys and values base64, and
-//! what is zero or false is left out.
+//! A client for the JSON gateway of etcd 3.4 or newer. The gateway encodes 64-bit numbers as strings and keys
+//! and values as base64, and omits zero and false fields.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::http::{Answer, Question, Secured, Servers};
 use super::store::{Record, Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 
-/// gRPC's codes, as the gateway tells them.
+/// gRPC status codes, as the gateway reports them.
 const NOT_FOUND: u64 = 5;
 const DEADLINE_EXCEEDED: u64 = 4;
 const UNAVAILABLE: u64 = 14;
@@ -29,7 +29,7 @@ pub struct Etcd {
     login: Option<Login>,
 }
 
-/// The user that one is there, and the token that says so.
+/// etcd credentials, and the current authentication token.
 #[derive(Debug)]
 pub struct Login {
     user: String,
@@ -38,7 +38,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// The first line of a file: `USER:PASSWORD`.
+    /// Reads the etcd login from the first line of a file, as `USER:PASSWORD`.
     pub fn read(file: &Path) -> io::Result<Self> {
         let text = fs::read_to_string(file)?;
         let line = text.lines().next().unwrap_or_default();
@@ -93,7 +93,7 @@ struct GrantAnswer {
     id: u64,
 }
 
-/// What a stream gives, an object a line.
+/// One message of a streaming response, which has one JSON object per line.
 #[derive(Debug, Deserialize)]
 struct Streamed<T> {
     result: T,
@@ -101,12 +101,13 @@ struct Streamed<T> {
 
 #[derive(Debug, Deserialize)]
 struct KeepAliveAnswer {
-    /// Left out once the lease has ended.
+    /// The remaining time of the etcd lease. etcd omits it once the lease has expired.
     #[serde(rename = "TTL")]
     ttl: Option<String>,
 }
 
-/// An error. Up to etcd 3.5 its text is in `error`, from 3.6 on in `message`; on a stream, `error` is an object.
+/// An error reply from etcd. Up to etcd 3.5 its text is in `error`, and from 3.6 on in `message`. On a
+/// stream, `error` is an object.
 #[derive(Debug, Deserialize)]
 struct Failure {
     #[serde(default)]
@@ -116,7 +117,7 @@ struct Failure {
 }
 
 impl Failure {
-    /// What `body` says went wrong: gRPC's code, and the text. Other servers' errors have no such code.
+    /// Parses the gRPC code and message from an error body. `None` if the body is not from etcd.
     fn read(body: &[u8]) -> Option<(u64, String)> {
         let first = serde_json::Deserializer::from_slice(body)
             .into_iter::<Self>()
@@ -131,7 +132,7 @@ impl Failure {
     }
 }
 
-/// Whether a token does not count any more: it has expired, or users have been changed since it was given out.
+/// Whether etcd rejected the token, because it expired or the users changed since it was issued.
 fn is_outdated_token(answer: &Answer) -> bool {
     let says = |text: &str| Failure::read(&answer.body).is_some_and(|(_, why)| why.contains(text));
     answer.status == StatusCode::UNAUTHORIZED
@@ -145,7 +146,7 @@ fn is_outdated_token(answer: &Answer) -> bool {
             .any(says)
 }
 
-/// Whether this member cannot answer although others can: one that is still learning takes few requests.
+/// Whether the reply is from an etcd learner, which rejects most requests. Another member can answer.
 fn is_learner(answer: &Answer) -> bool {
     let why = Failure::read(&answer.body);
     !answer.status.is_success() && why.is_some_and(|(_, why)| why.contains("not supported for learner"))
@@ -168,15 +169,15 @@ fn read_told(text: &str) -> Result<String, StoreError> {
         .ok_or_else(|| StoreError::Refused("a record is no text".to_owned()))
 }
 
-/// One key.
+/// The range for a single key.
 fn exactly(key: &str) -> Value {
     json!({"key": describe(key)})
 }
 
-/// The keys that begin with `prefix`: from it to the first that is above all of them.
+/// The range of all keys that begin with `prefix`.
 fn range(prefix: &str) -> Value {
     let mut end = prefix.as_bytes().to_vec();
-    // No prefix ends with the highest byte: it is text.
+    // This cannot overflow, because UTF-8 never contains the byte 0xFF.
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
@@ -184,13 +185,13 @@ fn range(prefix: &str) -> Value {
 }
 
 impl Etcd {
-    /// The cluster whose members take clients at `addresses` (`HOST:PORT`).
+    /// Creates a client for the etcd cluster with these client `addresses` (`HOST:PORT`).
     pub fn new(addresses: Vec<String>, secured: Option<Secured>, login: Option<Login>) -> Self {
         let servers = Servers::new(addresses, secured);
         Self { servers, login }
     }
 
-    /// Asks as the user that one is there, who logs in anew when it is time.
+    /// Sends an authenticated request, and logs in again if the token has expired.
     async fn ask_as_user(&self, question: Question<'_>) -> Result<Answer, StoreError> {
         let question = Question {
             is_elsewhere: is_learner,
@@ -261,13 +262,13 @@ fn read_answer<T: DeserializeOwned>(path: &str, answer: &Answer) -> Result<T, St
 }
 
 impl Etcd {
-    /// One record. Needs the permission to read this key, and no other.
+    /// Reads one record from etcd. This needs read permission only for that key.
     pub async fn read_key(&self, key: &str) -> Result<(Option<Record>, Revision), StoreError> {
         let mut found = self.read_range(&exactly(key)).await?;
         Ok((found.records.pop(), found.revision))
     }
 
-    /// Returns when one key may have changed since, or after a while.
+    /// Returns when `key` may have changed after revision `since`, or after a timeout.
     pub async fn watch_key(&self, key: &str, since: Revision) -> Result<(), StoreError> {
         self.watch_range(exactly(key), since).await
     }
@@ -291,7 +292,8 @@ impl Etcd {
         watched["start_revision"] = json!((since + 1).to_string());
         let body = json!({"create_request": watched}).to_string();
         let question = Question {
-            // The first line says that it watches, the second one that there is something: changes, or none that it still has.
+            // The first line confirms the watch. The second reports changes, or that the revision was
+            // compacted.
             enough: |answer| answer.iter().filter(|byte| **byte == b'\n').count() >= 2,
             patience: Duration::MAX,
             ..Question::new("/v3/watch", Some(&body))

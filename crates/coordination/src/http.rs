@@ -1,4 +1,4 @@
-//! Asks one of several HTTP servers, over TLS if they want that: the one that answered last, then the others.
+//! An HTTP(S) client with failover. It tries the server that answered last, then the others.
 
 use std::io;
 use std::pin::pin;
@@ -16,44 +16,44 @@ use tokio::time::timeout;
 
 use super::store::StoreError;
 
-/// How long a server may take to answer, or to open a connection.
+/// Timeout for connecting to the coordination store, and for its reply.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Longest answer read, in bytes: thousands of records.
+/// Maximum size of an HTTP response from the store, in bytes. It fits thousands of records.
 const ANSWER_LEN_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub struct Servers {
-    /// `HOST:PORT` of each.
+    /// The `HOST:PORT` of each server of the coordination store.
     addresses: Vec<String>,
-    /// Which of them answered last.
+    /// Index of the server that answered last.
     preferred: AtomicUsize,
     secured: Option<Secured>,
 }
 
-/// What servers over TLS have to prove, and by what.
+/// The TLS settings and certificate files for these servers.
 #[derive(Debug, Clone)]
 pub struct Secured {
     pub tls: Tls,
     pub files: ServerFiles,
 }
 
-/// A question, and how much of an answer is waited for.
+/// An HTTP request, and how much of the response to wait for.
 #[derive(Debug, Clone, Copy)]
 pub struct Question<'q> {
     pub path: &'q str,
-    /// Who asks, if that is to be proved.
+    /// The value of the `Authorization` header, if any.
     pub authorization: Option<&'q str>,
-    /// JSON to be posted.
+    /// The JSON body of a POST request, if any.
     pub body: Option<&'q str>,
-    /// Whether so much of an answer will do. The rest may take for ever.
+    /// Whether the body received so far is enough. A streaming response may never end.
     pub enough: fn(&[u8]) -> bool,
     pub patience: Duration,
-    /// Whether this answer only means that another server has to be asked.
+    /// Whether this response means that the next server should be tried.
     pub is_elsewhere: fn(&Answer) -> bool,
 }
 
 impl<'q> Question<'q> {
-    /// One whose answer comes at once, and is wanted whole.
+    /// A request that expects a prompt, complete response.
     pub fn new(path: &'q str, body: Option<&'q str>) -> Self {
         Self {
             path,
@@ -73,7 +73,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// What it says, for people.
+    /// The status and body, for error messages.
     pub fn text(&self) -> String {
         format!(
             "{} {}",
@@ -92,7 +92,8 @@ impl Servers {
         }
     }
 
-    /// The first answer that a server gives which is well: 502 to 504 mean that another one may know better.
+    /// Returns the first usable response. Tries the next server after a connection error or status 502 to
+    /// 504.
     pub async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
@@ -141,7 +142,7 @@ impl Servers {
         let mut request = Request::builder()
             .method(method)
             .uri(question.path)
-            // By its address: an admin port answers to no name that it does not know to be its own.
+            // Send the IP address as `Host`, because an admin port rejects host names that it does not know.
             .header(header::HOST, host)
             .header(header::CONTENT_TYPE, "application/json");
         if let Some(authorization) = question.authorization {
@@ -169,7 +170,7 @@ impl Servers {
         });
         tokio::select! {
             answer = &mut answer => answer,
-            // It has nothing more to do: what it read is there.
+            // The connection has closed, but the response that it read is still buffered.
             _ = connection => answer.await,
         }
     }

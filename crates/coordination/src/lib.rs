@@ -1,8 +1,8 @@
-//! How routers agree: a few small records in a store that is somebody else's engine (etcd), another router's, or this one's.
-//! Clients' requests never ask it.
+//! Coordination between routers, through a few small records in a store: etcd, another router, or this
+//! router. Client requests never touch the store.
 //!
-//! [`store`] says what is needed of a store, [`own`], [`peer`] and [`etcd`] are the three there are. [`records`] is what routers
-//! write there. What each of them does about it is in `control`.
+//! [`store`] defines the interface, and [`own`], [`peer`] and [`etcd`] implement it. [`records`] defines what
+//! routers write there. How a router reacts is in `control`.
 
 pub mod store;
 

@@ -1,4 +1,4 @@
-//! What a router and its part in the cluster tell each other.
+//! State and events shared between a router and its cluster task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use tracing::warn;
 use super::reading::SMALL_MAX;
 use super::records::{Router, View, Want};
 
-/// A pool as this router is configured.
+/// A pool as this router's own configuration defines it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pool {
     pub hash: String,
     pub servers: Vec<Server>,
-    /// They were found, not listed: they count when most routers find the same.
+    /// The servers come from discovery. They take effect once most routers find the same list.
     pub is_discovered: bool,
 }
 
 impl Pool {
-    /// What was found, if that is how its servers are known.
+    /// A fingerprint of the server list, if it comes from discovery.
     pub fn found(&self) -> Option<String> {
         let servers = serde_json::to_vec(&self.servers).expect("servers have nothing that JSON has not");
         self.is_discovered
@@ -30,30 +30,30 @@ impl Pool {
     }
 }
 
-/// What becomes known in this router.
+/// An event from the router to its cluster task.
 #[derive(Debug)]
 pub enum Event {
-    /// These are its pools now.
+    /// The router's configured pools have changed to these.
     Has(BTreeMap<String, Pool>),
-    /// Somebody wants other servers in a pool.
+    /// A request to change a pool's servers.
     Wants(String, Want),
-    /// Somebody wants to know of the other routers.
+    /// A request for fresh information about the other routers.
     Asks,
 }
 
-/// The cluster, from the rest of the router.
+/// The handle through which the rest of the router sees the cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Its name.
+    /// The cluster's name.
     pub name: String,
     events: mpsc::UnboundedSender<Event>,
-    /// What this router's configuration last said of each pool.
+    /// Each pool's servers in this router's latest configuration.
     pub configured: Mutex<BTreeMap<String, Vec<Server>>>,
-    /// The rings that this router goes by.
+    /// The hash rings that this router uses.
     pub rings: Mutex<BTreeMap<String, ResizeRecord>>,
-    /// Everything, as it was when the store last told.
+    /// The cluster's records as last read from the store.
     pub view: Mutex<Arc<View>>,
-    /// Why the store cannot be reached, or a change cannot go on.
+    /// Why the coordination store is unreachable, or why a change of servers is stuck.
     pub trouble: Mutex<Option<String>>,
 }
 
@@ -72,24 +72,24 @@ impl Cluster {
     }
 
     pub fn tell(&self, event: Event) {
-        // Nobody listens any more when the router ends.
+        // The receiver is gone during shutdown.
         let _ = self.events.send(event);
     }
 
-    /// Whether the store may have rings, as far as this router has looked.
+    /// Whether the store has hash rings, or has not been read yet.
     pub fn may_have_rings(&self) -> bool {
         let view = self.view.lock();
         view.revision == 0 || !view.rings.is_empty()
     }
 
-    /// Whether this router goes by these servers; while they are being filled, too.
+    /// Whether this router uses `servers` for the pool, even if they are still warming up.
     pub fn uses(&self, pool: &str, servers: &[Server]) -> bool {
         let rings = self.rings.lock();
         let ring = rings.get(pool);
         ring.is_some_and(|ring| ring.new == servers && ring.phase != Phase::Fence)
     }
 
-    /// Takes note of the records as they are; what a change waits for is told when it begins.
+    /// Stores the latest view, and logs each new reason that delays a server change.
     pub fn see(&self, view: &Arc<View>) {
         let before = std::mem::replace(&mut *self.view.lock(), Arc::clone(view));
         for delay in view.delays().difference(&before.delays()) {
@@ -97,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Where a change of its servers stands, for people.
+    /// The state of the cluster and its server changes, for the admin API.
     pub fn to_json(&self) -> Value {
         let view = Arc::clone(&self.view.lock());
         if view.routers.len() > SMALL_MAX {

@@ -1,8 +1,9 @@
-//! How routers tell each other which servers have missed something: marks in the coordination store. Sans-io: shown the records
-//! as they are, it says whom not to read, and one record to change.
+//! Marks are notices in the coordination store that a server has missed writes. This module does no I/O.
+//! Given the records, it returns the servers not to read and at most one record to change.
 //!
-//! A router marks a server, and waits until all that read servers have heard of it. Only the first write of an outage waits: while the
-//! mark stands there is nothing new to tell. A mark outlives its router: whoever is first of the others then has the server emptied.
+//! A router marks a server and waits until all reading routers have acknowledged the mark. Only the first
+//! write of an outage waits, because the mark also covers later ones. If a router disappears, its marks
+//! remain, and the first remaining router flushes those servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,37 +13,39 @@ use serde::Serialize;
 use super::records::{Mark, Reader, Seen, View};
 use super::store::{Revision, SessionId, Swap};
 
-/// How this router takes part.
+/// This router's identity and timeout for marks.
 #[derive(Debug, Clone)]
 pub struct MarkConfig {
-    /// What the keys of all the cluster's records begin with.
+    /// The common key prefix of the cluster's records in the coordination store.
     pub prefix: String,
-    /// Whose its marks are: the same after a restart if it then knows what was pending.
+    /// The owner ID of this router's marks. It stays the same after a restart if the pending deletes were
+    /// saved.
     pub router: String,
-    /// Of this process, and of no other ever.
+    /// An ID that is unique to this process.
     pub reader: String,
-    /// After so long without its reader a mark is taken over.
+    /// Another router takes over a mark after the process that made it has been gone this long.
     pub lost_router_after: Duration,
 }
 
-/// What the marks say; servers by their addresses.
+/// The state derived from the marks. Servers are identified by address.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct MarkView {
-    /// Other routers have invalidations pending for them; `None` before those wait for this one, and may know of more.
+    /// Servers for which other routers have pending deletes. `None` until this router is registered as a
+    /// reader, because the set may be incomplete before.
     pub closed: Option<BTreeSet<String>>,
-    /// Every reader knows of our marks of them.
+    /// Servers that we have marked, and whose mark every reader has acknowledged.
     pub announced: BTreeSet<String>,
-    /// Whoever had invalidations pending for them is gone: they have to be emptied, and this router is to see to it.
+    /// Servers that this router must flush, because the router with their pending deletes is gone.
     pub flush_when_back: BTreeSet<String>,
 }
 
-/// A mark of another router: its name, its server, and what it says.
+/// Another router's mark: its key, its server, and its record.
 type Theirs<'v> = (&'v String, &'v str, &'v Seen<Mark>);
 
 #[derive(Debug)]
 pub struct Marks {
     terms: MarkConfig,
-    /// Marks without a reader, and since when.
+    /// Marks whose process is gone, and when we first noticed.
     lost: BTreeMap<(String, Revision), Instant>,
 }
 
@@ -52,8 +55,8 @@ impl Marks {
         Self { terms, lost }
     }
 
-    /// What the records say, and what to change of them; servers that are `behind` are to be marked. What is said has to be
-    /// heeded before the change is made.
+    /// Evaluates the records and returns the next change to write. Servers in `behind` get marked. The caller
+    /// must apply the returned view before it writes the change.
     pub fn look(
         &mut self,
         view: &View,
@@ -82,7 +85,7 @@ impl Marks {
         let mark = Mark {
             by: self.terms.reader.clone(),
         };
-        // One that is not wanted may be gone at once.
+        // Skip marks that are no longer wanted, because they may be deleted at any moment.
         let announced = ours.iter().filter(|(server, known)| {
             let is_heard = heard.is_none_or(|heard| known.revision <= heard);
             is_heard && known.record == mark && wanted.iter().any(|wanted| wanted == *server)
@@ -99,7 +102,8 @@ impl Marks {
             .iter()
             .find(|(server, _)| wanted.iter().all(|wanted| wanted != *server));
         let change = if own.is_none_or(|own| own.record.heard < last) {
-            // Before it is known as a reader it knows nothing: a mark made now would not wait for it.
+            // Register with revision 0 first. Until we are a reader, new marks do not wait for us, so we
+            // could miss one.
             let heard = own.map_or(0, |_| view.revision);
             let revision = own.map_or(0, |own| own.revision);
             let reader = Reader { heard };
@@ -129,7 +133,7 @@ impl Marks {
         (told, change)
     }
 
-    /// The marks that this router is to take over, as theirs have been gone for too long.
+    /// The marks that this router must take over, because their routers have been gone too long.
     fn overdue<'v>(&mut self, view: &View, theirs: &[Theirs<'v>], now: Instant) -> Vec<Theirs<'v>> {
         let is_first = view.readers.keys().next() == Some(&self.terms.reader);
         let is_lost = |mark: &Seen<Mark>| is_first && !view.readers.contains_key(&mark.record.by);
@@ -150,12 +154,12 @@ impl Marks {
         overdue.map(|(_, _, theirs)| theirs).collect()
     }
 
-    /// Of our mark of a server.
+    /// The record name of our mark for `server`.
     fn name(&self, server: &str) -> String {
         format!("{}/{server}", self.terms.router)
     }
 
-    /// Has nobody wait for this router any more.
+    /// Deletes this router's reader record, so that other routers stop waiting for it.
     pub fn leave(&self, view: &View) -> Option<Swap> {
         let own = view.readers.get(&self.terms.reader)?;
         Some(self.swap("reader", &self.terms.reader, own.revision, None::<&Reader>, None))
@@ -220,7 +224,7 @@ mod tests {
             world
         }
 
-        /// A process that has the spool of `router`.
+        /// Starts a process that uses the state folder of `router`.
         fn start(&mut self, number: u64, router: &str) {
             let session = SessionId(number);
             self.store.open_session(session, LOST_AFTER * 100, self.now);
@@ -238,14 +242,14 @@ mod tests {
             });
         }
 
-        /// Ends a process, and its session.
+        /// Simulates the exit of a router process, which expires its session in the store.
         fn end(&mut self, number: u64) {
             self.store
                 .open_session(SessionId(number), Duration::ZERO, self.now);
             self.store.expire(self.now);
         }
 
-        /// Whether the router had something to change.
+        /// Runs one step of a router, and returns whether it changed a record.
         fn look(&mut self, router: usize) -> bool {
             let view = View::read(PREFIX, &self.store.read(PREFIX)).expect("records");
             let Router {
@@ -263,7 +267,7 @@ mod tests {
             changes
         }
 
-        /// Has `of` look until they have nothing to change; `told` is as of their last look.
+        /// Steps the routers `of` until none changes a record. `told` then holds each one's last view.
         fn settle(&mut self, of: &[usize]) {
             for _ in 0..50 {
                 let mut changed = false;
@@ -305,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_to_read_is_waited_for_before_it_knows_anything() {
+    fn a_new_reader_registers_before_it_uses_the_marks() {
         let mut world = World::new(1);
         world.misses(0, &["x"]);
         world.settle(&[0]);

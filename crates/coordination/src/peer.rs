@@ -1,4 +1,4 @@
-//! Another router's own store, through its admin port.
+//! A client for the coordination store that another router serves on its admin port.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The store of the router whose admin port is at `address`, which takes changes with `token`.
+    /// A client for the store of the router with the admin address `address`. `token` authorises changes.
     pub fn new(address: String, token: Option<Token>) -> Self {
         Self {
             servers: Servers::new(vec![address], None),
@@ -61,7 +61,7 @@ fn good<T: DeserializeOwned>(answer: &Answer) -> Result<T, StoreError> {
 
 #[async_trait]
 impl Store for Peer {
-    /// Clusters have names that need no escaping.
+    /// The prefix is put into the URL as it is, because cluster names need no escaping.
     async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         let path = format!("/store?prefix={prefix}");
         good(&self.ask(Question::new(&path, None)).await?)

@@ -1,7 +1,7 @@
-//! Which records a router reads. In a small cluster it reads all of them whenever something has changed. In a large one that
-//! would be too much for any store: 1,000 routers would read 1,000 records each, for each of the 1,000 that say something. There,
-//! only the router that changes servers for all reads everything. The others read the servers of each pool when these have
-//! changed, and look now and then whether that router is still there.
+//! Decides which records a router reads. In a small cluster, it reads all of them after every change. That
+//! would overload the store in a large cluster: 1,000 routers would each read 1,000 records for each of 1,000
+//! updates. There, only the leader, which drives server changes, reads everything. The others read the pools'
+//! servers when these change, and check periodically that the leader is alive.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use super::records::{Seen, Unreadable, View};
 use super::store::{Revision, Snapshot, Swap};
 
-/// So many routers read everything.
+/// In clusters of up to this many routers, every router reads all records.
 pub const SMALL_MAX: usize = 50;
-/// After so long every router reads everything once: operators ask it for the others.
+/// Every router reads all records at this interval, so that it can report on the other routers.
 const EVERYTHING_AFTER: Duration = Duration::from_secs(30);
 
-/// What may have changed since the records were last read.
+/// Which records of the coordination store may have changed since they were last read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum News {
     Nothing,
-    /// Whether the router that changes servers for all is alive.
+    /// The leader may have died.
     Leader,
-    /// The servers of a pool, too.
+    /// A pool's servers may have changed as well.
     Rings,
     Anything,
 }
@@ -28,7 +28,7 @@ pub enum News {
 #[derive(Debug)]
 pub struct Reading {
     prefix: String,
-    /// This router.
+    /// This router's ID.
     id: String,
     small_max: usize,
     news: News,
@@ -48,12 +48,12 @@ impl Reading {
         }
     }
 
-    /// Something may have changed.
+    /// Records that the store may have changed.
     pub fn hear(&mut self, news: News) {
         self.news = self.news.max(news);
     }
 
-    /// This router has made a change. What it says of itself changes nothing else.
+    /// Records a write by this router. A write to its own records updates the view without another read.
     pub fn wrote(&mut self, swap: &Swap, revision: Revision) {
         let key = swap
             .key
@@ -76,7 +76,8 @@ impl Reading {
         self.hear(News::Anything);
     }
 
-    /// What to read next: the beginning of keys, and what that may have news of. Nothing: [`Self::view`] is good enough.
+    /// The key prefix to read next, and the kind of news that it covers. `None` if [`Self::view`] is recent
+    /// enough.
     pub fn next(&self, now: Instant) -> Option<(News, String)> {
         let is_recent = self
             .read_everything
@@ -93,7 +94,8 @@ impl Reading {
         Some((news, self.prefix.clone() + &key))
     }
 
-    /// Takes note of what was `found` where [`Self::next`] said, at the time `now`. False: there is more to read.
+    /// Merges the records `found` under the prefix from [`Self::next`]. Returns false if another read is
+    /// needed.
     pub fn learn(&mut self, news: News, found: &Snapshot, now: Instant) -> Result<bool, Unreadable> {
         if news == News::Anything {
             self.view = Arc::new(View::read(&self.prefix, found)?);
@@ -101,7 +103,8 @@ impl Reading {
             self.news = News::Nothing;
             return Ok(true);
         }
-        // Another router leads now, or the store has lost what it had.
+        // Another router has become leader, or the store has lost its data, so all records must be read
+        // again.
         if found.records.is_empty() || found.revision < self.view.revision {
             self.news = News::Anything;
             return Ok(false);
@@ -117,7 +120,7 @@ impl Reading {
         Ok(true)
     }
 
-    /// The records, as far as they are known.
+    /// Returns the cluster's records as they were last read. The view may be partial.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view)
     }

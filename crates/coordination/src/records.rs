@@ -1,12 +1,12 @@
-//! What routers write into the store, and what they make of all of it together.
+//! The records that routers write to the store, and the cluster view built from them.
 //!
 //! ```text
-//! /hearth/CLUSTER/ring/POOL       the servers in force, and how far a change of them has come
-//! /hearth/CLUSTER/want/POOL       the servers that somebody wants next
-//! /hearth/CLUSTER/router/ID       a router that goes by the rings, and which revision it knows
-//! /hearth/CLUSTER/alive/SESSION   vanishes with that session
-//! /hearth/CLUSTER/pending/ROUTER/SERVER   that router has invalidations pending for that server; outlives sessions
-//! /hearth/CLUSTER/reader/ID       a router that reads servers, and which of these it knows; vanishes with its session
+//! /hearth/CLUSTER/ring/POOL       the servers in use, and the progress of a change
+//! /hearth/CLUSTER/want/POOL       the servers requested next
+//! /hearth/CLUSTER/router/ID       a router that uses the rings, and which revision it knows
+//! /hearth/CLUSTER/alive/SESSION   deleted when that session ends
+//! /hearth/CLUSTER/pending/ROUTER/SERVER   that router has pending deletes for that server; outlives sessions
+//! /hearth/CLUSTER/reader/ID       a router that reads servers, and which marks it knows; deleted with its session
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,22 +20,23 @@ use super::store::{Revision, SessionId, Snapshot};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Want {
     pub servers: Vec<Server>,
-    /// Whether servers that the cluster has never had are emptied, and many may go at once.
+    /// Whether to force the change: servers that are new to the cluster are flushed, and many servers may be
+    /// removed at once.
     pub force: bool,
-    /// Keys that move are not copied.
+    /// Whether keys move to their new servers without their items being copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cold: bool,
-    /// These are the servers before the change under way, which is to be taken back. It says nothing once that is over.
+    /// Requests a rollback of the current change to these servers. It has no effect once that change is over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub back: bool,
     pub from: String,
-    /// See [`ResizeRecord::found`].
+    /// The fingerprint of the discovered servers. See [`ResizeRecord::found`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
 }
 
 impl Want {
-    /// For whatever is used to stay as it is.
+    /// A plain request for `servers`, with no flags set.
     pub fn nothing_but(servers: Vec<Server>, from: &str) -> Self {
         Self {
             servers,
@@ -48,7 +49,7 @@ impl Want {
     }
 }
 
-/// What a router of this release knows, see [`Router::knows`].
+/// The feature level of this release, see [`Router::knows`].
 pub const KNOWS: u32 = 2;
 
 const fn known_at_first() -> u32 {
@@ -58,67 +59,67 @@ const fn known_at_first() -> u32 {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Router {
     pub name: String,
-    /// 1: one pool changes at a time. 2: several do.
+    /// The router's feature level. 1: one pool changes at a time. 2: several pools can.
     #[serde(default = "known_at_first")]
     pub knows: u32,
     pub session: SessionId,
-    /// Its requests that begin now go by all that was written up to this revision.
+    /// The router's new requests use all records up to this revision.
     pub heard: Revision,
-    /// And those that began earlier have ended.
+    /// All of the router's requests from before this revision have finished.
     pub confirmed: Revision,
     pub on_partition: OnPartition,
-    /// Fingerprints of the servers that it finds in pools where they are discovered.
+    /// For each pool that uses discovery, a fingerprint of the servers that this router has discovered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub finds: BTreeMap<String, String>,
-    /// What keeps it from going on with a change that it drives for all.
+    /// Why the router, as leader, cannot continue a server change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
 }
 
-/// Why other servers that somebody wants cannot be used yet.
+/// Why a requested server list cannot be used yet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Delay {
     pub why: String,
-    /// Nothing helps but somebody's word.
+    /// The change continues only if an operator forces it.
     pub needs_force: bool,
 }
 
-/// A server has missed something that one router has still to delete there.
+/// A notice that a router has pending deletes for a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The reader that does.
+    /// The reader ID of the process that will replay the deletes.
     pub by: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reader {
-    /// Its reads that begin now go by all marks up to this revision.
+    /// The router's new reads respect all marks up to this revision.
     pub heard: Revision,
 }
 
-/// A record, and when it was last written.
+/// A record of the coordination store, with the revision at which it was last written.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Seen<T> {
     pub revision: Revision,
     pub record: T,
 }
 
-/// Everything of one cluster, as it was at one moment.
+/// A snapshot of all records of one cluster.
 #[derive(Debug, Clone, Default)]
 pub struct View {
     pub revision: Revision,
-    /// Only the rings are as they were then; what the routers say is older.
+    /// Only the rings are current at `revision`. The other records are older.
     pub is_partial: bool,
     pub rings: BTreeMap<String, Seen<ResizeRecord>>,
     pub wants: BTreeMap<String, Seen<Want>>,
     pub routers: BTreeMap<String, Seen<Router>>,
     pub alive: BTreeSet<SessionId>,
-    /// By `ROUTER/SERVER`.
+    /// The notices of pending deletes, keyed by `ROUTER/SERVER`.
     pub pending: BTreeMap<String, Seen<Mark>>,
     pub readers: BTreeMap<String, Seen<Reader>>,
 }
 
-/// A record that this code does not understand: nothing can be done before somebody has looked at it.
+/// A record that this release cannot parse. Coordination stops until an operator fixes it.
 #[derive(Debug, thiserror::Error)]
 #[error("{key}: {why}")]
 pub struct Unreadable {
@@ -127,7 +128,7 @@ pub struct Unreadable {
 }
 
 impl View {
-    /// What `found` says, all of whose keys begin with `prefix`.
+    /// Parses the records in `found`, whose keys all begin with `prefix`.
     pub fn read(prefix: &str, found: &Snapshot) -> Result<Self, Unreadable> {
         let mut view = Self {
             revision: found.revision,
@@ -146,7 +147,7 @@ impl View {
                 "alive" => view.alive.extend(name.parse().map(SessionId)),
                 "pending" => put(&mut view.pending, name, record).map_err(unreadable)?,
                 "reader" => put(&mut view.readers, name, record).map_err(unreadable)?,
-                // Of a later version, or of somebody who looked around.
+                // Ignore unknown records, which come from a later version or were written by hand.
                 _ => {}
             }
         }
@@ -174,22 +175,23 @@ impl View {
         self.routers.values().map(|seen| &seen.record)
     }
 
-    /// When a ring was last written; 0 if there is none.
+    /// Returns the latest store revision at which any pool's ring was written, or 0 if there is no ring.
     pub fn published(&self) -> Revision {
         self.rings.values().map(|ring| ring.revision).max().unwrap_or(0)
     }
 
-    /// Whether all that routers begin goes by what was written up to `revision`.
+    /// Whether all routers' new requests use the records up to `revision`.
     pub fn is_heard(&self, revision: Revision) -> bool {
         self.routers().all(|router| router.heard >= revision)
     }
 
-    /// The routers that do not know all that was written up to `revision`, or have requests that do not.
+    /// The routers that have not seen `revision`, or still have requests in flight from before it.
     pub fn unconfirmed(&self, revision: Revision) -> impl Iterator<Item = &Router> {
         self.routers().filter(move |router| router.confirmed < revision)
     }
 
-    /// The fingerprint of the servers that more than half of the routers find which are alive and look for a pool's servers.
+    /// The fingerprint of the server list that a majority has discovered, among the live routers that run
+    /// discovery for the pool.
     pub fn found(&self, pool: &str) -> Option<&String> {
         let alive = self.routers().filter(|router| self.is_alive(router));
         let found: Vec<&String> = alive.filter_map(|router| router.finds.get(pool)).collect();
@@ -197,14 +199,15 @@ impl View {
         found.iter().find(is_most).copied()
     }
 
-    /// What the change that is wanted of a pool takes out of it, if nobody has said that so much may go.
+    /// The loss of servers that makes a pool's requested change need `force`. `None` if it is harmless or
+    /// already forced.
     pub fn needs_force(&self, pool: &str) -> Option<AlarmingLoss> {
         let (ring, want) = (self.rings.get(pool)?, self.wants.get(pool)?);
         let loss = AlarmingLoss::between(&addresses(&ring.record.new), &addresses(&want.record.servers));
         loss.filter(|_| !want.record.force)
     }
 
-    /// What changes of servers wait for, as whoever drives them says.
+    /// Why server changes are delayed: they need `force`, or the leader reports a reason.
     pub fn delays(&self) -> BTreeSet<Delay> {
         let losses = self.wants.keys().filter_map(|pool| {
             let why = format!("pool {pool}: {}", self.needs_force(pool)?);
@@ -218,7 +221,7 @@ impl View {
         losses.chain(told).collect()
     }
 
-    /// The one router that does what one has to do. Should two believe it of themselves, neither does harm.
+    /// The leader, which is the first live router. It is harmless if two routers both think that they lead.
     pub fn leader(&self) -> Option<&str> {
         let alive = self
             .routers
@@ -228,11 +231,11 @@ impl View {
     }
 }
 
-/// What the keys of all clusters' records begin with.
+/// The common key prefix of all clusters' records in the coordination store.
 pub const ROOT: &str = "/hearth/";
 
-/// The servers of the other clusters in a store, whose records `found` has, and the names of these. A cluster that has no
-/// router any more has no servers either.
+/// Maps the server addresses of the other clusters in the store to their cluster names. Skips clusters
+/// without a live router.
 pub fn servers_of_others(prefix: &str, found: &Snapshot) -> BTreeMap<String, String> {
     let mut clusters: BTreeMap<&str, Snapshot> = BTreeMap::new();
     for record in &found.records {
@@ -243,7 +246,7 @@ pub fn servers_of_others(prefix: &str, found: &Snapshot) -> BTreeMap<String, Str
     }
     let mut servers = BTreeMap::new();
     for (name, found) in clusters {
-        // What a newer router wrote there, that cluster's routers can tell.
+        // Skip clusters with unreadable records. Their own routers report that.
         let Ok(view) = View::read(&format!("{ROOT}{name}/"), &found) else {
             continue;
         };

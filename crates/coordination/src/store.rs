@@ -1,20 +1,21 @@
-//! What routers need of a coordination store: few small records, changed by compare-and-swap, and sessions that end with
-//! their router.
+//! The interface of a coordination store. Routers need a few small records that change by compare-and-swap,
+//! and sessions that expire when their router stops.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-/// A router whose session is not renewed for so long has none.
+/// A router's session expires if it is not renewed for this long.
 pub const SESSION_TTL: Duration = Duration::from_secs(6);
-/// Requests that began before a session's end by our clock are over by its end at the store: so long before it no more begin.
+/// A router starts no requests this long before its session expires, so that they finish before the store
+/// ends the session.
 pub const MARGIN: Duration = Duration::from_secs(2);
 
-/// Grows with every change of the store. 0 is before all of them.
+/// The store's version number, which grows with every change. 0 means before the first change.
 pub type Revision = u64;
 
-/// A router's lease at the store.
+/// The ID of a router's session in the coordination store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub u64);
@@ -22,31 +23,31 @@ pub struct SessionId(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub key: String,
-    /// JSON.
+    /// The record's value, as JSON text.
     pub value: String,
-    /// When it was last written.
+    /// The revision of the record's last write.
     pub revision: Revision,
 }
 
-/// Records as they were at one moment.
+/// The records of the coordination store at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Of the whole store.
+    /// The revision of the whole store.
     pub revision: Revision,
-    /// In the order of their keys.
+    /// The records, sorted by key.
     pub records: Vec<Record>,
 }
 
-/// A change of one record, made only if that is as it was seen.
+/// A compare-and-swap of one record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Swap {
     pub key: String,
-    /// The revision at which it was last written; 0: there must be none.
+    /// The revision at which the record was last written. 0 means that it must not exist.
     pub expected: Revision,
-    /// None: it is deleted.
+    /// The new value. `None` deletes the record.
     pub value: Option<String>,
-    /// It vanishes with this session.
+    /// The record is deleted when this session ends.
     #[serde(default)]
     pub session: Option<SessionId>,
 }
@@ -54,28 +55,29 @@ pub struct Swap {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Swapped {
     Done(Revision),
-    /// Somebody else has changed it since.
+    /// The record was not at the expected revision.
     Refused,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// What was asked of it may have been done all the same.
+    /// The store did not answer. The request may still have been applied.
     #[error("the coordination store does not answer: {0}")]
     Unreachable(String),
-    /// It answers, and will not do it: somebody has to look at its settings or ours.
+    /// The store refused the request. An operator must check its settings or ours.
     #[error("the coordination store refuses: {0}")]
     Refused(String),
-    /// Nothing can be bound to it any more.
+    /// The session has expired, so no records can be attached to it.
     #[error("the session has ended")]
     SessionEnded,
 }
 
-/// A `watch` returns after this long even if nothing has changed: a connection that is silent for longer may be dead.
+/// Maximum time that a `watch` waits for a change, because a connection that stays silent for longer may be
+/// dead.
 pub const WATCH_MAX: Duration = Duration::from_secs(30);
 
-/// A coordination store. Who is not sure whether a change was made reads again: no change is made twice, as the second one
-/// expects what is no more.
+/// A coordination store. A caller that is unsure whether a swap succeeded reads again. A retry is never
+/// applied twice, because its expected revision is out of date.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// All records whose keys begin with `prefix`.
@@ -83,8 +85,8 @@ pub trait Store: Send + Sync + 'static {
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError>;
 
-    /// Returns once a record below `prefix` has changed after revision `since`, or after [`WATCH_MAX`]: time to read again.
-    /// So no change is missed, however many there are and whatever became of the connection.
+    /// Waits until a record under `prefix` has changed after revision `since`, or for at most [`WATCH_MAX`].
+    /// The caller then reads the records again, so it misses no change even if the connection was lost.
     async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError>;
 
     /// Opens a session that ends `ttl` after it was last renewed.

@@ -1,4 +1,4 @@
-//! One suite for all stores: they differ in nothing that routers rely on.
+//! One test suite for all stores, which must behave the same in everything that routers rely on.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -15,9 +15,9 @@ use super::peer::Peer;
 use super::records::View;
 use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
 
-/// Far more than anything here takes.
+/// A generous timeout for every step.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The shortest that etcd grants.
+/// The shortest lease that etcd grants.
 const TTL: Duration = Duration::from_secs(2);
 
 fn swap(key: &str, expected: Revision, value: Option<&str>, session: Option<SessionId>) -> Swap {
@@ -44,7 +44,7 @@ fn values(found: &Snapshot) -> Vec<(&str, &str)> {
     told.collect()
 }
 
-/// Reads until `is_so`, woken by changes.
+/// Reads the store again after each change until the condition `is_so` holds.
 async fn until(store: &impl Store, prefix: &str, is_so: impl Fn(&Snapshot) -> bool) -> Snapshot {
     let wait = async {
         loop {
@@ -58,9 +58,9 @@ async fn until(store: &impl Store, prefix: &str, is_so: impl Fn(&Snapshot) -> bo
     timeout(PATIENCE, wait).await.expect("it comes to be so")
 }
 
-/// What every store does.
+/// Checks the behaviour that every implementation of the coordination store must have.
 async fn check(store: &impl Store) {
-    // A record is changed by who has seen it as it is.
+    // A swap succeeds only with the record's current revision.
     assert_eq!(store.read("/suite/").await.unwrap().records, []);
     let first = write(store, "/suite/a", 0, r#"{"größe": "\"1\""}"#).await;
     let refused = [
@@ -79,7 +79,7 @@ async fn check(store: &impl Store) {
     let late = swap("/suite/a", first, None, None);
     assert_eq!(store.swap(late).await.unwrap(), Swapped::Refused);
 
-    // A prefix is no more than that.
+    // A prefix read returns no neighbouring keys.
     write(store, "/suite0", 0, "beside").await;
     write(store, "/suite/b", 0, "4").await;
     let found = store.read("/suite/").await.unwrap();
@@ -87,7 +87,7 @@ async fn check(store: &impl Store) {
     assert_eq!(found.records[0].revision, second);
     assert!(found.revision >= found.records[1].revision);
 
-    // Who watches hears of changes to come, of deletes among them, and of those that were.
+    // A watch reports future changes, including deletes, and changes that have already happened.
     let watch = timeout(PATIENCE, store.watch("/suite/", found.revision));
     let delete = store.swap(swap("/suite/a", second, None, None));
     let (watched, deleted) = tokio::join!(watch, delete);
@@ -98,7 +98,7 @@ async fn check(store: &impl Store) {
         .expect("at once")
         .unwrap();
 
-    // What is bound to a session goes with it, and not before.
+    // A record bound to a session is deleted when the session ends, and not before.
     let session = store.open_session(TTL).await.unwrap();
     let bound = swap("/suite/alive", 0, Some("5"), Some(session));
     assert!(matches!(store.swap(bound).await, Ok(Swapped::Done(_))));
@@ -150,7 +150,7 @@ async fn another_routers_store_passes() {
     assert!(matches!(peer.read("/").await, Err(StoreError::Unreachable(_))));
 }
 
-/// An etcd on loopback that ends with who holds it.
+/// An etcd process on loopback that is killed on drop.
 struct EtcdProcess {
     process: Child,
     client: SocketAddr,
@@ -184,7 +184,8 @@ impl EtcdProcess {
         kill_process(Pid::from_child(&self.process), signal).expect("it runs");
     }
 
-    /// Stops it, and waits until every thread stands still: one may go on for a while after the signal was sent.
+    /// Pauses the process with SIGSTOP and waits until all its threads have stopped. A thread may keep
+    /// running briefly after the signal is sent.
     async fn stop(&self) {
         self.signal(Signal::STOP);
         let tasks = format!("/proc/{}/task", self.process.id());
@@ -234,7 +235,7 @@ async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
         Err(error) => return println!("skipped: etcd as a coordination store: {error}"),
     };
     process.is_ready().await;
-    // The first address is one where nobody is, nor any other test meanwhile.
+    // Nothing listens on the first address, and no other test can bind it.
     let etcd = Etcd::new(vec!["127.0.0.1:1".to_owned(), client.to_string()], None, None);
     check(&etcd).await;
 
@@ -245,7 +246,7 @@ async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
     ));
     let unsure = write_unsure(&etcd).await;
     process.signal(Signal::CONT);
-    // What nobody answered may have been done: once, whatever comes of a second try.
+    // A swap that timed out may have been applied. With a retry, it is applied exactly once.
     process.is_ready().await;
     let second = etcd.swap(unsure).await.unwrap();
     let found = etcd.read("/unsure").await.unwrap();
@@ -264,7 +265,7 @@ async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
     etcd.renew(session).await.expect("sessions outlive it");
 }
 
-/// A change that a store which stands still is asked for.
+/// Sends a swap to a frozen store, so that its outcome is unknown.
 async fn write_unsure(store: &impl Store) -> Swap {
     let unsure = swap("/unsure", 0, Some("1"), None);
     let answer = store.swap(unsure.clone()).await;
@@ -272,7 +273,7 @@ async fn write_unsure(store: &impl Store) -> Swap {
     unsure
 }
 
-/// See `tests/stored/router/README.md`.
+/// The stored records for this compatibility test are described in `tests/stored/router/README.md`.
 #[tokio::test]
 async fn the_records_that_an_earlier_release_stored_are_understood() {
     let folder =

@@ -8,24 +8,24 @@ use tokio::sync::watch;
 
 use super::sampler::Sample;
 
-/// How far the deletes of a transaction or a request are.
+/// The progress of the deletes of one transaction or request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     Begun,
     /// All keys have been deleted once, or their deletes are stored durably.
     Applied,
-    /// All deletes have been repeated, too.
+    /// All deletes of the batch have also been sent a second time, after `repeat_after`.
     Finished,
 }
 
-/// The deletes of a transaction or a request.
+/// Tracks the deletes caused by one database transaction or one `POST /changes` request.
 #[derive(Debug)]
 pub struct Batch {
-    /// Deletes that are not applied yet, and one more until all are known.
+    /// Deletes not yet applied, plus one until the batch is complete.
     unapplied: AtomicUsize,
     unfinished: AtomicUsize,
     stage: watch::Sender<Stage>,
-    /// Keys whose reads are followed.
+    /// The batch's keys that are sampled for stale reads.
     samples: Mutex<Vec<Sample>>,
 }
 
@@ -58,7 +58,7 @@ impl Batch {
         self.unfinished.fetch_add(deletes, Ordering::AcqRel);
     }
 
-    /// All deletes have been announced by [`Batch::expect`].
+    /// Seals the batch. [`Batch::expect`] must not be called afterwards.
     pub fn seal(&self) {
         self.one_applied();
         self.one_finished();

@@ -1,4 +1,4 @@
-//! Connections to a database. After a failover, the old server may be gone without a word.
+//! TCP connections to a database. After a failover, the old server may vanish without closing them.
 
 use std::io;
 #[cfg(target_os = "linux")]
@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use super::url::DatabaseUrl;
 use servers::plain::keep_alive;
 
-/// How long data may stay unconfirmed until the connection is closed.
+/// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged before the connection is closed.
 #[cfg(target_os = "linux")]
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(30);
 
-/// A connection that ends soon after its server does.
+/// Connects with keepalive and timeouts, so that a dead server is detected quickly.
 pub(crate) async fn tcp(url: &DatabaseUrl) -> io::Result<TcpStream> {
     let stream = TcpStream::connect((url.host.as_str(), url.port)).await?;
     stream.set_nodelay(true)?;

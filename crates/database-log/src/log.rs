@@ -1,4 +1,4 @@
-//! How far the log of the database is carried out.
+//! The progress of applying the database log.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
@@ -7,12 +7,12 @@ use servers::clock;
 use service::counter::Counter;
 use service::histogram::Histogram;
 
-/// What this router does with the log.
+/// This router's role in reading the database's change log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The database does not answer, or refuses.
+    /// The database is unreachable or refuses the connection.
     Disconnected,
-    /// Another router reads the log.
+    /// This router is on standby, because another router reads the database log.
     Standby,
     Reader,
 }
@@ -29,29 +29,31 @@ impl Role {
     }
 }
 
-/// Microseconds of Unix time.
+/// Returns the current Unix time in microseconds.
 fn now_us() -> u64 {
     u64::try_from(clock::unix().as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The state of the log, for metrics and people.
+/// The status of the log reader, for metrics and the admin API.
 #[derive(Debug, Default)]
 pub struct LogStatus {
-    /// An index of [`Role::ALL`].
+    /// The router's current role, as an index into [`Role::ALL`].
     role: AtomicU8,
-    /// Since when the log is not read, or when the oldest transaction that is not applied was committed. 0: neither.
+    /// When reading stopped, or the commit time of the oldest unapplied transaction. 0 if the router is up to
+    /// date.
     behind_since_us: AtomicU64,
-    /// Why the log is not read.
+    /// The error that prevents the router from reading the database log, if any.
     pub error: Mutex<Option<String>>,
     /// Whether PostgreSQL's `synchronous_standby_names` matched the router when it last read the log.
     pub matches_standby_names: AtomicBool,
-    /// Bytes that the database keeps for the routers.
+    /// Bytes of log that the database retains for the routers.
     pub backlog_bytes: Counter,
-    /// Transactions.
+    /// Transactions read from the log.
     pub transactions: Counter,
-    /// Times that the database no longer had what the router needed.
+    /// Counts how often the router has missed database changes, for example because the database had removed
+    /// that part of its log.
     pub gaps: Counter,
-    /// From the commit until the keys are deleted, in microseconds.
+    /// The time from a transaction's commit until its cache keys are deleted, in microseconds.
     pub delay_us: Histogram,
 }
 
@@ -79,13 +81,13 @@ impl LogStatus {
         }
     }
 
-    /// A transaction, committed at this time, waits until its keys are deleted.
+    /// Records that a transaction with this commit time is waiting for its deletes.
     pub fn begin(&self, committed_us: Option<u64>) {
         let since = committed_us.unwrap_or_else(now_us);
         self.behind_since_us.store(since, Ordering::Relaxed);
     }
 
-    /// Its keys are deleted.
+    /// Records that the transaction's keys are deleted.
     pub fn end(&self, committed_us: Option<u64>) {
         self.behind_since_us.store(0, Ordering::Relaxed);
         if let Some(committed_us) = committed_us {
@@ -93,7 +95,7 @@ impl LogStatus {
         }
     }
 
-    /// For how long changes may have waited.
+    /// How many seconds the router lags behind the log.
     pub fn behind_seconds(&self) -> u64 {
         match self.behind_since_us.load(Ordering::Relaxed) {
             0 => 0,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A position in the log, in bytes. Written as `0/16B3748`.
+/// A byte position in PostgreSQL's write-ahead log, written as `0/16B3748`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub(crate) struct Lsn(pub u64);
 

@@ -1,4 +1,4 @@
-//! Up to where the log of the database is carried out: what reads are compared with.
+//! Tracks how far the database log has been applied, for reads that name a log position.
 
 use ahash::AHashMap;
 use changes::binlog::{Gtid, Gtids};
@@ -7,21 +7,22 @@ use parking_lot::Mutex;
 use super::sampler::Sampler;
 use crate::lsn::Lsn;
 
-/// Pages of PostgreSQL's log (`XLOG_BLCKSZ`), and the longer one of their headers (`SizeOfXLogLongPHD`).
+/// The page size of PostgreSQL's write-ahead log (`XLOG_BLCKSZ`), and the size of its long page header
+/// (`SizeOfXLogLongPHD`).
 const PAGE_BYTES: u64 = 8192;
 const PAGE_HEADER_MAX_BYTES: u64 = 40;
 
-/// The end of a transaction in the log, as clients name it.
+/// The position in the database log at which a transaction ends, as a client specifies it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
-    /// A place in the log: `0/16B3748` in PostgreSQL, `mysql-bin.000003:157` in MySQL.
+    /// An offset in the database log: `0/16B3748` in PostgreSQL, `mysql-bin.000003:157` in MySQL.
     Offset(u64),
-    /// The number of a transaction in MySQL or MariaDB.
+    /// A global transaction ID of MySQL or MariaDB.
     Gtid(Gtid),
 }
 
 impl Position {
-    /// Reads a position as the database writes it.
+    /// Parses a log position or a GTID in the database's own notation.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         if let Some(gtid) = Gtid::parse(text) {
@@ -30,7 +31,8 @@ impl Position {
         if let Some((file, position)) = text.split_once(':') {
             return Self::in_file(file, position.parse().ok()?);
         }
-        // A page of the log begins with a header. A position behind the header means the end of the page before.
+        // Each log page begins with a header. A position right after the header equals the end of the
+        // previous page.
         let Lsn(position) = Lsn::parse(text)?;
         let in_page = position % PAGE_BYTES;
         let header = if in_page <= PAGE_HEADER_MAX_BYTES {
@@ -41,7 +43,7 @@ impl Position {
         Some(Self::Offset(position - header))
     }
 
-    /// A place in one of the numbered files of a binary log.
+    /// Combines the number of a binlog file and an offset in that file into one position.
     pub(crate) fn in_file(file: &str, position: u64) -> Option<Self> {
         let (_, number) = file.rsplit_once('.')?;
         let number: u32 = number.parse().ok()?;
@@ -49,7 +51,7 @@ impl Position {
     }
 }
 
-/// The last positions that were reached.
+/// The furthest log offset, and the latest GTID of each source, that processing has reached.
 #[derive(Debug, Default)]
 struct Reached {
     offset: u64,
@@ -78,23 +80,25 @@ impl Reached {
     }
 }
 
-/// How far the log is carried out. Only reads that name a position look here.
+/// How far the database log has been applied. Only reads that name a position consult it.
 #[derive(Debug, Default)]
 pub struct Positions {
     state: Mutex<State>,
-    /// Reads that are compared with the log.
+    /// Samples reads to measure how many returned values older than the database.
     pub sampler: Sampler,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// All keys up to here have been deleted once.
+    /// The keys of all changes up to this log position have been deleted once.
     applied: Reached,
-    /// All of these deletes have been repeated, too.
+    /// The deletes of all changes up to this log position have also been repeated.
     finished: Reached,
-    /// Keys whose deletes are still to be repeated, and how often. Their values may be old.
+    /// Keys whose deletes must still be repeated, with the number of such deletes. Their cached values may be
+    /// stale.
     unfinished: AHashMap<Box<[u8]>, u32>,
-    /// Changes were missed, and their keys are not deleted yet. Any value may be old.
+    /// Whether database changes were missed and their keys are not deleted yet. Any cached value may then be
+    /// stale.
     is_unsure: bool,
 }
 
@@ -107,7 +111,7 @@ impl Positions {
                 || state.applied.is_past(position) && !state.unfinished.contains_key(key))
     }
 
-    /// Changes were missed. The positions of another server may mean something else.
+    /// Resets all positions after missed changes, because another server's positions may not be comparable.
     pub fn forget(&self) {
         let mut state = self.state.lock();
         state.is_unsure = true;
@@ -115,7 +119,7 @@ impl Positions {
         state.finished = Reached::default();
     }
 
-    /// The router goes on behind these transactions, perhaps at another server, whose files have other positions.
+    /// Resumes after the transactions `finished`. Resets the file offsets, which differ after a failover.
     pub fn go_on(&self, finished: &Gtids) {
         let mut state = self.state.lock();
         state.applied.offset = 0;
@@ -125,7 +129,7 @@ impl Positions {
         }
     }
 
-    /// The keys of missed changes are deleted.
+    /// Records that the keys of the missed changes are deleted, so positions are valid again.
     pub fn trust(&self) {
         self.state.lock().is_unsure = false;
     }
@@ -138,12 +142,12 @@ impl Positions {
         self.state.lock().finished.reach(position);
     }
 
-    /// A key is going to be deleted.
+    /// Records that a delete of `key` is queued.
     pub fn begin(&self, key: &[u8]) {
         *self.state.lock().unfinished.entry(key.into()).or_default() += 1;
     }
 
-    /// Its last delete is done.
+    /// Records that a delete of `key` is finished, including its repeat.
     pub fn end(&self, key: &[u8]) {
         let unfinished = &mut self.state.lock().unfinished;
         if let Some(count) = unfinished.get_mut(key) {
@@ -168,7 +172,7 @@ mod tests {
     #[test]
     fn positions_are_read_as_databases_write_them() {
         for (text, offset) in [
-            // Behind the header of a page: the end of the page before.
+            // A position just after a page header is treated as the end of the previous page.
             ("0/2000", 0x2000),
             ("0/2018", 0x2000),
             ("0/2028", 0x2000),

@@ -10,14 +10,14 @@ use super::log::Role;
 use super::sink::ChangeSink;
 use super::url::DatabaseUrl;
 
-/// First and longest wait after an error of the database.
+/// Initial and maximum backoff after a database error.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Waits between attempts to read the log, longer each time.
+/// Exponential backoff between attempts to read the log.
 pub(crate) struct Retries {
     wait: Duration,
-    /// When the last attempt began.
+    /// When the last attempt to connect to the database began.
     began: Instant,
     told: String,
 }
@@ -33,7 +33,7 @@ impl Default for Retries {
 }
 
 impl Retries {
-    /// Tells of an error once, and waits.
+    /// Logs the error unless it is a repeat, then sleeps for the backoff time.
     pub(crate) async fn wait(&mut self, database: &dyn ChangeSink, url: &DatabaseUrl, error: String) {
         database.status().set_role(Role::Disconnected);
         if self.began.elapsed() > 2 * RETRY_MAX {

@@ -1,7 +1,7 @@
-//! Compares a share of the reads with the log of the database: how many returned a value that was already outdated?
+//! Measures stale reads by comparing a sample of the reads with the database log.
 //!
-//! A key is sampled by its hash, so that all reads of a sampled key count. A hit after the commit of a change, and before the router
-//! deleted the key, was older than the database.
+//! Keys are sampled by their hash, so all reads of a sampled key count. A hit is stale if it came after the
+//! commit of a change and before the router deleted the key.
 
 use std::collections::VecDeque;
 
@@ -10,12 +10,12 @@ use servers::clock;
 use service::counter::Counter;
 use service::histogram::Histogram;
 
-/// One of so many keys is sampled.
+/// One in this many keys is sampled.
 const KEYS_PER_SAMPLE: u32 = 16;
-/// Reads that are remembered.
+/// Maximum number of recent reads that are kept.
 const READS_MAX: usize = 16_384;
 
-/// A sampled key.
+/// The hash of a key whose reads are sampled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample(u32);
 
@@ -26,33 +26,33 @@ impl Sample {
     }
 }
 
-/// Microseconds of Unix time: what the database's clock is compared with.
+/// Returns the current Unix time in microseconds, for comparison with the database's commit times.
 fn now_us() -> u64 {
     u64::try_from(clock::unix().as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Reads that were followed.
+/// Records sampled reads and counts the stale ones.
 #[derive(Debug, Default)]
 pub struct Sampler(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// When a sampled key was read, oldest first.
+    /// The recent reads of sampled keys with their times, oldest first.
     reads: VecDeque<(Sample, u64)>,
     counts: Counts,
 }
 
-/// What came out.
+/// Counts of sampled and stale reads.
 #[derive(Debug, Default)]
 struct Counts {
     reads: Counter,
     old: Counter,
-    /// How old they were: from the commit until the read, in microseconds.
+    /// The age of stale reads, from the commit to the read, in microseconds.
     age_us: Histogram,
 }
 
 impl Sampler {
-    /// A client has read a value.
+    /// Records that a client got a hit for a sampled key.
     pub fn read(&self, sample: Sample) {
         self.read_at(sample, now_us());
     }
@@ -66,11 +66,12 @@ impl Sampler {
         state.counts.reads.add(1);
     }
 
-    /// The key has been deleted for a change that was committed at this time.
+    /// Records that a sampled key was deleted for a change committed at `committed_us`. Hits since that
+    /// commit count as stale.
     pub fn deleted(&self, sample: Sample, committed_us: u64) {
         let mut state = self.0.lock();
         let State { reads, counts } = &mut *state;
-        // Each old read counts once, even if the row changes again.
+        // Each stale read counts only once, even if the row changes again.
         reads.retain(|(read, at_us)| {
             let is_old = *read == sample && *at_us > committed_us;
             if is_old {
@@ -81,7 +82,8 @@ impl Sampler {
         });
     }
 
-    /// Sampled reads, how many of them were older than the database, and the age of those.
+    /// Calls `tell` with the number of sampled reads, the number of stale reads, and a histogram of how stale
+    /// they were.
     pub fn with_figures<T>(&self, tell: impl FnOnce(u64, u64, &Histogram) -> T) -> T {
         let state = self.0.lock();
         let counts = &state.counts;

@@ -1,4 +1,4 @@
-//! Small files in the --state folder that say where the router goes on after a restart.
+//! Small files in the state folder that record where to resume the database log after a restart.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,14 +11,15 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::error;
 
-/// How often the position is saved. After a restart, the router repeats the deletes since then.
+/// How often the position in the database log is saved. After a restart, the router repeats the deletes since
+/// the saved position.
 const SAVE_TICK: Duration = Duration::from_secs(1);
 
 pub(crate) fn read<T: DeserializeOwned>(folder: &Path, file: &str) -> Option<T> {
     serde_json::from_slice(&fs::read(folder.join(file)).ok()?).ok()
 }
 
-/// The old file stays until the new one is complete.
+/// Writes the file atomically.
 fn write(folder: &Path, file: &str, saved: &impl Serialize) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     atomic_file::replace(
@@ -28,7 +29,7 @@ fn write(folder: &Path, file: &str, saved: &impl Serialize) -> io::Result<()> {
     )
 }
 
-/// Writes the file from time to time, when what it says has changed.
+/// Saves the latest value whenever it changes, at most once per `SAVE_TICK`.
 pub(crate) async fn keep_saving<T: Serialize + Clone>(
     folder: Option<PathBuf>,
     file: &str,

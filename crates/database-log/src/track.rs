@@ -1,4 +1,4 @@
-//! Transactions of a log that were read, and how far their deletes are.
+//! Tracks the transactions read from a log until their deletes are finished.
 
 use std::io;
 
@@ -8,27 +8,27 @@ use super::batch::{Batch, Stage};
 use super::sampler::Sample;
 use super::sink::ChangeSink;
 
-/// Transactions that are not finished.
+/// Maximum number of unfinished transactions.
 const TRANSACTIONS_MAX: usize = 100_000;
 
-/// A transaction that was read.
+/// A transaction that was read from the database log, and whose deletes are being tracked.
 struct Read<P> {
     stage: watch::Receiver<Stage>,
-    /// Its end in the log.
+    /// The transaction's end position in the log.
     end: P,
-    /// When it was committed, in microseconds of Unix time, if the log says that.
+    /// The transaction's commit time in microseconds of Unix time, if the database log contains it.
     committed_us: Option<u64>,
-    /// Sampled keys that it changed.
+    /// The sampled keys that the transaction changed.
     samples: Vec<Sample>,
 }
 
-/// Takes transactions in the order of the log.
+/// The sending half, which takes transactions in log order.
 pub(crate) struct Tracker<P> {
     to_apply: mpsc::Sender<Read<P>>,
     to_finish: mpsc::Sender<Read<P>>,
 }
 
-/// Follows them.
+/// The receiving half, which waits for each transaction's deletes.
 pub(crate) struct Tracked<P> {
     to_apply: mpsc::Receiver<Read<P>>,
     to_finish: mpsc::Receiver<Read<P>>,
@@ -49,7 +49,7 @@ pub(crate) fn tracker<P>() -> (Tracker<P>, Tracked<P>) {
 }
 
 impl<P: Clone> Tracker<P> {
-    /// All deletes of a transaction are ordered.
+    /// Tracks a transaction whose deletes have all been queued.
     pub(crate) async fn add(&self, batch: &Batch, end: P, committed_us: Option<u64>) -> io::Result<()> {
         batch.seal();
         let mut samples = batch.take_samples();
@@ -67,7 +67,8 @@ impl<P: Clone> Tracker<P> {
 }
 
 impl<P> Tracked<P> {
-    /// Calls back as transactions are applied, and as they are finished, in the order of the log.
+    /// Calls `applied` when a transaction's keys have been deleted, and `finished` when the deletes have been
+    /// repeated. Both are called in log order.
     pub(crate) async fn run(
         self,
         database: &dyn ChangeSink,

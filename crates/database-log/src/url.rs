@@ -1,11 +1,11 @@
-//! `--database`: where the database is, as the clients of PostgreSQL and MySQL write it.
+//! Parses `--database`, a URL in the format of PostgreSQL and MySQL clients.
 
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 
 use servers::tls::{ServerFiles, Tls, Verification};
 
-/// What a URL begins with, and the port of that database.
+/// The URL schemes, each with its database kind and default port.
 const SCHEMES: [(&str, Kind, u16); 4] = [
     ("postgres://", Kind::Postgres, 5432),
     ("postgresql://", Kind::Postgres, 5432),
@@ -13,7 +13,7 @@ const SCHEMES: [(&str, Kind, u16); 4] = [
     ("mariadb://", Kind::MySql, 3306),
 ];
 
-/// Where systems keep the certificates of public authorities.
+/// The paths at which operating systems keep the certificates of public CAs.
 const PUBLIC_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -28,28 +28,28 @@ pub enum Kind {
     MySql,
 }
 
-/// How a connection is encrypted: `sslmode`, as in libpq.
+/// Whether the database connection uses TLS. This is `sslmode`, as in libpq.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encryption {
     Never,
-    /// If the server can. Somebody in between can prevent it.
+    /// Use TLS if the server offers it. An attacker on the network can force plain text.
     Preferred,
     Required(Verification),
 }
 
-/// The parts of the URL.
+/// The parsed URL of `--database`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DatabaseUrl {
     pub kind: Kind,
     pub user: String,
     pub password: String,
-    /// A folder with a Unix socket if it begins with a slash.
+    /// A host name, or the location of a Unix socket if it begins with a slash.
     pub host: String,
     pub port: u16,
     pub database: String,
     pub encryption: Encryption,
     pub files: ServerFiles,
-    /// Name of the replication slot.
+    /// The name of the PostgreSQL replication slot, if the URL gives one.
     pub slot: Option<String>,
 }
 
@@ -99,7 +99,7 @@ fn check_password_is_apart(authority: &str, database: &str, settings: &str) -> R
 }
 
 impl DatabaseUrl {
-    /// The URL without its password.
+    /// Formats the database URL without its password.
     pub fn shown(&self) -> String {
         let scheme = match self.kind {
             Kind::Postgres => "postgres",
@@ -111,7 +111,7 @@ impl DatabaseUrl {
         )
     }
 
-    /// Reads a URL. `variable` asks the environment, which may have the user and the password.
+    /// Parses a URL. `variable` reads environment variables, which may supply the user and password.
     pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let text = text.trim();
         let known = SCHEMES.iter().find(|(scheme, ..)| text.starts_with(scheme));
@@ -124,7 +124,7 @@ impl DatabaseUrl {
         let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
         check_password_is_apart(authority, database, settings)?;
-        // A password may contain an `@` that nobody has encoded.
+        // A password may contain an unencoded `@`.
         let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (host, given) = match address.rsplit_once(':') {
@@ -166,7 +166,7 @@ impl DatabaseUrl {
             let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
             url.set(name, decoded(value))?;
         }
-        // Who names a CA file wants it to be used. libpq does the same for `require`.
+        // A CA file implies certificate verification. libpq does the same for `require`.
         if url.files.ca.is_some() {
             let has_mode = settings.contains("sslmode=") || settings.contains("ssl-mode=");
             url.encryption = match url.encryption {
@@ -189,7 +189,8 @@ impl DatabaseUrl {
         Ok(url)
     }
 
-    /// Uses the router's own CA file if the URL names none, and checks the files.
+    /// Uses the router's `--tls-ca` file if the database URL names no CA file, and checks that the TLS files
+    /// are valid.
     pub fn with_authorities(mut self, of_servers: Option<&PathBuf>) -> Result<Self, String> {
         let Encryption::Required(verify) = self.encryption else {
             return Ok(self);

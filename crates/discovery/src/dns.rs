@@ -1,4 +1,4 @@
-//! Asking DNS: the stub resolver, and what its answers are to us.
+//! DNS lookups of hosts and SRV records through a stub resolver.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
@@ -15,18 +15,18 @@ use hickory_resolver::proto::rr::RData;
 
 use super::table::{Answer, DiscoveredServer};
 
-/// How long one name server has for one try, and how many tries there are.
+/// The timeout for one attempt to query a DNS server, and the number of attempts.
 const TRY_MAX: Duration = Duration::from_secs(2);
 const TRIES: usize = 2;
 
-/// The system's files that a stub resolver reads when it is made.
+/// The system files that the DNS resolver reads when it is created.
 const SYSTEM_FILES: [&str; 2] = ["/etc/hosts", "/etc/resolv.conf"];
 
-/// Which versions of the system's files there are now. Equal: none has changed.
+/// The current versions of the system's resolver files. Equal values mean that neither has changed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SystemFiles([Option<FileVersion>; 2]);
 
-/// Inode, size, and time of the last change in seconds and nanoseconds.
+/// Identifies a version of a file by its inode, size, and change time in seconds and nanoseconds.
 type FileVersion = (u64, u64, i64, i64);
 
 impl SystemFiles {
@@ -35,7 +35,7 @@ impl SystemFiles {
     }
 
     fn of(files: [&Path; 2]) -> Self {
-        // A missing file counts as a version of its own.
+        // A missing file gives `None`, so creating or deleting a file also counts as a change.
         Self(files.map(|file| {
             let file = fs::metadata(file).ok()?;
             Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
@@ -43,7 +43,8 @@ impl SystemFiles {
     }
 }
 
-/// `NAME` or `NAME:PORT`: some clients write a port behind a service's name, which then counts instead of the records'.
+/// Splits `NAME` or `NAME:PORT`. An explicit port, as some clients write it, overrides the ports in the SRV
+/// records.
 fn service_and_port(written: &str) -> (&str, Option<u16>) {
     let parts = written.rsplit_once(':');
     match parts.and_then(|(name, port)| Some((name, port.parse().ok()?))) {
@@ -52,12 +53,13 @@ fn service_and_port(written: &str) -> (&str, Option<u16>) {
     }
 }
 
-/// A stub resolver.
+/// A DNS client that sends its queries to the configured name servers.
 #[derive(Clone)]
 pub(super) struct StubResolver(TokioResolver);
 
 impl StubResolver {
-    /// One that asks `server`, else those of `/etc/resolv.conf`; must be made inside a runtime.
+    /// Creates a resolver that uses `server`, or else the servers in `/etc/resolv.conf`. Must be called
+    /// inside a runtime.
     pub(super) fn new(server: Option<SocketAddr>) -> Result<Self, String> {
         let mut builder = match server {
             Some(server) => {
@@ -78,21 +80,21 @@ impl StubResolver {
         let options = builder.options_mut();
         options.timeout = TRY_MAX;
         options.attempts = TRIES;
-        // We keep time ourselves.
+        // Disable the cache, because we track TTLs ourselves.
         options.cache_size = 0;
-        // Both kinds of address would make two servers out of one.
+        // Prefer IPv4. Using both address families would count one server twice.
         options.ip_strategy = LookupIpStrategy::Ipv4thenIpv6;
         builder.build().map(Self).map_err(|error| error.to_string())
     }
 
-    /// Where a host is, and until when that is good.
+    /// A host's addresses and their expiry time.
     pub(super) async fn addresses(&self, host: &str) -> Result<(Vec<IpAddr>, Instant), String> {
         let answer = self.0.lookup_ip(host).await;
         let answer = answer.map_err(|error| error.to_string())?;
         Ok((answer.iter().collect(), answer.valid_until()))
     }
 
-    /// The members of a service, and until when they are.
+    /// The servers in a service's SRV records, and their expiry time.
     pub(super) async fn members(&self, service: &str) -> Result<(Answer, Instant), String> {
         let (service, port) = service_and_port(service);
         let answer = self.0.srv_lookup(service).await;
@@ -102,7 +104,8 @@ impl StubResolver {
             _ => None,
         });
         let records: Vec<_> = records.collect();
-        // The others are for when none of these is there: that is what failover is for here.
+        // Use only the records with the best priority. The others are backups, which failover routes handle
+        // here.
         let first = records.iter().map(|srv| srv.priority).min();
         let members = records.iter().filter(|srv| Some(srv.priority) == first);
         let members = members.map(|srv| {

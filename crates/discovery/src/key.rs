@@ -1,4 +1,4 @@
-//! Lists of servers that somebody writes into etcd, where the routers agree on everything else.
+//! Discovery from server lists stored in the etcd cluster that coordinates the routers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::table::{Answer, DiscoveredServer};
 
 pub(super) struct Keys {
     etcd: Option<Arc<Etcd>>,
-    /// When each key was read last.
+    /// The revision at which each key was last read.
     seen: Mutex<BTreeMap<String, Revision>>,
 }
 
@@ -22,7 +22,7 @@ impl Keys {
         Self { etcd, seen }
     }
 
-    /// The servers listed under `key`; once they are known, as soon as they change or after a while.
+    /// The servers listed under `key`. After the first call, blocks until they change or a timeout passes.
     pub(super) async fn members(&self, key: &str) -> Result<Answer, String> {
         let etcd = self.etcd.as_ref();
         let etcd =
@@ -41,7 +41,7 @@ impl Keys {
     }
 }
 
-/// `["[NAME=]HOST:PORT", …]`
+/// Parses a JSON server list of the form `["[NAME=]HOST:PORT", …]`.
 fn members(list: &str) -> Result<Answer, String> {
     let list: Vec<String> =
         serde_json::from_str(list).map_err(|error| format!("no list of servers in JSON: {error}"))?;

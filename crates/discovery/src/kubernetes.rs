@@ -1,5 +1,5 @@
-//! The endpoints of a Kubernetes service, as its API tells them: `EndpointSlice` objects, watched. A router in a pod asks as
-//! the pod's service account, which has to be allowed to `list` and `watch` them.
+//! Discovery from the Kubernetes API, by watching a service's `EndpointSlice` objects. A router in a pod uses
+//! the pod's service account, which needs `list` and `watch` permission on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,24 +14,24 @@ use servers::tls::{ServerFiles, Tls};
 
 use super::table::{Answer, DiscoveredServer};
 
-/// Where a pod finds what it needs to ask.
+/// The folder with the pod's service account token and CA certificate.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// The API closes a watch after this long.
+/// How long a watch request lasts before the Kubernetes API ends it.
 const WATCH_MAX: Duration = Duration::from_secs(30);
-/// And an answer to it takes so much longer at most.
+/// Extra time allowed for a watch response beyond `WATCH_MAX`.
 const MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Kubernetes {
     servers: Result<Servers, String>,
-    /// The version of each service's list that was read last.
+    /// The Kubernetes resource version of each service's last endpoint list.
     versions: Mutex<BTreeMap<Source, String>>,
 }
 
 #[derive(Debug, Deserialize)]
 struct List {
     metadata: ListMetadata,
-    /// `null` if there is none.
+    /// The service's EndpointSlices. Kubernetes sends `null` if there are none.
     items: Option<Vec<Slice>>,
 }
 
@@ -59,7 +59,7 @@ struct Endpoint {
     target_ref: Option<TargetRef>,
 }
 
-/// What is not said of an endpoint is as it usually is.
+/// An endpoint's conditions. Missing ones default to ready and not terminating.
 #[derive(Debug, Default, Deserialize)]
 struct Conditions {
     ready: Option<bool>,
@@ -79,7 +79,7 @@ struct Port {
 }
 
 impl Kubernetes {
-    /// The API at `url`; without one that of the cluster whose pod this is.
+    /// A client for the API at `url`. The default is the cluster that this pod runs in.
     pub(super) fn new(url: Option<&str>, tls: &Tls) -> Self {
         let in_a_pod = || {
             let [host, port] =
@@ -118,7 +118,7 @@ impl Kubernetes {
         }
     }
 
-    /// The endpoints of a service; once they are known, as soon as they change or after a while.
+    /// The endpoints of a service. After the first call, blocks until they change or a timeout passes.
     pub(super) async fn members(&self, source: &Source) -> Result<Answer, String> {
         let Source::Endpoints {
             namespace,
@@ -135,7 +135,7 @@ impl Kubernetes {
         if let Some(version) = known {
             let seconds = WATCH_MAX.as_secs();
             let watch = format!("{path}&watch=true&resourceVersion={version}&timeoutSeconds={seconds}");
-            // Whatever it says, and if it says nothing: it is time to look again.
+            // Ignore the watch's result. After an event or a timeout, list the endpoints again.
             let _ = self
                 .ask(Question {
                     enough: |answer| answer.contains(&b'\n'),
@@ -154,7 +154,7 @@ impl Kubernetes {
 
     async fn ask(&self, question: Question<'_>) -> Result<Vec<u8>, String> {
         let servers = self.servers.as_ref().map_err(Clone::clone)?;
-        // It is replaced now and then.
+        // Read the token each time, because Kubernetes rotates it.
         let token = fs::read_to_string(Path::new(ACCOUNT).join("token")).ok();
         let authorization = token.map(|token| format!("Bearer {}", token.trim()));
         let authorization = authorization.as_deref();
@@ -172,7 +172,7 @@ impl Kubernetes {
     }
 }
 
-/// An endpoint that serves, as one of several addresses of a pod.
+/// A Kubernetes endpoint that is serving. A pod may have several, one for each address family.
 struct Serving<'l> {
     address: String,
     address_type: &'l str,
@@ -181,10 +181,10 @@ struct Serving<'l> {
     is_leaving: bool,
 }
 
-/// The endpoints of a service that serve, those with IPv4 addresses first: `port` is a number, or one's name.
+/// A service's serving endpoints, IPv4 first. `port` is a port number or a port name.
 fn serving<'l>(list: &'l List, port: &str) -> Vec<Serving<'l>> {
     let mut slices: Vec<&Slice> = list.items.iter().flatten().collect();
-    // A pod with addresses of both kinds is one server, by the first of them.
+    // A pod with both an IPv4 and an IPv6 address counts as one server, with its IPv4 address.
     slices.sort_by_key(|slice| slice.address_type != "IPv4");
     let mut found = Vec::new();
     for slice in slices {
@@ -220,8 +220,8 @@ fn serving<'l>(list: &'l List, port: &str) -> Vec<Serving<'l>> {
     found
 }
 
-/// Hostnames that several pods have, as those of a Deployment whose template sets one. A pod that is about to end does not
-/// count: its successor has its name.
+/// Returns the hostnames that several pods share, as the pods of a Deployment do if its template sets one.
+/// Terminating pods are ignored, because their replacements have the same hostname.
 fn shared_hostnames<'l>(endpoints: &[Serving<'l>]) -> BTreeSet<&'l str> {
     let mut pods: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
     for endpoint in endpoints.iter().filter(|endpoint| !endpoint.is_leaving) {
@@ -234,8 +234,8 @@ fn shared_hostnames<'l>(endpoints: &[Serving<'l>]) -> BTreeSet<&'l str> {
     shared.map(|((hostname, _), _)| hostname).collect()
 }
 
-/// The servers among the endpoints. Each is called by its hostname, which stays when a pod is replaced; by its pod's name
-/// if others have the same hostname, or it has none.
+/// Converts a service's endpoints to servers. Each server is named after its hostname, which stays the same
+/// when the pod is replaced. If the hostname is missing or shared, the pod's name is used.
 fn members(list: &List, port: &str) -> Answer {
     let endpoints = serving(list, port);
     let shared = shared_hostnames(&endpoints);

@@ -1,6 +1,7 @@
-//! Names that stand for servers: asked of DNS, Kubernetes, etcd and by gossip on a thread of its own, never on a worker's; asked again when
-//! their time is up. What they stand for is a [`Table`], and a table that has changed is taken into use as a changed
-//! configuration is. Where a host is counts at once, which servers there are when it has [`membership_damping`]d.
+//! Server discovery and name resolution through DNS, Kubernetes, etcd and gossip. Lookups run on their own
+//! thread, never on a worker, and repeat when their TTL expires. The results form a [`Table`], and a changed
+//! table is applied like a changed configuration. A host's new address applies at once. A new server list
+//! must first pass [`membership_damping`].
 
 mod dns;
 mod key;
@@ -34,50 +35,50 @@ use members::{Clusters, Gossip};
 use membership_damping::{MembershipDamping, Standing};
 use table::{Answer, DiscoveredServer, Query, Table};
 
-/// The bounds of a record's time: not to be asked for all the time, and not to be missed for ever.
+/// Limits for a record's TTL, to avoid both constant lookups and long-stale results.
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(300);
-/// Pauses after answers that did not come.
+/// Minimum and maximum backoff after a failed lookup.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How often the system's own files about names are checked for changes.
+/// How often `/etc/hosts` and `/etc/resolv.conf` are checked for changes.
 const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
 
-/// How a question stands.
+/// The state of one recurring lookup.
 #[derive(Debug, Clone, Default)]
 pub struct LookupState {
     pub last_error: Option<String>,
-    /// When it is asked again; none while it is being asked.
+    /// When the next lookup is due. `None` while one is in flight.
     due: Option<Instant>,
-    /// The answer under way may already be outdated: the question is asked again as soon as it has come.
+    /// The lookup in flight may be outdated, so repeat it as soon as it returns.
     ask_again: bool,
     failures: u32,
-    /// The last answer that names servers, and since when it has been that one.
+    /// The latest server list, and since when it has been unchanged.
     heard: Option<(Vec<DiscoveredServer>, Instant)>,
     settling: MembershipDamping,
 }
 
 impl LookupState {
-    /// The servers that were named last, used or not; nothing for a host.
+    /// The addresses in the latest server list, whether in use or not. `None` for a host lookup.
     pub fn heard(&self) -> Option<Vec<String>> {
         let (members, _) = self.heard.as_ref()?;
         Some(members.iter().map(|member| member.address.clone()).collect())
     }
 }
 
-/// Who is asked.
+/// The services that lookups go to.
 #[derive(Default)]
 pub struct Sources {
-    /// A name server, instead of those of `/etc/resolv.conf`.
+    /// The DNS server to use instead of those in `/etc/resolv.conf`.
     pub dns: Option<SocketAddr>,
-    /// The API of Kubernetes, instead of that of the cluster whose pod this is.
+    /// The URL of the Kubernetes API. Defaults to the cluster that this pod runs in.
     pub kubernetes: Option<String>,
     pub etcd: Option<Arc<Etcd>>,
     pub gossip: Gossip,
     pub tls: Tls,
 }
 
-/// What names stand for in DNS and the other sources, by question.
+/// The state of each lookup, by query.
 type LookupStates = BTreeMap<Query, LookupState>;
 
 struct Querier {
@@ -88,7 +89,7 @@ struct Querier {
 }
 
 impl Querier {
-    /// Must be made inside a runtime.
+    /// Creates the clients for the discovery sources. It must be called inside a Tokio runtime.
     fn new(sources: &Sources, clusters: Arc<Clusters>) -> Self {
         Self {
             dns: Mutex::new(StubResolver::new(sources.dns)),
@@ -112,7 +113,7 @@ impl Querier {
         }
     }
 
-    /// The answer, and until when it is good. An empty one is an error: nothing is made of it.
+    /// Runs a lookup, and returns the answer and its expiry time. An empty answer is an error.
     async fn ask(&self, query: &Query) -> Result<(Answer, Instant), String> {
         let dns = || self.dns.lock().clone();
         let (found, until) = match query {
@@ -126,7 +127,7 @@ impl Querier {
                 (Answer::members(found.into_iter().map(at)), until)
             }
             Query::Members(Source::Service(name)) => dns()?.members(name).await?,
-            // These answer when there is something new.
+            // These sources block until something changes, so their answers have no TTL.
             Query::Members(source @ Source::Endpoints { .. }) => {
                 (self.kubernetes.members(source).await?, clock::now())
             }
@@ -140,25 +141,25 @@ impl Querier {
     }
 }
 
-/// Word to the thread that asks.
+/// A command to the resolver thread.
 enum Command {
-    /// These are wanted from now on.
+    /// Keep exactly these queries up to date from now on.
     Want(BTreeSet<Query>),
-    /// Let go of the channel once these have been asked.
+    /// Look these up, then drop the sender to signal completion.
     Ask(Vec<Query>, channel::Sender<()>),
 }
 
-/// What names stand for, kept up to date.
+/// Resolves host names and discovery sources, and keeps the results up to date.
 #[derive(Clone)]
 pub struct Resolver(Arc<Inner>);
 
 struct Inner {
     sources: Sources,
     clusters: Arc<Clusters>,
-    /// Changed only by [`Inner::edit_table`].
+    /// The current discovery results. Only [`Inner::edit_table`] changes them.
     table: ArcSwap<Table>,
     standings: Mutex<LookupStates>,
-    /// Raised when the table has changed.
+    /// A version number that is incremented when the discovery results change.
     changed: watch::Sender<u64>,
     words: Mutex<Option<mpsc::UnboundedSender<Command>>>,
     lookups: AtomicU64,
@@ -166,7 +167,7 @@ struct Inner {
 }
 
 impl Resolver {
-    /// Knows nothing, and asks `sources` when there is something to ask.
+    /// Creates an empty resolver that looks names up in `sources`.
     pub fn new(sources: Sources) -> Self {
         Self(Arc::new(Inner {
             clusters: Arc::new(Clusters::new(sources.gossip.clone())),
@@ -184,12 +185,12 @@ impl Resolver {
         self.0.table.load_full()
     }
 
-    /// Wakes when the table has changed.
+    /// Returns a receiver that is notified when the discovery results change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changed.subscribe()
     }
 
-    /// Every question, how it stands and what is known.
+    /// Every query with its lookup state and the answer in use.
     pub fn standings(&self) -> Vec<(Query, LookupState, Option<Answer>)> {
         let table = self.table();
         let standings = self.0.standings.lock();
@@ -204,13 +205,13 @@ impl Resolver {
         &self.0.clusters
     }
 
-    /// Questions asked so far, and those without an answer.
+    /// The total number of lookups, and of failed ones.
     pub fn counts(&self) -> (u64, u64) {
         let counts = [&self.0.lookups, &self.0.failures].map(|count| count.load(Ordering::Relaxed));
         (counts[0], counts[1])
     }
 
-    /// Goes on from these servers where `config_file` names them: they are in use.
+    /// Sets the list of `source` to the servers that are already in use. Later changes start from that list.
     pub fn hold(&self, source: Source, servers: impl Iterator<Item = DiscoveredServer>) {
         let standings = self.0.standings.lock();
         self.0.edit_table(&standings, |table| {
@@ -218,7 +219,7 @@ impl Resolver {
         });
     }
 
-    /// Takes the lists of servers into use that have settled. `standing` says how a server does that is in use.
+    /// Applies the server lists that have settled. `standing` reports the health of a server in use.
     pub fn adopt_stable_lists(
         &self,
         standing: impl Fn(&DiscoveredServer) -> Standing,
@@ -243,14 +244,14 @@ impl Resolver {
         });
     }
 
-    /// Keeps these up to date from now on, and no others.
+    /// Keeps exactly these queries up to date from now on.
     pub fn want(&self, queries: &BTreeSet<Query>) {
         if self.0.words.lock().is_some() || !queries.is_empty() {
             self.say(Command::Want(queries.clone()));
         }
     }
 
-    /// Waits until those of `queries` that are not known have been asked, but no longer than `patience`.
+    /// Waits until the unresolved `queries` have been looked up, for at most `patience`.
     pub fn ask(&self, queries: &BTreeSet<Query>, patience: Duration) {
         let table = self.table();
         let unknown: Vec<_> = queries
@@ -263,7 +264,7 @@ impl Resolver {
         }
         let (asking, asked) = channel::channel();
         self.say(Command::Ask(unknown, asking));
-        // Nobody ever sends: the end of the channel is the word.
+        // Nothing is ever sent. The closing of the channel signals completion.
         let _ = asked.recv_timeout(patience);
     }
 
@@ -276,13 +277,13 @@ impl Resolver {
                 .name("router-names".to_owned())
                 .spawn(move || run(&inner, receiver));
             match spawned {
-                // It ends when nobody can send any more.
+                // The thread stops when all senders are dropped.
                 Ok(_detached) => *words = Some(sender),
                 Err(error) => warn!(%error, "cannot resolve names"),
             }
         }
         if let Some(words) = words.as_ref() {
-            // A thread that has ended said why.
+            // If the thread has stopped, it has already logged why.
             let _ = words.send(word);
         }
     }
@@ -299,10 +300,10 @@ fn run(inner: &std::sync::Weak<Inner>, words: mpsc::UnboundedReceiver<Command>) 
     runtime.block_on(keep(inner, words));
 }
 
-/// A question that has been asked.
+/// A query and the result of its lookup.
 type PendingQuery = (Query, Result<(Answer, Instant), String>);
 
-/// Asks what is due until nobody is left to tell.
+/// Runs lookups as they become due, until the resolver is dropped.
 async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver<Command>) {
     let Some(target) = inner
         .upgrade()
@@ -311,7 +312,7 @@ async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver
         return;
     };
     let mut asking: JoinSet<PendingQuery> = JoinSet::new();
-    // Who waits, and for what.
+    // Callers blocked in `Resolver::ask`, with the queries that they wait for.
     let mut waiting: Vec<(BTreeSet<Query>, channel::Sender<()>)> = Vec::new();
     let mut system_files = SystemFiles::now();
     let mut files_check = tokio::time::interval(SYSTEM_FILES_CHECK);
@@ -371,8 +372,8 @@ async fn sleep_until(due: Option<Instant>) {
 }
 
 impl Inner {
-    /// Changes what is known, and wakes whoever waits for that. `_standings` proves that one thread does so at a time:
-    /// otherwise one of two answers that come together would be lost.
+    /// Edits the table and notifies watchers. The `_standings` guard serialises edits, so that one of two
+    /// concurrent answers is not lost.
     fn edit_table(&self, _standings: &MutexGuard<'_, LookupStates>, edit: impl FnOnce(&mut Table)) {
         let before = self.table.load_full();
         let mut table = Table::clone(&before);
@@ -383,7 +384,7 @@ impl Inner {
         }
     }
 
-    /// Has everything asked of DNS again that was asked before.
+    /// Schedules all DNS queries for an immediate new lookup.
     fn ask_dns_again(&self) {
         let now = clock::now();
         let mut standings = self.standings.lock();
@@ -411,7 +412,7 @@ impl Inner {
         let _all = self.add(queries.iter().cloned().collect());
     }
 
-    /// Those that are new are asked at once; which of them have yet to be heard of.
+    /// Schedules new queries at once. Returns the queries that have neither an answer nor a failure yet.
     fn add(&self, queries: Vec<Query>) -> BTreeSet<Query> {
         let mut standings = self.standings.lock();
         let table = self.table.load();
@@ -440,7 +441,7 @@ impl Inner {
         .collect()
     }
 
-    /// Takes note of an answer. What is known stays known when none comes.
+    /// Records the result of a lookup. After a failure, the previous answer stays in use.
     fn record_answer(&self, query: &Query, answer: Result<(Answer, Instant), String>) {
         let mut standings = self.standings.lock();
         let Some(standing) = standings.get_mut(query) else {
@@ -471,7 +472,7 @@ impl Inner {
                 }
                 let told = found.describe().join(" ");
                 info!(name = query.name(), kind = query.kind(), told, "name resolved");
-                // Which servers there are has to settle, once some are known.
+                // Addresses and the first server list apply at once. Later lists must settle first.
                 if !is_known || matches!(found, Answer::Addresses(_)) {
                     self.edit_table(&standings, |table| {
                         table.learn(query.clone(), found);
@@ -525,7 +526,7 @@ mod tests {
                         let members =
                             Answer::members([DiscoveredServer::at(format!("cache-{number}:11211"))]);
                         together.wait();
-                        // One comes from the cluster, the others from DNS.
+                        // One result comes from the gossip cluster, and the others from DNS.
                         match query(number) {
                             Query::Members(source) if number == 0 => {
                                 let held = DiscoveredServer::at("cache-0:11211".to_owned());

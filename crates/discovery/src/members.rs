@@ -1,4 +1,4 @@
-//! Servers that announce themselves by gossip: the router is a member of each cluster that it takes servers from.
+//! Discovers servers by gossip. The router joins each gossip cluster that it takes servers from.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,25 +11,26 @@ use tokio::sync::watch;
 use super::round_trips::RoundTrips;
 use super::table::{Answer, DiscoveredServer};
 
-/// How long a list has to be the same before it is the first one: members are heard of one after the other.
+/// The first server list is used only after it is unchanged for this long, because members are discovered one
+/// by one.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// How this router takes part in gossip.
+/// The settings with which this router joins gossip clusters.
 #[derive(Debug, Clone, Default)]
 pub struct Gossip {
-    /// Members to ask first: `--gossip-seed`.
+    /// The cluster members to contact first, from `--gossip-seed`.
     pub seeds: Vec<String>,
-    /// The secret of `--cluster-key`; empty without.
+    /// The cluster's shared secret from `--cluster-key`, or empty if there is none.
     pub key: Vec<u8>,
-    /// The port that the router's clients use.
+    /// The port on which this router accepts clients.
     pub port: u16,
-    /// Where the estimates go.
+    /// Receives the round-trip estimates.
     pub round_trips: RoundTrips,
 }
 
 struct Joined {
     membership: Membership,
-    /// What was answered last.
+    /// The last server list that was returned.
     told: Option<Answer>,
 }
 
@@ -45,7 +46,8 @@ impl Clusters {
         Self { gossip, joined }
     }
 
-    /// The servers of a cluster, which is joined for it; once they are known, as soon as they change.
+    /// The servers of a cluster, which is joined on first use. After the first call, blocks until they
+    /// change.
     pub(super) async fn members(&self, cluster: &str) -> Result<Answer, String> {
         if self.gossip.seeds.is_empty() {
             return Err("gossip+NAME needs --gossip-seed HOST:PORT, with the address of a member".to_owned());
@@ -92,7 +94,7 @@ impl Clusters {
             seeds,
             role: Role::Router(port),
         });
-        // It ends when nobody holds the membership.
+        // The task stops when the membership is dropped.
         tokio::spawn(part);
         tokio::spawn(estimate(membership.changes(), round_trips));
         Joined {
@@ -101,12 +103,12 @@ impl Clusters {
         }
     }
 
-    /// Leaves all but these.
+    /// Leaves all clusters that are not `wanted`.
     pub(super) fn keep(&self, wanted: impl Fn(&str) -> bool) {
         self.joined.lock().retain(|cluster, _| wanted(cluster));
     }
 
-    /// Every cluster as this router sees it.
+    /// Returns the name and membership of every gossip cluster that this router has joined.
     pub fn seen(&self) -> Vec<(String, Membership)> {
         let joined = self.joined.lock();
         joined
@@ -116,7 +118,7 @@ impl Clusters {
     }
 }
 
-/// Takes note of how far away members are, as long as there are any.
+/// Publishes the members' round-trip estimates until the membership ends.
 async fn estimate(mut changes: watch::Receiver<Arc<Vec<GossipPeer>>>, round_trips: RoundTrips) {
     while changes.changed().await.is_ok() {
         let members = changes.borrow_and_update().clone();
@@ -126,7 +128,7 @@ async fn estimate(mut changes: watch::Receiver<Arc<Vec<GossipPeer>>>, round_trip
     }
 }
 
-/// The servers among the members. One that is suspected is there until it is gone.
+/// The cache servers among the members. A suspected server is included until it is declared gone.
 fn servers(members: &[GossipPeer]) -> Answer {
     let there = members.iter().filter(|member| member.standing != Standing::Gone);
     Answer::members(there.filter_map(|member| {

@@ -1,36 +1,39 @@
-//! Which of the servers that a source names are used. Lists that are discovered are wrong now and then: half a rollout, one odd
-//! answer, an agent that lost its neighbours. A warm server that is taken for gone costs all that it has. So:
+//! Decides which discovered servers are used. Discovered lists are sometimes wrong: during a rollout, after
+//! one odd answer, or when an agent is partitioned. Wrongly removing a warm server loses all its items.
+//! Therefore:
 //!
-//! - a list counts when it has been the same for a while;
-//! - a server that it lacks stays as long as it answers, unless it is about to end;
-//! - one that does not answer keeps its place for some time, and whoever comes under its name has it at once.
+//! - A list applies only after it has been unchanged for a while.
+//! - A server missing from the list stays as long as it answers, unless it is leaving.
+//! - An unreachable server keeps its place for some time. A new server with its name takes that place at
+//!   once.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::table::{Answer, DiscoveredServer};
 
-/// How long a list has to be the same before it counts.
+/// How long a discovered server list must stay unchanged before the router uses it.
 pub(crate) const SETTLE: Duration = Duration::from_secs(10);
 
-/// How a server that is in use does.
+/// The health of a server that is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Answers,
     Silent,
-    /// Somebody has it leave.
+    /// The server was told to leave.
     Leaves,
 }
 
-/// What is known of the members of one source beside their list.
+/// The damping state for one discovery source.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MembershipDamping {
-    /// Since when those do not answer that do not.
+    /// Since when each unreachable server has been silent.
     silent: BTreeMap<String, Instant>,
 }
 
 impl MembershipDamping {
-    /// The members to be used, now that `used` are and `found` has been the list since `since`.
+    /// The next server list, given the list in use (`used`) and the discovered list (`found`), unchanged
+    /// since `since`.
     pub(crate) fn next(
         &mut self,
         used: &[DiscoveredServer],
@@ -75,7 +78,8 @@ mod tests {
 
     const REPLACE_AFTER: Duration = Duration::from_secs(600);
 
-    /// `name` or `name@address`; `-` behind it: it is about to end.
+    /// Parses test servers written as `name` or `name@address`. A trailing `-` marks a server that is
+    /// shutting down.
     fn members(list: &str) -> Vec<DiscoveredServer> {
         let member = |text: &str| {
             let (text, is_leaving) = match text.strip_suffix('-') {
@@ -93,8 +97,9 @@ mod tests {
         list.split_whitespace().map(member).collect()
     }
 
-    /// What becomes of `used` when `found` has been the list for `age`; those in `silent` do not answer, and have not done
-    /// so for `quiet`; those in `leaving` were told to go.
+    /// Returns the next server list when `used` is in use and discovery has reported `found` for the time
+    /// `age`. The servers in `silent` have not replied for the time `quiet`. Those in `leaving` were asked to
+    /// leave.
     fn check(
         used: &str,
         found: &str,

@@ -1,4 +1,5 @@
-//! How far away servers are, as gossip estimates it: told beside the workers, looked at by them.
+//! Round-trip times to servers, as estimated by gossip. The discovery thread writes them and the workers read
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +8,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// The time that a packet takes to one server and back.
+/// The round-trip time to one server.
 #[derive(Debug, Clone, Default)]
 pub struct RoundTrip(Arc<AtomicU32>);
 
 impl RoundTrip {
-    /// In microseconds; none while nobody knows.
+    /// The round-trip time in microseconds, or `None` if it is unknown.
     pub fn micros(&self) -> Option<u32> {
         Some(self.0.load(Ordering::Relaxed)).filter(|micros| *micros != 0)
     }
@@ -25,17 +26,17 @@ impl RoundTrip {
     }
 }
 
-/// Those of the servers that somebody asks for, by address.
+/// The round-trip times that routes have subscribed to, by server address.
 #[derive(Debug, Clone, Default)]
 pub struct RoundTrips(Arc<Mutex<BTreeMap<String, RoundTrip>>>);
 
 impl RoundTrips {
-    /// That of the server at `address`, kept up to date.
+    /// Subscribes to the round-trip time of the server at `address`.
     pub fn to(&self, address: &str) -> RoundTrip {
         self.0.lock().entry(address.to_owned()).or_default().clone()
     }
 
-    /// Takes note of estimates, and forgets what nobody looks at.
+    /// Stores new estimates, and drops entries without subscribers.
     pub fn learn(&self, told: impl Iterator<Item = (String, Option<Duration>)>) {
         let mut known = self.0.lock();
         known.retain(|_, round_trip| Arc::strong_count(&round_trip.0) > 1);
@@ -54,7 +55,7 @@ mod tests {
     use super::RoundTrips;
 
     #[test]
-    fn whoever_asked_hears_of_it_and_others_are_forgotten() {
+    fn subscribers_get_estimates_and_other_entries_are_dropped() {
         let known = RoundTrips::default();
         let near = known.to("a:1");
         drop(known.to("b:1"));

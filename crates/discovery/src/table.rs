@@ -1,24 +1,24 @@
-//! What is asked of DNS and other sources, and what is known of it. Sans-io: answers are told, never fetched.
+//! Discovery queries and their current answers. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use servers::server::Source;
 
-/// Servers that one name may stand for; what is more is left out.
+/// Maximum number of servers per name. Additional ones are ignored.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 
-/// What is asked.
+/// A discovery query.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Query {
-    /// Where a host is: A, else AAAA.
+    /// A host's addresses: A records, or else AAAA.
     Host(String),
-    /// Which servers there are.
+    /// The servers that a discovery source lists.
     Members(Source),
 }
 
 impl Query {
-    /// What it asks for, as operators call it.
+    /// The kind of query, for logs and the admin API.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Host(_) | Self::Members(Source::Addresses { .. }) => "host",
@@ -29,7 +29,7 @@ impl Query {
         }
     }
 
-    /// Whether DNS answers it.
+    /// Whether this discovery query is resolved through DNS.
     pub(crate) const fn is_for_dns(&self) -> bool {
         matches!(
             self,
@@ -45,28 +45,28 @@ impl Query {
     }
 }
 
-/// The answer to a question, in an order of its own: DNS shuffles, and a shuffled list is no change.
+/// The answer to a query. It is sorted, so that DNS shuffling does not look like a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Addresses(Vec<IpAddr>),
     Members(Vec<DiscoveredServer>),
 }
 
-/// A server that a source names.
+/// A server that a discovery source has reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoveredServer {
-    /// What placement goes by.
+    /// The name that key placement uses.
     pub name: String,
-    /// `HOST:PORT`.
+    /// The server's address, as `HOST:PORT`.
     pub address: String,
-    /// Its part of the requests, in proportion to the others', if the source says anything of it.
+    /// The server's relative weight, if the source provides one.
     pub weight: Option<u16>,
-    /// It is about to end: what it has is to be moved.
+    /// The server will stop soon, so its items should be moved.
     pub is_leaving: bool,
 }
 
 impl DiscoveredServer {
-    /// One that is called by its address.
+    /// A server that is named after its address.
     pub fn at(address: String) -> Self {
         Self {
             name: address.clone(),
@@ -78,13 +78,14 @@ impl DiscoveredServer {
 }
 
 impl Answer {
-    /// Addresses of a host.
+    /// Builds the result of a host name lookup, with the addresses sorted and without duplicates.
     pub fn addresses(found: impl IntoIterator<Item = IpAddr>) -> Self {
         let found: BTreeSet<IpAddr> = found.into_iter().collect();
         Self::Addresses(found.into_iter().take(MEMBERS_MAX).collect())
     }
 
-    /// Members of a service. `cache-2` stands before `cache-10`, so that a list that grows grows at its end.
+    /// Builds the sorted server list of a discovery source. `cache-2` sorts before `cache-10`, so new servers
+    /// are added at the end.
     pub fn members(found: impl IntoIterator<Item = DiscoveredServer>) -> Self {
         let found: BTreeMap<_, _> = found
             .into_iter()
@@ -100,7 +101,7 @@ impl Answer {
         }
     }
 
-    /// As operators read it.
+    /// The addresses as text, for logs and the admin API.
     pub fn describe(&self) -> Vec<String> {
         match self {
             Self::Addresses(addresses) => addresses.iter().map(IpAddr::to_string).collect(),
@@ -109,12 +110,12 @@ impl Answer {
     }
 }
 
-/// Everything known at one time.
+/// A snapshot of the answers to all queries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Table(BTreeMap<Query, Answer>);
 
 impl Table {
-    /// Takes note of an answer; whether it is news.
+    /// Stores an answer, and returns whether it changed.
     pub fn learn(&mut self, query: Query, found: Answer) -> bool {
         if self.0.get(&query) == Some(&found) {
             return false;
@@ -131,12 +132,12 @@ impl Table {
         self.0.get(query)
     }
 
-    /// Forgets what nobody asks for any more.
+    /// Drops the answers to queries that are not in `wanted`.
     pub fn keep(&mut self, wanted: &BTreeSet<Query>) {
         self.0.retain(|query, _| wanted.contains(query));
     }
 
-    /// The addresses of `host`, which may be one itself.
+    /// The addresses of `host`, which may be an IP literal.
     pub fn addresses(&self, host: &str, port: u16) -> Vec<SocketAddr> {
         if let Some(address) = literal(host) {
             return vec![SocketAddr::new(address, port)];
@@ -150,7 +151,7 @@ impl Table {
         }
     }
 
-    /// The servers that a source names.
+    /// Returns the servers that a discovery source has reported.
     pub fn members(&self, source: &Source) -> &[DiscoveredServer] {
         match self.0.get(&Query::Members(source.clone())) {
             Some(Answer::Members(members)) => members,
@@ -159,7 +160,7 @@ impl Table {
     }
 }
 
-/// The address that `host` is, if it is one: `10.0.0.1`, `[::1]`.
+/// Parses `host` as an IP literal such as `10.0.0.1` or `[::1]`.
 pub fn literal(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }

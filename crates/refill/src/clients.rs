@@ -1,31 +1,34 @@
-//! What clients do with the misses that they get.
+//! Learns whether clients store a value after a miss.
 //!
-//! A miss that nobody stores can have four reasons: the key does not exist, its clients never store anything, they share connections
-//! or have disappeared, or the database does not answer. Only in the last case must the limit stay: it may be the only thing that
-//! keeps the database from being overloaded when it is back. [`Clients`] recognises this case by keys that clients used to store.
+//! A miss without a store has four possible causes: the key does not exist, its clients never store, they
+//! share connections or have disappeared, or the database is down. Only in the last case must the limit stay,
+//! because it protects the database when it comes back. [`Clients`] detects this case when clients stop
+//! storing keys that they used to store.
 
 use super::Micros;
 
-/// What clients did is remembered for three such periods. Time without any answer of the database does not count.
+/// Client behaviour is remembered for three of these periods. Time during a database outage does not count.
 const PERIOD: Micros = 10_000_000;
-/// So many misses must have had an outcome before anything is concluded from them.
+/// Minimum number of miss outcomes before any conclusion is drawn.
 const OUTCOMES_MIN: u32 = 8;
-/// Clients store what they miss if one of so many misses is followed by a store.
+/// Clients count as storing their misses if at least one in this many misses is followed by a store.
 const STORED_SHARE: u32 = 20;
-/// If so many times more misses were followed by a store than not, one that is not followed by a store still waits for the database.
+/// If stored misses outnumber unstored ones by this factor, an unstored miss is assumed to be still waiting
+/// for the database.
 const NEARLY_ALL: u32 = 20;
-/// Users share connections if another request came over the connection before one of so many stores.
+/// Connections count as shared if, for at least one in this many stores, another request used the connection
+/// between the miss and the store.
 const SHARED_SHARE: u32 = 100;
-/// The database does not answer if clients do not store so many different keys in a row that they used to store. Between two of them
-/// is less than this time.
+/// The database counts as down after this many formerly stored keys in a row are missed and not stored, each
+/// within `DOUBTS_GAP` of the last.
 const DOUBTS: u32 = 4;
 const DOUBTS_GAP: Micros = 30_000_000;
-/// After so long without any store, it is more likely that clients have changed.
+/// After this long without a store, assume that the clients have changed and that there is no outage.
 const OUTAGE_MAX: Micros = 3_600_000_000;
-/// Keys that are remembered. Others with the same place replace them.
+/// Slots in the table of key histories. Colliding keys replace each other.
 const PLACES: usize = 65_536;
 
-/// What is known of all clients together.
+/// Whether clients, taken together, store values after a miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Habit {
     Unknown,
@@ -33,27 +36,28 @@ pub(super) enum Habit {
     DoNotStore,
 }
 
-/// What was done with a key when it was missing.
+/// Whether a key was stored after its recent misses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Past {
     Nothing,
     Stored,
     NotStored,
-    /// Twice in a row or more often. A warm cache misses it as often as a cold one, so the database is used to it.
+    /// Not stored after two or more misses in a row. Such a key misses equally often in a warm cache, so the
+    /// database already carries that load.
     NeverStored,
 }
 
 impl Past {
-    /// In the order of their numbers.
+    /// All variants, indexed by discriminant.
     const ALL: [Self; 4] = [Self::Nothing, Self::Stored, Self::NotStored, Self::NeverStored];
 }
 
-/// Misses in one period, by what followed.
+/// Counts the misses of one period by whether the client stored the key afterwards.
 #[derive(Debug, Clone, Copy, Default)]
 struct Outcomes {
     stored: u32,
     not_stored: u32,
-    /// Stores before which another request had come over the connection of the miss.
+    /// Stores that came after another request had used the connection of the miss.
     went_on: u32,
 }
 
@@ -61,12 +65,12 @@ struct Outcomes {
 pub(super) struct Clients {
     outcomes: [Outcomes; 3],
     period: Micros,
-    /// For each place, 14 bits of the key's hash and its [`Past`].
+    /// For each slot, 14 bits of the key's hash and its [`Past`].
     keys: Box<[u16]>,
     stored_at: Micros,
-    /// Keys in a row that clients used to store, and did not; and when the last one was missed.
+    /// The count of consecutive formerly stored keys that were not stored, and the time of the last one.
     doubts: (u32, Micros),
-    /// Since when the database has not answered.
+    /// The time since which the database appears to be down, if it does.
     away_since: Option<Micros>,
 }
 
@@ -99,30 +103,32 @@ impl Clients {
         }
     }
 
-    /// Whether a miss that is not followed by a store still waits for the database: nearly all others are stored.
+    /// Whether clients store a value after nearly all misses. A miss without a store then probably still
+    /// waits for the database.
     pub(super) fn nearly_all_store(&self) -> bool {
         self.sum(|of| of.stored) > NEARLY_ALL * self.sum(|of| of.not_stored)
     }
 
-    /// Whether requests of several users come over one connection, one after the other. Then a client may still read the database
-    /// while the next request comes over its connection.
+    /// Whether several application clients take turns on one connection. A new request on a connection then
+    /// does not mean that the previous client has finished its database read.
     pub(super) fn share_connections(&self) -> bool {
         let stored = self.sum(|of| of.stored);
         stored >= OUTCOMES_MIN && self.sum(|of| of.went_on) * SHARED_SHARE >= stored
     }
 
-    /// Whether a client has probably done with a miss when another request comes over its connection. The router cannot know it while
-    /// nothing is stored.
+    /// Whether the next request on a connection means that its client has finished the previous miss. This is
+    /// unknown during an outage.
     pub(super) fn go_on_when_done(&self) -> bool {
         self.away_since.is_none() && !self.share_connections()
     }
 
-    /// Whether a key was not stored whenever it was missing.
+    /// Whether the key's last two or more misses were not followed by a store.
     pub(super) fn never_store(&self, key: u64) -> bool {
         self.past(key) == Past::NeverStored
     }
 
-    /// A key was stored after a miss. `went_on`: another request had come over the connection of the miss before.
+    /// Records that a key was stored after a miss. `went_on` says that the connection of the miss sent
+    /// another request before the store.
     pub(super) fn stored(&mut self, now: Micros, key: u64, went_on: bool) {
         self.outcomes[0].stored += 1;
         self.outcomes[0].went_on += u32::from(went_on);
@@ -134,18 +140,19 @@ impl Clients {
         }
     }
 
-    /// Nobody has stored a key in time that a client missed at `began`.
+    /// Records that a key missed at `began` was not stored in time.
     pub(super) fn not_stored(&mut self, now: Micros, key: u64, began: Micros) {
         let past = self.past(key);
         if past == Past::Stored && self.stored_at < began && self.habit() == Habit::Store {
-            // Each key counts once.
+            // Clear the key's history, so that each key counts only once as a sign of a database outage.
             self.set_past(key, Past::Nothing);
             let (count, last) = self.doubts;
             let goes_on = now < last + DOUBTS_GAP;
             self.doubts = (if goes_on { count + 1 } else { 1 }, now);
             if self.doubts.0 >= DOUBTS && self.away_since.is_none() {
                 self.away_since = Some(now);
-                // Since the last store, the same was noted of keys that the database has.
+                // Forget the "not stored" histories, because the outage has also given them to keys that
+                // exist.
                 self.keys.iter_mut().for_each(|known| {
                     if *known & 3 != Past::Stored as u16 {
                         *known = 0;
@@ -164,7 +171,8 @@ impl Clients {
         self.set_past(key, past);
     }
 
-    /// A deleted key may be missing from the database, too.
+    /// Forgets that clients store this key after a miss, because a deleted key may be gone from the database
+    /// too.
     pub(super) fn deleted(&mut self, key: u64) {
         if self.past(key) == Past::Stored {
             self.set_past(key, Past::Nothing);
@@ -182,7 +190,7 @@ impl Clients {
         }
         if now >= self.period + PERIOD {
             let [latest, before, _] = self.outcomes;
-            // Without traffic for long, nothing is known.
+            // After a long time without traffic, discard all outcomes.
             self.outcomes = match now >= self.period + 3 * PERIOD {
                 true => Default::default(),
                 false => [Outcomes::default(), latest, before],
@@ -205,7 +213,7 @@ impl Clients {
     }
 }
 
-/// Where a key is remembered, and by what.
+/// A key's slot in the history table, and its tag.
 #[expect(clippy::cast_possible_truncation, reason = "other bits are not needed")]
 fn place(key: u64) -> (usize, u16) {
     (key as usize % PLACES, (key >> 32) as u16 & !3)

@@ -1,4 +1,5 @@
-//! Who gets a miss now, who waits for another client's value, and who waits for its turn.
+//! Decides whether a client gets its miss now, waits for another client's value, or queues for its turn at
+//! the database.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -7,29 +8,31 @@ use super::clients::{Clients, Habit};
 use super::repeated_reads::{ReadState, RepeatedReads};
 use super::{Limit, Micros};
 
-/// Levels of importance. Level 0 is the least important.
+/// The number of priority levels for waiting clients. Level 0 is the lowest priority.
 pub const LEVELS: usize = 9;
 
-/// Misses that are remembered to measure how long their values take. More are given out, but not measured.
+/// Maximum number of misses tracked to measure response times. Additional misses are returned but not
+/// measured.
 const TRACKED_MAX: usize = 32_768;
-/// A miss counts as a read in progress for so many response times. Its client may never store a value.
+/// A miss counts as a database read in progress for this many response times, because its client may never
+/// store a value.
 const HOLD_RESPONSES: f64 = 4.0;
 const HOLD_MIN: Micros = 20_000;
 const HOLD_MAX: Micros = 1_000_000;
-/// The same, while the response time is not known.
+/// How long a miss counts as a read in progress while the response time is unknown.
 const HOLD_UNKNOWN: Micros = 200_000;
-/// A value that comes later than this is not the answer to a miss.
+/// A store later than this after a miss is not attributed to that miss.
 const LATE: Micros = 10_000_000;
-/// The limit shrinks when reads wait and none was answered for so long.
+/// The limit shrinks when clients are waiting and no read has finished for this long.
 const SILENCE: Micros = 1_000_000;
-/// What an operator chooses.
+/// The gate's configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// The longest time that a client waits.
+    /// The maximum time that the reply to a miss is delayed.
     pub wait_us: Micros,
-    /// What a client gets that has waited so long for its turn: an error if true, a miss if false.
+    /// What a client gets after waiting `wait_us` for its turn: an error if true, a miss if false.
     pub refuses: bool,
-    /// Clients that may wait at a time.
+    /// The maximum number of clients that wait at the same time.
     pub waiting_max: usize,
 }
 
@@ -46,51 +49,51 @@ impl Default for Settings {
 /// A request for keys that are not in the cache.
 #[derive(Debug, Clone, Copy)]
 pub struct Missed<'a> {
-    /// A hash of each key. The request is decided as a whole.
+    /// The hash of each missed key. One decision applies to all keys of the request.
     pub keys: &'a [u64],
-    /// The connection, if only one request at a time comes over it: its client does not wait for itself.
+    /// The connection's ID, if it carries one request at a time. This keeps a client from waiting for itself.
     pub client: Option<u64>,
 }
 
-/// What happens with a request at once.
+/// The immediate decision for a request that missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
     /// The client gets the miss, and is expected to fill the cache.
     Miss,
-    /// The client waits. [`Gate::decided`] returns its ticket later.
+    /// The client must wait. [`Gate::decided`] returns its ticket when the wait ends.
     Wait,
 }
 
-/// What ended a client's wait.
+/// How a client's wait after a miss ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Another client has stored the value: read it.
+    /// Another client has stored the value, so the key should be read from the cache again.
     Stored,
-    /// The client gets the miss.
+    /// The waiting client gets a miss, and may read the database.
     Miss,
-    /// The database has too much to do: the client gets an error.
+    /// The database is overloaded, so the client gets an error.
     Refused,
 }
 
-/// What operators want to know.
+/// The gate's metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Figures {
-    /// Misses whose values are being read from the database.
+    /// The number of misses whose values clients are now reading from the database.
     pub in_flight: usize,
-    /// The limit for them. `None` as long as it does not apply.
+    /// The limit for misses in flight. `None` while no limit applies.
     pub limit: Option<usize>,
     /// Response time of the database in microseconds, if it is known.
     pub response_time_us: Option<f64>,
-    /// Clients that wait now.
+    /// The number of clients that are now waiting after a miss.
     pub waiting: usize,
-    /// Clients that had to wait, in total.
+    /// The total number of clients that have had to wait after a miss.
     pub waited: u64,
-    /// Those who got an error, in total.
+    /// Clients that got an error, in total.
     pub refused: u64,
 }
 
 impl Figures {
-    /// Those of two gates together: sums, and the longer response time.
+    /// Combines the metrics of two gates: adds the counts and takes the longer response time.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let limits = [self.limit, other.limit].into_iter().flatten();
@@ -108,18 +111,18 @@ impl Figures {
     }
 }
 
-/// A miss that a client was given.
+/// A miss that was returned to a client, which is expected to read the database and store the value.
 #[derive(Debug, Clone, Copy)]
 struct Fill {
     began: Micros,
     client: Option<u64>,
-    /// Whether its value is expected. Until then, it counts as a read in progress.
+    /// Whether a store is still expected. If so, the miss counts as a read in progress.
     counts: bool,
-    /// Another request has come over the connection of its client.
+    /// Whether the client's connection has sent another request since the miss.
     went_on: bool,
-    /// Its client has done with it, and may still store the value: it no longer counts.
+    /// The client has moved on, so the read is no longer in flight. It may still store the value.
     is_read: bool,
-    /// The key was deleted meanwhile: the value may be older than that.
+    /// Whether the key was deleted after the miss, so that the value being read may be stale.
     is_old: bool,
 }
 
@@ -136,26 +139,28 @@ struct Waiter<T> {
     keys: Vec<u64>,
     client: Option<u64>,
     level: usize,
-    /// Whether it stands in the queue of its level, or else waits for another client's value.
+    /// True if the client is queued for its turn. False if it waits for another client's value.
     is_queued: bool,
 }
 
-/// Gives out misses. `T` is what a caller knows a waiting client by.
+/// Limits concurrent misses. `T` is the caller's ticket for a waiting client.
 #[derive(Debug)]
 pub struct Gate<T> {
     settings: Settings,
     limit: Limit,
     in_flight: usize,
     fills: HashMap<u64, Fill, Hashed>,
-    /// The last key that each client missed, if it sends one request at a time: it has read this key when it sends the next.
+    /// The last key missed by each client that sends one request at a time. Its next request shows that this
+    /// database read has ended.
     reads: HashMap<u64, u64, Hashed>,
-    /// Fills that count, oldest first; and all of them. Some have ended.
+    /// Fills that still count, and all tracked fills, oldest first. Both may contain entries that have ended.
     counting: VecDeque<(Micros, u64)>,
     tracked: VecDeque<(Micros, u64)>,
-    /// By number, in the order of their arrival.
+    /// Waiting clients, by arrival number.
     waiters: HashMap<u64, Waiter<T>, Hashed>,
     arrivals: u64,
-    /// Numbers of the clients that wait: all of them, those for one key, and those for their turn by level. Some have ended.
+    /// Arrival numbers of waiting clients: all of them, by key, and by priority level. These may contain
+    /// entries that have ended.
     waiting: VecDeque<u64>,
     of_key: HashMap<u64, Vec<u64>, Hashed>,
     queues: [VecDeque<u64>; LEVELS],
@@ -192,13 +197,13 @@ impl<T> Gate<T> {
         }
     }
 
-    /// The settings may change at any time.
+    /// Replaces the gate's settings. This is allowed at any time.
     pub fn set(&mut self, settings: Settings) {
         self.settings = settings;
     }
 
-    /// A client asked for keys that are not there. If it has to wait, `ticket` says what it is known by, and its level of
-    /// importance, which is less than [`LEVELS`].
+    /// Decides a request whose keys missed. If the client must wait, `ticket` supplies its ticket and its
+    /// priority level, which is less than [`LEVELS`].
     pub fn missed(
         &mut self,
         now: Micros,
@@ -242,7 +247,8 @@ impl<T> Gate<T> {
         Decision::Wait
     }
 
-    /// The same for a key whose server does not answer. The client only waits for its turn: no other client's value will be stored.
+    /// Like `missed`, for a key whose server is down. The client waits only for its turn, because no other
+    /// client's value can be stored.
     pub fn unanswered(
         &mut self,
         now: Micros,
@@ -257,26 +263,28 @@ impl<T> Gate<T> {
         self.missed(now, Missed { keys, client }, ticket)
     }
 
-    /// Whether anybody waits for the value of a key. If so, call [`Gate::stored`] when the server has it, else at once.
+    /// Whether any client waits for the value of `key`. If so, call [`Gate::stored`] once the server has the
+    /// value. Otherwise call it at once.
     #[must_use]
     pub fn is_awaited(&self, key: u64) -> bool {
         self.of_key.contains_key(&key)
     }
 
-    /// Whether another client reads a key from the database, or waits for its turn to.
+    /// Whether another client is reading `key` from the database, or is queued to do so.
     #[must_use]
     pub fn is_taken(&mut self, now: Micros, key: u64, client: Option<u64>) -> bool {
         self.on_time(now);
         self.is_awaited(key) || self.waits_for_another(&Missed { keys: &[key], client })
     }
 
-    /// Whether the next miss has to wait for its turn.
+    /// Whether the limit of concurrent database reads is reached, so that the next miss must wait.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.clients.habit() == Habit::Store && self.in_flight >= self.limit.get()
     }
 
-    /// A value was stored under a key.
+    /// Records that a key was stored. This ends its database read and releases the clients that wait for the
+    /// key.
     pub fn stored(&mut self, now: Micros, key: u64) {
         let read = match self.repeated.is_empty() {
             true => key,
@@ -296,7 +304,7 @@ impl<T> Gate<T> {
         self.on_time(now);
     }
 
-    /// The read that a store ends, if the key's server did not answer.
+    /// For a key whose server is down, finds the database read that this store ends.
     #[cold]
     fn repeated_read(&mut self, key: u64) -> Option<u64> {
         if self.fills.get(&key).is_some_and(|fill| fill.counts) {
@@ -310,7 +318,8 @@ impl<T> Gate<T> {
         })
     }
 
-    /// A key was deleted: what is being read may be older than that, so later clients do not wait for it.
+    /// Records that a key was deleted. A database read in progress may return a stale value, so later clients
+    /// do not wait for that read.
     pub fn deleted(&mut self, key: u64) {
         self.clients.deleted(key);
         if let Some(fill) = self.fills.get_mut(&key) {
@@ -318,7 +327,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Takes the decisions that are due.
+    /// Expires fills and waits that are due, and admits queued clients.
     pub fn on_time(&mut self, now: Micros) {
         self.clients.on_time(now);
         let hold = self.hold();
@@ -351,7 +360,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// When [`Gate::on_time`] has something to do, if anybody waits.
+    /// When to call [`Gate::on_time`] next. `None` if no client waits.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<Micros> {
         if self.waiters.is_empty() {
@@ -366,7 +375,7 @@ impl<T> Gate<T> {
         [wait_ends, fill_ends].into_iter().flatten().min()
     }
 
-    /// The clients whose wait has ended since the last call.
+    /// Returns the ticket and outcome of each client whose wait has ended since the last call.
     pub fn decided(&mut self) -> std::vec::Drain<'_, (T, Outcome)> {
         self.decided.drain(..)
     }
@@ -388,7 +397,8 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Whether another client reads the only key of a request, and will probably store it.
+    /// Whether the request has one key, which another client is already reading from the database and will
+    /// probably store.
     fn waits_for_another(&self, request: &Missed<'_>) -> bool {
         let [key] = *request.keys else { return false };
         let is_another = |fill: &Fill| {
@@ -398,7 +408,8 @@ impl<T> Gate<T> {
         self.fills.get(&key).is_some_and(is_another) && !self.clients.never_store(key)
     }
 
-    /// A client that sends one request at a time has done with what it missed before, though it may not have stored it.
+    /// Ends the client's previous database read. A client that sends one request at a time has finished it,
+    /// even without a store.
     fn has_read(&mut self, client: Option<u64>) {
         if let Some(key) = client.and_then(|client| self.reads.remove(&client))
             && let Some(fill) = self.fills.get_mut(&key)
@@ -433,7 +444,7 @@ impl<T> Gate<T> {
         fill.is_some_and(|fill| fill.began == began && fill.counts)
     }
 
-    /// A client gets a miss, and reads these keys from now on.
+    /// Gives a client its miss, and records that it is reading `keys` from the database.
     fn give(&mut self, now: Micros, keys: &[u64], client: Option<u64>) {
         for key in keys {
             let fill = Fill {
@@ -458,7 +469,8 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Nobody has stored a key in time: its client has disappeared, or the database does not have the key.
+    /// Handles a key that was not stored in time, because its client disappeared or the database does not
+    /// have it.
     fn not_stored(&mut self, now: Micros, key: u64, began: Micros) {
         if let Some(fill) = self.fills.get_mut(&key) {
             self.in_flight -= usize::from(fill.is_in_flight());
@@ -468,7 +480,7 @@ impl<T> Gate<T> {
             self.limit.not_answered(self.hold());
         }
         self.clients.not_stored(now, key, began);
-        // Those who waited for the value wait for their turn now.
+        // Clients that waited for this value now queue for their own turn.
         for number in self.of_key.get(&key).into_iter().flatten() {
             if let Some(waiter) = self.waiters.get_mut(number)
                 && !std::mem::replace(&mut waiter.is_queued, true)
@@ -478,7 +490,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Gives misses to those whose turn it is.
+    /// Gives misses to queued clients while the limit allows.
     fn admit(&mut self, now: Micros) {
         while self.clients.habit() != Habit::Store || self.in_flight < self.limit.get() {
             let Some(number) = self.next(now) else { return };
@@ -489,7 +501,7 @@ impl<T> Gate<T> {
             let (keys, client) = (waiter.keys.clone(), waiter.client);
             let request = Missed { keys: &keys, client };
             if self.waits_for_another(&request) {
-                // It goes on to wait for the value.
+                // This client now waits for the other client's value.
                 continue;
             }
             self.give(now, &keys, client);
@@ -498,8 +510,8 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Takes the next client out of the queues: the most important; of these the oldest, or the newest if some have waited for half
-    /// of their time.
+    /// Dequeues the next client from the highest priority level. Takes the oldest, or the newest once the
+    /// oldest has used half of its wait time.
     fn next(&mut self, now: Micros) -> Option<u64> {
         for queue in self.queues.iter_mut().rev() {
             while let Some(oldest) = queue.front() {
@@ -520,7 +532,7 @@ impl<T> Gate<T> {
         None
     }
 
-    /// Ends the waits that have lasted as long as they may.
+    /// Ends the waits that have timed out.
     fn end_waits(&mut self, now: Micros) {
         while let Some(number) = self.waiting.front().copied() {
             let Some(waiter) = self.waiters.get(&number) else {
@@ -535,7 +547,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Too many wait: the oldest of the least important does not any more.
+    /// Ends the wait of the oldest client with the lowest priority, because too many are waiting.
     fn make_room(&mut self, now: Micros) {
         let oldest = self.queues.iter_mut().find_map(|queue| {
             while let Some(number) = queue.pop_front() {
@@ -551,7 +563,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// A client has waited long enough.
+    /// Ends a client's wait with a miss or an error.
     fn give_up(&mut self, now: Micros, number: u64) {
         let Some(waiter) = self.waiters.get(&number) else {
             return;
@@ -567,7 +579,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// A client no longer waits for its key.
+    /// Removes a client from the waiters for its key.
     fn forget(&mut self, keys: &[u64], number: u64) {
         if let [key] = keys
             && let Some(waiting) = self.of_key.get_mut(key)
@@ -588,7 +600,7 @@ impl<T> Gate<T> {
 
 type Hashed = BuildHasherDefault<Same>;
 
-/// Keys are hashes already, and numbers are spread evenly.
+/// A cheap hasher for keys that are already hashes or sequence numbers.
 #[derive(Debug, Default, Clone, Copy)]
 struct Same(u64);
 
@@ -604,7 +616,7 @@ impl Hasher for Same {
     }
 
     fn write_u64(&mut self, number: u64) {
-        // The map looks at the highest bits first.
+        // Multiply to fill the top bits, which the hash map compares first.
         self.0 = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }

@@ -1,10 +1,11 @@
 //! Protects the database behind a cache that has lost its items.
 //!
-//! A client that misses a key reads it from the database and stores it in the cache. The time between the miss and the store is
-//! the response time of the database, as clients see it. [`Limit`] derives from it how many of these reads the database answers
-//! well at a time. [`Gate`] gives out that many misses, one for each key, and lets the other clients wait.
+//! A client that misses a key reads it from the database and stores it in the cache. The time between the
+//! miss and the store is the response time of the database, as clients see it. From that time, [`Limit`]
+//! derives how many concurrent reads the database handles well. [`Gate`] lets that many misses through, one
+//! per key, and makes the other clients wait.
 //!
-//! Nothing here has a clock, a socket or a thread: callers pass the time, and ask for what has been decided.
+//! This module has no clock, socket or thread. Callers pass in the time and poll for decisions.
 
 mod clients;
 mod limit;
@@ -21,5 +22,5 @@ mod simulation;
 #[cfg(test)]
 mod tests;
 
-/// A moment in microseconds, counted from any moment in the past.
+/// A time in microseconds since an arbitrary starting point.
 pub type Micros = u64;

@@ -1,59 +1,62 @@
-//! How many reads the database answers well at a time.
+//! An adaptive limit for concurrent database reads.
 //!
-//! This is the Vegas limit of Netflix's concurrency-limits: what responses take longer than without load is time in a queue. The
-//! limit grows while the queue is short, and shrinks while it is long. We changed two things:
+//! This is the Vegas limit of Netflix's concurrency-limits: response time above the unloaded response time is
+//! queueing time. The limit grows while the queue is short, and shrinks while it is long. We changed two
+//! things:
 //!
-//! - The queue is measured in time instead of requests. All routers in front of one database see the same queue, so the sum of
-//!   their limits does not depend on their number.
-//! - The limit shrinks by a share of itself and grows by a fixed step. Several routers then arrive at equal limits (Chiu and Jain,
-//!   1989).
+//! - The queue is measured in time instead of requests. All routers in front of one database see the same
+//!   queue, so the sum of their limits does not depend on their number.
+//! - The limit shrinks by a share of itself and grows by a fixed step. Several routers then arrive at equal
+//!   limits (Chiu and Jain, 1989).
 
 use super::Micros;
 
-/// The limit before anything is known, and that an unused limit returns to.
+/// The initial limit. An underused limit decays back to this value.
 const INITIAL: f64 = 10.0;
 const LIMIT_MAX: f64 = 10_000.0;
-/// With fewer reads, it would take too long to see how fast the database is.
+/// The minimum limit. With fewer concurrent reads, measuring the database would take too long.
 const LIMIT_MIN: f64 = 4.0;
-/// Time in the database's queue that the limit aims at. It keeps the database busy, and clients do not notice it.
+/// The target for the time that reads spend in the database's queue. It keeps the database busy without a
+/// delay that clients notice.
 const QUEUE_TARGET_US: f64 = 50_000.0;
-/// From this time in the queue on, the limit shrinks at once to what the database can answer.
+/// Above this queueing time, the limit is cut at once to what the database can handle.
 const QUEUE_LONG_US: f64 = 2.0 * QUEUE_TARGET_US;
-/// The limit changes after at least this many responses.
+/// The minimum number of database responses between two changes of the concurrency limit.
 const RESPONSES_MIN: f64 = 8.0;
-/// How fast the usual response time follows the measured one while nobody waits.
+/// Time constant with which the unloaded response time follows measurements under light load.
 const FOLLOW_US: f64 = 10_000_000.0;
-/// While clients wait, the response time without a queue is measured this often, and sooner if the queue is long.
+/// How often the database's unloaded response time is measured while clients wait. It is measured sooner if
+/// the database's queue is long.
 const DRAIN_EVERY: Micros = 5_000_000;
 const DRAIN_SOON: Micros = 1_000_000;
-/// The limit has to be reached for so long before.
+/// The limit must be saturated for this long before the queue is drained for a measurement.
 const DRAIN_AFTER: Micros = 2_000_000;
-/// It is measured with this share of the reads, from this many responses, or for this time at most.
+/// During a drain: the fraction of the limit that applies, the responses needed, and the maximum duration.
 const DRAIN_SHARE: f64 = 0.25;
 const DRAIN_RESPONSES: f64 = 4.0;
 const DRAIN_MAX: Micros = 1_000_000;
 
-/// Derives the limit from response times.
+/// Derives the limit of concurrent database reads from the database's response times.
 #[derive(Debug, Clone)]
 pub struct Limit {
     limit: f64,
-    /// Response time without a queue, in microseconds.
+    /// The database's response time when it has no queue, in microseconds.
     unloaded_us: Option<f64>,
-    /// Response time of late.
+    /// Moving average of the response time, in microseconds.
     recent_us: Option<f64>,
     responses: Responses,
     drain: Option<Drain>,
     drain_at: Micros,
-    /// The last mean, and how far it may be off by chance.
+    /// The last mean response time and its margin of error.
     measured_us: Option<(f64, f64)>,
-    /// Since when the limit has been reached.
+    /// Since when the limit has been saturated.
     reached_since: Option<Micros>,
     is_overloaded: bool,
-    /// The limit before it was cut because of a long queue.
+    /// The concurrency limit before it was reduced because the database's queue was long.
     uncut: Option<f64>,
 }
 
-/// Responses to reads that began at `since` or later.
+/// Response time statistics of the database reads that began at `since` or later.
 #[derive(Debug, Clone, Copy, Default)]
 struct Responses {
     since: Micros,
@@ -63,7 +66,7 @@ struct Responses {
     in_flight_max: usize,
 }
 
-/// The limit is low for a moment, so that the database's queue becomes empty.
+/// A short period with a low limit, which empties the database's queue to measure the unloaded response time.
 #[derive(Debug, Clone, Copy)]
 struct Drain {
     until: Micros,
@@ -93,7 +96,7 @@ impl Responses {
         self.sum_us / self.count
     }
 
-    /// How far the mean may be off by chance: two standard errors.
+    /// The mean's margin of error: two standard errors.
     fn chance_us(&self) -> f64 {
         let mean = self.mean_us();
         2.0 * ((self.squares / self.count - mean * mean).max(0.0) / self.count).sqrt()
@@ -106,25 +109,26 @@ impl Responses {
     reason = "times and limits are positive, and far below the largest number"
 )]
 impl Limit {
-    /// Reads that may be in progress at a time. At least 1.
+    /// Returns how many database reads may be in progress at the same time. The limit is at least 1.
     #[must_use]
     pub fn get(&self) -> usize {
         self.limit as usize
     }
 
-    /// How long the database takes at present, if it is known.
+    /// Returns the database's recent response time in microseconds, if it is known.
     #[must_use]
     pub fn response_time_us(&self) -> Option<f64> {
         self.recent_us
     }
 
-    /// Whether more reads than this would only make the database's queue longer.
+    /// Whether the database is saturated, so that more concurrent reads would only lengthen its queue.
     #[must_use]
     pub fn is_overloaded(&self) -> bool {
         self.is_overloaded
     }
 
-    /// A read that began at `began` was answered at `now`, when `in_flight` reads were in progress.
+    /// Records that a database read that began at `began` finished at `now`, while `in_flight` reads were in
+    /// progress.
     pub fn answered(&mut self, began: Micros, now: Micros, in_flight: usize) {
         let took_us = now.saturating_sub(began) as f64;
         let recent_us = self.recent_us.get_or_insert(took_us);
@@ -132,14 +136,14 @@ impl Limit {
         let recent_us = *recent_us;
         let responses = &mut self.responses;
         responses.in_flight_max = responses.in_flight_max.max(in_flight);
-        // Earlier reads tell of another limit.
+        // Ignore reads that began under the previous limit.
         if began >= responses.since {
             responses.count += 1.0;
             responses.sum_us += took_us;
             responses.squares += took_us * took_us;
         }
         let count = responses.count;
-        // The first to be answered are the fastest.
+        // Sample for at least three mean response times, because the first responses are the fastest ones.
         let is_long_enough = now.saturating_sub(responses.since) as f64 * count >= 3.0 * responses.sum_us;
         if let Some(drain) = self.drain {
             if count >= DRAIN_RESPONSES && is_long_enough || now >= drain.until {
@@ -156,21 +160,22 @@ impl Limit {
                     .map_or(recent_us, |(mean_us, chance_us)| mean_us - chance_us),
             });
             self.limit = (self.limit * DRAIN_SHARE).max(LIMIT_MIN);
-            // What waits in the database now has to leave first.
+            // Start measuring only after the reads that are already queued have finished.
             self.begin(now + recent_us as Micros);
         } else if count >= self.limit.max(RESPONSES_MIN) && is_long_enough {
             self.adapt(now);
         }
     }
 
-    /// A read was not answered in this time, and its client still waits for it.
+    /// Records that a database read is still unanswered after the time `waited`. This raises the response
+    /// time estimate.
     pub fn not_answered(&mut self, waited: Micros) {
         if let Some(recent_us) = &mut self.recent_us {
             *recent_us += (2.0 * waited as f64 - *recent_us) / RESPONSES_MIN;
         }
     }
 
-    /// Reads wait, and none of those in progress has been answered for long: the limit was too high for what the database does now.
+    /// Halves the limit, because clients are waiting and no read has finished for a long time.
     pub fn unanswered(&mut self, now: Micros) {
         self.limit = (self.limit / 2.0).max(1.0);
         self.is_overloaded = true;
@@ -184,7 +189,8 @@ impl Limit {
         };
     }
 
-    /// The response time without a queue is known. If the queue was long, the limit becomes what leaves a short one.
+    /// Ends a drain and records the unloaded response time. If the queue was long, lowers the limit to
+    /// shorten it.
     fn end_drain(&mut self, now: Micros, drain: Drain) {
         self.drain = None;
         self.drain_at = (now + 1).next_multiple_of(DRAIN_EVERY);
@@ -199,7 +205,7 @@ impl Limit {
             if factor < 1.0 {
                 self.limit = (self.limit * factor).max(LIMIT_MIN);
             } else if let Some(uncut) = uncut {
-                // The database is slow, and not overloaded: fewer reads at a time are answered no faster.
+                // The database is slow but not overloaded, so undo the earlier cut.
                 self.limit = self.limit.max(uncut);
             }
         }
@@ -215,7 +221,7 @@ impl Limit {
         let unloaded_us = *self.unloaded_us.get_or_insert(mean_us);
         if (responses.in_flight_max as f64) < self.limit / 2.0 {
             self.is_overloaded = false;
-            // Nobody waits: this is how fast the database is.
+            // Under light load, the mean is the database's unloaded response time.
             let weight = 1.0 - (-((now - responses.since) as f64) / FOLLOW_US).exp();
             self.unloaded_us = Some(unloaded_us + (mean_us - unloaded_us) * weight);
             self.limit -= (self.limit - INITIAL).max(0.0) * weight;
@@ -232,7 +238,8 @@ impl Limit {
         } else if queue_us > QUEUE_TARGET_US {
             self.limit *= 0.9;
         } else if queue_us < QUEUE_TARGET_US / 4.0 {
-            // Those who were not refused have shown that the database answers as many.
+            // The queue is short, so double the limit, or raise it to the concurrency that the database has
+            // just handled.
             self.limit = (self.limit * 2.0).max(responses.in_flight_max as f64);
             self.is_overloaded = false;
         } else {

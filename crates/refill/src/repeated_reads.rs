@@ -1,25 +1,25 @@
-//! Reads of keys whose server does not answer. Their values cannot be stored, so each client has to read the database itself, and
-//! several reads of one key are in progress at a time. [`Gate`](super::Gate) knows one read for each key: each of these gets a key
-//! of its own.
+//! Tracks database reads of keys whose cache server is down. Their values cannot be cached, so several
+//! clients read the same key at once. [`Gate`](super::Gate) tracks one read per key, so each of these reads
+//! gets a synthetic key.
 
 use std::collections::{HashMap, VecDeque};
 
-/// Reads that are remembered. Beyond that, all are forgotten: their stores do not end them, and are not measured.
+/// Maximum number of tracked reads. At the limit all are dropped, and their stores are not measured.
 const READS_MAX: usize = 32_768;
 
-/// What has become of a read.
+/// The state of one client's database read for a missed key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadState {
     Waits,
     InProgress,
-    /// It takes longer than reads do, or its client has disappeared.
+    /// The read takes longer than usual, or its client has disappeared.
     Late,
     Over,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct RepeatedReads {
-    /// Oldest first.
+    /// The reads of each key, oldest first.
     of_key: HashMap<u64, VecDeque<u64>>,
     remembered: usize,
     begun: u64,
@@ -30,7 +30,7 @@ impl RepeatedReads {
         self.of_key.is_empty()
     }
 
-    /// What one more read of `key` is known by.
+    /// Registers another read of `key`, and returns its synthetic key.
     pub(super) fn begin(&mut self, key: u64) -> u64 {
         if self.remembered >= READS_MAX {
             self.of_key.clear();
@@ -43,7 +43,8 @@ impl RepeatedReads {
         read
     }
 
-    /// The read that a store of `key` most likely ends: the oldest in progress, or else the newest that is late.
+    /// Removes and returns the database read that a store of `key` most likely completes: the oldest one in
+    /// progress, or else the newest overdue one.
     pub(super) fn end(&mut self, key: u64, state: impl Fn(u64) -> ReadState) -> Option<u64> {
         let reads = self.of_key.get_mut(&key)?;
         let before = reads.len();

@@ -1,4 +1,4 @@
-//! Clients, routers, a cache and a database that can be overloaded, in a time of their own.
+//! Simulates clients, routers, a cache and a database that can be overloaded, in virtual time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -9,7 +9,7 @@ use super::gate::{Decision, Gate, Missed, Outcome, Settings};
 
 const SECOND: Micros = 1_000_000;
 
-/// A seeded generator (Vigna's SplitMix64).
+/// A seeded random number generator (Vigna's SplitMix64).
 pub(crate) struct Random(pub u64);
 
 impl Random {
@@ -20,7 +20,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// From 0 to 1.
+    /// Returns a random number from 0 to 1.
     pub(crate) fn share(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -30,33 +30,33 @@ impl Random {
 pub(crate) struct World {
     pub seed: u64,
     pub routers: usize,
-    /// Whether they limit misses.
+    /// Whether the routers limit misses.
     pub protects: bool,
     pub settings: Settings,
     pub keys: usize,
-    /// Requests per second.
+    /// The number of client requests per second.
     pub rate: u64,
     pub ttl: Micros,
-    /// Reads per second that the database completes.
+    /// The number of reads per second that the database can complete.
     pub capacity: f64,
-    /// When that begins. Before, it is not limited.
+    /// When the capacity limit starts to apply.
     pub capacity_from: Micros,
-    /// Mean service time without load. Single times are spread exponentially.
+    /// The database's mean service time without load. Individual times are exponentially distributed.
     pub latency: Micros,
-    /// A client gives up a read of the database after this time, and stores nothing.
+    /// The client's timeout for a database read. After a timeout the client stores nothing.
     pub patience: Micros,
-    /// Share of the requests that ask for one of as many other keys, which the database does not have.
+    /// Share of the requests for keys that the database does not have.
     pub absent: f64,
     /// Share of the misses that are followed by a store.
     pub stores: f64,
-    /// When another latency begins, and how long it is.
+    /// A change of latency: its start time and the new latency.
     pub slower: Option<(Micros, Micros)>,
-    /// The database answers nothing in this time.
+    /// The start and end of a database outage.
     pub outage: Option<(Micros, Micros)>,
-    /// What it does with the reads of that time: it answers them later, or refuses them at once.
+    /// Whether the database refuses reads during the outage, instead of answering them later.
     pub refuses_reads: bool,
     pub connections: Connections,
-    /// A router is killed, and started again without its memory.
+    /// The time at which a router is killed and restarted without its state, if any.
     pub killed_at: Option<Micros>,
     pub flush_at: Micros,
     pub end: Micros,
@@ -93,47 +93,49 @@ impl Default for World {
     }
 }
 
-/// How clients use their connections.
+/// How the simulated clients share their connections to the router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Connections {
-    /// Each client has its own, and asks the next question when it has done with the last.
+    /// Each client has its own connection, and sends one request at a time.
     Own,
-    /// Other clients use a connection while its last one reads the database.
+    /// Clients share a pool of this many connections. A connection is reused while its previous client reads
+    /// the database.
     Shared(u64),
     /// Requests are sent without waiting for replies.
     Multiplexed,
 }
 
-/// A request as the gate knows it: the key, when it came, and its connection.
+/// Identifies a waiting request in the gate: its key, its arrival time and its connection.
 type Ticket = (usize, Micros, u64);
 
-/// What happened in one second.
+/// The statistics of one simulated second.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Second {
     pub gets: u32,
     pub hits: u32,
     pub refused: u32,
     pub waited: u32,
-    /// The longest wait in the router.
+    /// The longest time that a request waited in the router.
     pub wait_max: Micros,
     pub reads: u32,
-    /// Reads that the clients gave up.
+    /// The number of database reads that clients gave up.
     pub failed: u32,
-    /// Reads of the clients of each router.
+    /// The number of database reads by the clients of each router.
     pub of_router: [u32; 4],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Request,
-    /// The database has answered: the router, the key, the connection, and whether the client still waits.
+    /// A database read has finished. The fields are the router, the key, the connection, and whether the
+    /// client is still waiting.
     Answer(usize, usize, u64, bool),
     Wakeup(usize),
     Flush,
     Kill,
 }
 
-/// A time as a number of microseconds.
+/// Converts a floating-point time to whole microseconds.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -152,16 +154,16 @@ struct Run {
     gates: Vec<Gate<Ticket>>,
     events: BinaryHeap<Reverse<(Micros, u64, Event)>>,
     number: u64,
-    /// Connections that nobody uses, and how many there are.
+    /// Idle connections, and the number opened so far.
     idle: Vec<u64>,
     opened: u64,
     free_at: f64,
-    /// When each router wakes up next.
+    /// The next wakeup time of each simulated router.
     wakeups: Vec<Micros>,
     seconds: Vec<Second>,
 }
 
-/// A key as the gate knows it.
+/// Returns the hash by which the gate identifies a simulated key.
 fn hash(key: usize) -> u64 {
     Random(key as u64).next()
 }
@@ -268,7 +270,7 @@ impl Run {
         self.hear(now, router);
     }
 
-    /// The connection of the next request.
+    /// Chooses the connection for the next simulated request.
     fn connect(&mut self) -> u64 {
         if let Connections::Shared(count) = self.world.connections {
             return self.random.next() % count;
@@ -279,7 +281,7 @@ impl Run {
         })
     }
 
-    /// A client reads the database.
+    /// Simulates a client's database read after a miss.
     fn read(&mut self, now: Micros, router: usize, key: usize, connection: u64) {
         let second = self.second(now);
         second.reads += 1;
@@ -309,7 +311,7 @@ impl Run {
         );
     }
 
-    /// What a router has decided.
+    /// Applies a router's decisions and schedules its next wakeup.
     fn hear(&mut self, now: Micros, router: usize) {
         let decided: Vec<_> = self.gates[router].decided().collect();
         for ((key, since, connection), outcome) in decided {
@@ -335,13 +337,13 @@ impl Run {
     }
 }
 
-/// The share of hits in these seconds.
+/// Returns the hit rate over the given simulated seconds.
 fn hit_rate(seconds: &[Second]) -> f64 {
     let sum = |of: fn(&Second) -> u32| f64::from(seconds.iter().map(of).sum::<u32>());
     sum(|second| second.hits) / sum(|second| second.gets)
 }
 
-/// Reads per second that a warm cache needs.
+/// Returns the database reads per second that clients make when the cache is warm.
 fn need() -> f64 {
     static NEED: LazyLock<f64> = LazyLock::new(|| {
         let seconds = World::default().run();
@@ -475,7 +477,8 @@ fn a_database_that_was_away_is_not_overloaded_when_it_is_back() {
 fn a_long_outage_does_not_leave_the_cache_cold() {
     use Connections::{Multiplexed, Own, Shared};
     let capacity = need() * 1.3;
-    // The cache is empty after 33 s, and what clients did is forgotten after 30 s.
+    // The outage lasts 50 s. The cache is empty after 33 s, and the gate forgets its statistics of client
+    // behaviour after 30 s.
     for (connections, routers, refuses_reads) in
         [(Multiplexed, 4, true), (Own, 1, false), (Shared(20), 4, false)]
     {

@@ -1,4 +1,4 @@
-//! The rules of the gate one by one, and those that hold whatever happens.
+//! Tests of the gate's rules, and of its invariants under random input.
 
 use super::gate::{Decision, Gate, Missed, Outcome, Settings};
 use super::simulation::Random;
@@ -17,7 +17,7 @@ fn miss(gate: &mut Gate<&'static str>, now: Micros, keys: &[u64], who: &'static 
     gate.missed(now, Missed { keys, client: None }, || (who, 0))
 }
 
-/// Clients store what they miss, and the database needs 5 ms.
+/// A gate that has learned that clients store their misses and that the database takes 5 ms.
 fn learned() -> Gate<&'static str> {
     let mut gate = gate();
     for key in 1000..1032 {
@@ -30,7 +30,7 @@ fn learned() -> Gate<&'static str> {
 
 const START: Micros = 20_000 * MS;
 
-/// Has as many keys read as the limit allows; the first key is 1.
+/// Starts reads of keys 1, 2, … until the limit is reached.
 fn fill_up(gate: &mut Gate<&'static str>) -> u64 {
     let limit = gate.figures().limit.expect("it is known") as u64;
     for key in 1..=limit {
@@ -91,7 +91,7 @@ fn a_key_that_the_database_does_not_have_is_not_limited() {
             miss(&mut gate, START + round * 200 * MS, &[1], "reads"),
             Decision::Miss
         );
-        // Another key is there.
+        // Key 2 is stored, which shows that the database is up.
         assert_eq!(
             miss(&mut gate, START + round * 200 * MS, &[2], "reads"),
             Decision::Miss
@@ -174,13 +174,14 @@ fn the_most_important_is_next_and_then_the_newest_once_there_are_too_many() {
         gate.decided().map(|(who, _)| who).collect::<Vec<_>>()
     };
     assert_eq!(next(1, START + 5 * MS), ["old"]);
-    // The rest of the first reads no longer count by now, and the limit has not changed.
+    // By now the remaining initial reads no longer count as in flight, and the concurrency limit is
+    // unchanged.
     let all = next(2, START + 110 * MS);
     assert_eq!(all, ["newest", "new", "unimportant"]);
 }
 
 #[test]
-fn who_has_waited_too_long_gets_what_the_operator_chose() {
+fn a_timed_out_wait_ends_with_the_configured_outcome() {
     for (refuses, outcome) in [(true, Outcome::Refused), (false, Outcome::Miss)] {
         let mut gate = Gate::new(Settings {
             refuses,
@@ -213,7 +214,7 @@ fn who_has_waited_too_long_gets_what_the_operator_chose() {
 }
 
 #[test]
-fn whatever_happens_everybody_is_told_once_and_in_time() {
+fn every_waiting_client_gets_one_decision_in_time() {
     for seed in 0..40 {
         let mut random = Random(seed);
         let settings = Settings {
@@ -236,7 +237,7 @@ fn whatever_happens_everybody_is_told_once_and_in_time() {
                 2 => gate.stored(now, keys[0]),
                 _ => gate.deleted(keys[0]),
             }
-            // Whoever uses a gate wakes up when it says so.
+            // A real caller calls `on_time` at the gate's wakeup times.
             gate.on_time(now);
             for ((number, since), _) in gate.decided() {
                 told[number] += 1;

@@ -1,14 +1,14 @@
-//! The only place that asks for the time. Everything else is told.
+//! The only module that reads the system clocks. Other code gets the time from here.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// Monotonic time.
+/// Returns the current monotonic time.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Unix time, for what is shown to people.
+/// Returns the current Unix time, for timestamps that are shown to people.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
 pub fn unix() -> Duration {
     SystemTime::now()
@@ -16,7 +16,7 @@ pub fn unix() -> Duration {
         .unwrap_or_default()
 }
 
-/// Microseconds since the process first asked: what threads compare with each other.
+/// Microseconds since the first call in this process. Comparable between threads.
 pub fn micros() -> u64 {
     static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(now);
     u64::try_from(now().duration_since(*START).as_micros()).unwrap_or(u64::MAX)

@@ -1,4 +1,4 @@
-//! Looks into a server: how many items it has, and which keys.
+//! Reads a server's item count and key list.
 
 use std::borrow::BorrowMut;
 use std::io;
@@ -10,43 +10,43 @@ use super::plain::{Connection, connection};
 use crate::server::Server;
 use crate::tls::Tls;
 
-/// How long a server may be silent. It lists keys while it serves clients.
+/// Read timeout. It is generous because a server lists keys while it serves clients.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long it may take until another's crawl is over.
+/// How long to wait for another client's LRU crawl to finish.
 const BUSY_MAX: Duration = Duration::from_secs(60);
-/// How often that is looked at.
+/// Retry interval while the LRU crawler is busy.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
-/// When a list has been silent for so long, it may be over: memcached 1.4.31 to 1.5.3 do not say so.
+/// Silence after which a key list may have ended. memcached 1.4.31 to 1.5.3 send no end marker.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// Why a server does not show, or delete, what it has.
+/// Why a server's items could not be listed or deleted.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// Nobody can read it either, at the moment.
+    /// The server is unreachable, so clients cannot read its items either.
     #[error("it cannot be reached: {0}")]
     Unreachable(#[from] io::Error),
-    /// It serves, and will neither be emptied nor list its keys.
+    /// The server is up but refuses to flush or to list its keys.
     #[error("it says {0:?}")]
     Refused(String),
 }
 
-/// A connection for long answers.
+/// Opens a connection with a timeout that suits long replies.
 pub async fn open(server: &Server, tls: &Tls) -> io::Result<Connection> {
     connection(server, tls, SILENCE_MAX).await
 }
 
-/// The items that a server lists, one to a line.
+/// Reads a server's listing of its items, which has one line for each item.
 pub struct KeyList<C> {
     connection: C,
-    /// A line that was read to see whether there is a list.
+    /// The first line, which was read ahead to check that the server sends a list.
     first: Option<BytesMut>,
-    /// `version` was sent behind the list, to see where that ends.
+    /// Whether `version` was sent to detect the end of the list.
     asked_version: bool,
     is_over: bool,
 }
 
 impl<C: BorrowMut<Connection>> KeyList<C> {
-    /// Asks for the list of all keys.
+    /// Requests the list of all keys.
     pub async fn begin(connection: C) -> Result<Self, InspectError> {
         let mut list = Self {
             connection,
@@ -56,12 +56,12 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
         };
         let mut waited = Duration::ZERO;
         loop {
-            // Not by `hash`: while the reader takes its time, memcached then keeps a lock that other requests need, our deletes
-            // among them.
+            // Do not use `metadump hash`. With a slow reader, memcached would hold a lock that other requests
+            // need, including our deletes.
             let ask = b"lru_crawler metadump all\r\n";
             list.connection.borrow_mut().ask_for_lines(ask).await?;
             let mut line = list.next().await?;
-            // Newer ones say so first.
+            // Newer memcached versions send `OK` before the list.
             if line.as_deref() == Some(b"OK") {
                 line = list.next().await?;
             }
@@ -79,7 +79,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
         }
     }
 
-    /// The next line; nothing at the end. The connection can then be used for something else.
+    /// Returns the next line, or `None` at the end of the list. The connection can then be reused.
     pub async fn next(&mut self) -> io::Result<Option<BytesMut>> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
@@ -93,7 +93,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
                 Ok(line) => line?,
                 Err(_) if self.asked_version => connection.line().await?,
                 Err(_) => {
-                    // The reply comes behind the list.
+                    // The reply to `version` arrives after the list and so marks its end.
                     self.asked_version = true;
                     connection
                         .ask_for_lines(protocol::encode::request::VERSION)
@@ -103,7 +103,8 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
             };
             let is_version = self.asked_version && line.starts_with(b"VERSION ");
             if &line[..] == b"END" && self.asked_version {
-                // The reply to `version` is still to come.
+                // Read on after `END`, because the reply to the `version` command that followed the listing
+                // is still to come.
                 continue;
             }
             self.is_over = is_version || &line[..] == b"END";
@@ -112,13 +113,13 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     }
 }
 
-/// The key of `key=a%20b exp=-1 …`.
+/// Extracts and percent-decodes the key from a line such as `key=a%20b exp=-1 …`.
 pub fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
     let written = line.strip_prefix(b"key=")?.split(|byte| *byte == b' ').next()?;
     Some(percent_encoding::percent_decode(written).collect())
 }
 
-/// How many items the server has.
+/// Returns the number of items on a server, from its `curr_items` statistic.
 pub async fn items(server: &Server, tls: &Tls) -> io::Result<u64> {
     let stats = open(server, tls).await?.stats().await?;
     Ok(stats

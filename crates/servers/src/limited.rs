@@ -1,4 +1,5 @@
-//! Servers that lack something that the router has use for: told once in the log, and to whoever asks.
+//! Tracks servers that lack a feature the router uses. Each missing feature is logged once and can be
+//! queried.
 
 use std::collections::BTreeSet;
 
@@ -7,22 +8,23 @@ use tracing::{info, warn};
 
 use crate::server::Server;
 
-/// What a server may lack.
+/// A feature that a server may lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lack {
-    /// It is older than memcached 1.6.10, or no memcached.
+    /// The server is older than memcached 1.6.10, or is not memcached.
     MetaCommands,
-    /// `memcached -C`.
+    /// The server has no cas uniques, as with `memcached -C`.
     CasUniques,
-    /// `memcached -X`, `-o no_lru_crawler`, or a service that does not allow it.
+    /// The server cannot list its keys, as with `memcached -X`, `-o no_lru_crawler`, or a hosted service that
+    /// forbids it.
     KeyLists,
 }
 
 impl Lack {
-    /// Every one, for metrics.
+    /// All variants, for metrics.
     pub const ALL: [Self; 3] = [Self::MetaCommands, Self::CasUniques, Self::KeyLists];
 
-    /// Its label in metrics.
+    /// Returns the metric label for this missing server feature.
     pub const fn name(self) -> &'static str {
         match self {
             Self::MetaCommands => "meta_commands",
@@ -31,7 +33,7 @@ impl Lack {
         }
     }
 
-    /// What is missing, and what that costs.
+    /// Describes the missing feature and its consequences.
     pub const fn cost(self) -> &'static str {
         match self {
             Self::MetaCommands => {
@@ -48,10 +50,10 @@ impl Lack {
     }
 }
 
-/// The servers of this process that lack something, by their names.
+/// The known missing features, by server name.
 static LIMITED: Mutex<BTreeSet<(String, Lack)>> = Mutex::new(BTreeSet::new());
 
-/// Takes note of whether a server lacks something. It may have been replaced by another.
+/// Records whether a server lacks a feature, and logs changes. This can change when the server is replaced.
 pub fn learn(server: &Server, lack: Lack, lacks: bool) {
     let entry = (server.name.clone(), lack);
     let mut limited = LIMITED.lock();
@@ -73,7 +75,7 @@ pub fn learn(server: &Server, lack: Lack, lacks: bool) {
     }
 }
 
-/// All that is known to be lacking, by the names of servers.
+/// All known missing features, with their server names.
 pub fn all() -> Vec<(String, Lack)> {
     LIMITED.lock().iter().cloned().collect()
 }

@@ -1,4 +1,4 @@
-//! Opening a connection to a server: TCP, TLS over it, or a unix socket.
+//! Opens a connection to a server over TCP, TLS or a Unix socket.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,15 +12,16 @@ use crate::server::{Address, Server};
 use crate::stream::Stream;
 use crate::tls::Tls;
 
-/// How long nothing may be sent over a connection.
+/// Idle time before the first TCP keepalive probe, and the interval between probes.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// So many of these packets may go unanswered until the connection is closed.
+/// Number of unanswered keepalive probes after which the connection is closed.
 const UNANSWERED_MAX: u32 = 3;
 
-/// A connection for who asks and waits, apart from the clients' traffic.
+/// A simple request-reply connection, separate from client traffic.
 pub type Connection = client::Connection<Box<dyn Stream>>;
 
-/// Opens one, hands shaken, as fast as the server has to take any. It may then be silent for `patience`.
+/// Opens a separate connection, including the TLS handshake, within the server's connect timeout. `patience`
+/// is its read timeout.
 pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> io::Result<Connection> {
     let open = async {
         let stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
@@ -36,7 +37,7 @@ pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> 
     timeout(destination.connect_timeout.min(patience), open).await?
 }
 
-/// A connection to any of `addresses`: they are tried in turn, from a random one on.
+/// Connects to one of `addresses`, trying them in turn from a random start.
 pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "its name is not known");
     let first = rand::random_range(0..addresses.len().max(1));
@@ -54,8 +55,8 @@ pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     Err(failed)
 }
 
-/// Has the system send something over a connection that is idle. Firewalls forget connections on which nothing is sent, mostly after
-/// minutes, and drop what comes later without a word; and a server that is gone is noticed before it is asked.
+/// Enables TCP keepalive. It stops firewalls from silently dropping idle connections, which most do after
+/// some minutes. It also detects a dead server before the next request.
 pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(IDLE_MAX)

@@ -1,5 +1,6 @@
-//! Recognizes proxies among the servers of a pool: another router, mcrouter or twemproxy. What a proxy answers with belongs
-//! to the servers behind it. A proxy is therefore never emptied by `flush_all`, and changes of servers neither copy nor clean there.
+//! Detects proxies among a pool's servers: another router, mcrouter or twemproxy. A proxy's items belong to
+//! the servers behind it. The router therefore never empties a proxy with `flush_all`, and does not copy or
+//! clean up there when servers change.
 //!
 //! ```text
 //! get __mcrouter__.version     VALUE …                 Hearth's router, or mcrouter
@@ -15,26 +16,26 @@ use super::plain::connection;
 use crate::server::Server;
 use crate::tls::Tls;
 
-/// What a server is.
+/// Whether a server is a cache or a proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerKind {
-    /// It has items of its own.
+    /// The server stores items itself.
     Cache,
-    /// Other servers have what it answers with.
+    /// The server forwards requests to other servers.
     Proxy,
 }
 
-/// How long a server may be silent.
+/// Read timeout for proxy detection.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long a server is waited for when a change only wants to know what it is.
+/// Timeout for the quick proxy check during a server list change.
 const GLANCE: Duration = Duration::from_millis(300);
 
-/// Asks a server what it is.
+/// Detects whether a server is a cache or a proxy.
 pub async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
     match look(server, tls).await? {
         Seen::Router => Ok(ServerKind::Proxy),
         Seen::Cache => Ok(ServerKind::Cache),
-        // A server that ends just now closes its connections as well: twice is no accident.
+        // A server that is shutting down also closes connections, so check a second time.
         Seen::ClosedOnStats => match look(server, tls).await? {
             Seen::Cache => Ok(ServerKind::Cache),
             Seen::Router | Seen::ClosedOnStats => Ok(ServerKind::Proxy),
@@ -42,7 +43,7 @@ pub async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
     }
 }
 
-/// Whether a server is known to be a proxy after a short look.
+/// Whether a quick check shows that the server is a proxy.
 pub async fn is_proxy(server: &Server, tls: &Tls) -> bool {
     matches!(
         timeout(GLANCE, kind(server, tls)).await,
@@ -64,7 +65,7 @@ async fn look(server: &Server, tls: &Tls) -> io::Result<Seen> {
         return Ok(Seen::Router);
     }
     if &line[..] != b"END" {
-        // Such as a server that has too many connections.
+        // For example, the server may be at its connection limit.
         let said = String::from_utf8_lossy(&line).into_owned();
         return Err(io::Error::other(said));
     }

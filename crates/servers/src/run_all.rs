@@ -1,11 +1,11 @@
-//! Waits for several things at the same time, on a thread without a runtime.
+//! Runs several futures concurrently from a thread that has no runtime.
 
 use std::io;
 
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::JoinSet;
 
-/// What all of `work` comes to, done at the same time while this thread waits.
+/// Runs all futures concurrently and blocks until it has all results.
 pub fn run_all<T: 'static>(
     work: impl Iterator<Item = impl Future<Output = T> + 'static>,
 ) -> io::Result<Vec<T>> {

@@ -1,4 +1,4 @@
-//! A server as configuration names it: where it is, how long it may take, and what its silence means.
+//! A configured server: its address, its timeouts, and how its failures are reported to clients.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -26,16 +26,16 @@ pub enum FailureReply {
     NotStored,
 }
 
-/// Where a server listens.
+/// The address of a cache server: a TCP host and port, or a Unix socket.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Address {
-    /// `host:port`; what a name stands for is in [`Server::at`].
+    /// `host:port`. The resolved addresses are in [`Server::at`].
     Tcp(String),
     Unix(PathBuf),
 }
 
 impl Address {
-    /// The address that [`Address`] is shown as.
+    /// Parses the text that an [`Address`] is displayed as.
     pub fn written(text: &str) -> Self {
         match text.strip_prefix("unix:") {
             Some(path) => Self::Unix(path.into()),
@@ -43,7 +43,7 @@ impl Address {
         }
     }
 
-    /// The host that a certificate has to name.
+    /// The host name that the server's TLS certificate must contain.
     pub fn host(&self) -> &str {
         match self {
             Self::Tcp(address) => address
@@ -63,22 +63,22 @@ impl fmt::Display for Address {
     }
 }
 
-/// One server with the settings of the pool it was named in. Two that are equal share a connection, and a connection
-/// lives as long as the configuration has an equal one.
+/// A server with the settings of its pool. Equal servers share a connection, which stays open as long as the
+/// configuration contains an equal server.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Server {
-    /// What placement goes by.
+    /// The name that key placement uses.
     pub name: String,
     pub address: Address,
-    /// Where that is: several for a name with several addresses, none for a name that nobody knows.
+    /// The resolved addresses. Empty if the host name does not resolve.
     pub at: Vec<SocketAddr>,
-    /// How it is spoken to over TLS, if it is.
+    /// TLS settings, if connections to the server use TLS.
     pub tls: Option<ServerTls>,
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
     pub get_errors: FailureReply,
     pub set_errors: SetErrors,
-    /// How many connections each worker has to it, at least one.
+    /// Connections per worker to this server, at least one.
     pub connections: usize,
 }
 
@@ -94,7 +94,7 @@ impl Server {
 
 #[cfg(any(test, feature = "testing"))]
 impl Server {
-    /// The server `[NAME=]HOST:PORT`, as far as it goes by its name and address.
+    /// A server from `[NAME=]HOST:PORT`, with default settings.
     pub fn for_tests(written: &str) -> Arc<Self> {
         let NamedAddress { name, address, .. } = NamedAddress::read(written).expect("a server");
         Arc::new(Self {
@@ -111,22 +111,23 @@ impl Server {
     }
 }
 
-/// A server as it is written: `[NAME=]HOST:PORT`, `[NAME=]unix:/PATH`. mcrouter's `:ascii:plain` may follow.
+/// A server as written in the configuration: `[NAME=]HOST:PORT` or `[NAME=]unix:/PATH`. mcrouter's
+/// `:ascii:plain` may follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedAddress {
     pub name: String,
     pub address: Address,
-    /// Whether it is to be spoken to over TLS, if that is written.
+    /// Whether to use TLS, if the entry specifies it.
     pub tls: Option<bool>,
 }
 
 impl NamedAddress {
-    /// Reads one server.
+    /// Parses one server.
     ///
     /// # Errors
-    /// What is wrong, for a person.
+    /// A message for the user.
     pub fn read(text: &str) -> Result<Self, String> {
-        // A blank beside a comma or a line's end is no part of a name: the name decides which keys a server has.
+        // Trim whitespace, because the name decides which keys a server gets.
         let text = text.trim();
         let (name, written) = match text.split_once('=') {
             Some((name, address)) => (Some(name.trim_end()), address.trim_start()),
@@ -145,21 +146,21 @@ impl NamedAddress {
     }
 }
 
-/// What an entry in a list of servers stands for.
+/// An entry in a pool's server list: one server, or a discovery source for several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listed {
     /// `[NAME=]HOST:PORT`, `[NAME=]unix:/PATH`: one server.
     One(NamedAddress),
-    /// As many as its source has now.
+    /// All servers that a discovery source currently lists.
     Several { source: Source, tls: Option<bool> },
 }
 
-/// Who knows which servers there are.
+/// A source for server discovery.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// `dns+HOST:PORT`: a server for each address of the host.
     Addresses { host: String, port: u16 },
-    /// `srv+NAME[:PORT]`: a server for each SRV record.
+    /// `srv+NAME[:PORT]`: a server for each DNS SRV record of the name.
     Service(String),
     /// `k8s+NAMESPACE/SERVICE:PORT`: a server for each endpoint of a Kubernetes service. The port is a number, or a name that
     /// the service gives it.
@@ -168,18 +169,19 @@ pub enum Source {
         service: String,
         port: String,
     },
-    /// `etcd+KEY`: a list of servers that somebody wrote there.
+    /// `etcd+KEY`: a server list stored under that etcd key.
     Key(String),
     /// `gossip+NAME`: the servers that announce themselves in a cluster of that name.
     Cluster(String),
 }
 
 impl Source {
-    /// What entries of a list begin with that stand for several servers.
+    /// Prefixes of the list entries that name a discovery source.
     pub const PREFIXES: [&str; 7] = [
         "dns+",
         "srv+",
-        // Thanos and its relatives write SRV names so. The second form leaves the targets as names, as we do anyway.
+        // Thanos and related tools use these two prefixes for SRV names. The second leaves targets
+        // unresolved, as we do anyway.
         "dnssrv+",
         "dnssrvnoa+",
         "k8s+",
@@ -187,7 +189,7 @@ impl Source {
         "gossip+",
     ];
 
-    /// What `text` names, which has the others' form but for its protocol and security; nothing if it is one server.
+    /// Parses a discovery source and its TLS setting. `None` if `text` names a single server.
     fn read(text: &str) -> Option<Result<(Self, Option<bool>), String>> {
         let prefix = Self::PREFIXES
             .into_iter()
@@ -239,7 +241,7 @@ impl Source {
                 let mut parts = rest.split(':').peekable();
                 let service = parts.next().filter(|name| is_named(name));
                 let service = service.ok_or("expected srv+NAME")?;
-                // A port counts for all servers, instead of those in the records.
+                // An explicit port overrides the ports in the SRV records.
                 let port = parts.next_if(|part| part.parse::<u16>().is_ok_and(|port| port > 0));
                 let service = match port {
                     Some(port) => format!("{service}:{port}"),
@@ -266,10 +268,10 @@ impl fmt::Display for Source {
 }
 
 impl Listed {
-    /// Reads one entry.
+    /// Parses one entry of a server list.
     ///
     /// # Errors
-    /// What is wrong, for a person.
+    /// A message for the user.
     pub fn read(text: &str) -> Result<Self, String> {
         let text = text.trim();
         check_name(text)?;
@@ -299,7 +301,8 @@ pub fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// `[:ascii[:plain]]`
+/// Parses mcrouter's optional `[:ascii[:plain]]` suffix of a server address. Returns whether to use TLS, if
+/// the suffix says so.
 fn read_security<'t>(mut parts: impl Iterator<Item = &'t str>) -> Result<Option<bool>, String> {
     match (parts.next().unwrap_or("ascii"), parts.next().unwrap_or("")) {
         ("ascii", "") => Ok(None),
@@ -340,7 +343,7 @@ fn read_address(text: &str) -> Result<(Address, Option<bool>), String> {
                 .split_once(']')
                 .ok_or_else(|| "an IPv6 address needs its closing ']'".to_owned())?;
             let rest = rest.strip_prefix(':').unwrap_or_default();
-            // mcrouter writes names between them, too.
+            // mcrouter also allows host names in brackets.
             let name = !host.contains(':');
             (
                 if name {

@@ -1,7 +1,7 @@
-//! Connections of any kind, for code that waits for its replies.
+//! A common trait for async TCP, TLS and Unix socket connections, used by code that awaits each reply.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// TCP, TLS over it, or a unix socket.
+/// An async connection over TCP, TLS or a Unix socket.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}

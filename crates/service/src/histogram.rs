@@ -1,12 +1,13 @@
-//! Latencies by size, four buckets to the doubling, from one microsecond to an hour. One thread records, any reads.
+//! A latency histogram with four buckets per doubling, from one microsecond to an hour. One thread writes,
+//! and any thread may read.
 
 use super::counter::Counter;
 
-/// Buckets per doubling, as a power of two.
+/// Each doubling of the value is split into 2 to the power of this many histogram buckets.
 const SUB_BITS: u32 = 2;
 const BUCKETS: usize = 128;
 
-/// Counts per bucket and the sum of all values, in microseconds.
+/// A histogram of durations in microseconds: a count for each bucket, and the sum of all values.
 #[derive(Debug)]
 pub struct Histogram {
     buckets: [Counter; BUCKETS],
@@ -22,7 +23,8 @@ impl Default for Histogram {
     }
 }
 
-/// The bucket of a value: the first `1 << SUB_BITS` are exact, then each doubling has that many.
+/// Returns the histogram bucket of a value. The first `1 << SUB_BITS` values have a bucket each. After that,
+/// each doubling has `1 << SUB_BITS` buckets.
 #[expect(clippy::cast_possible_truncation, reason = "a bucket's number is small")]
 const fn bucket(micros: u64) -> usize {
     if micros < 1 << SUB_BITS {
@@ -34,7 +36,7 @@ const fn bucket(micros: u64) -> usize {
     if index < BUCKETS { index } else { BUCKETS - 1 }
 }
 
-/// The largest value of a bucket.
+/// Returns the largest value that falls into a histogram bucket.
 #[expect(clippy::cast_possible_truncation, reason = "a bucket's number is small")]
 const fn upper(bucket: usize) -> u64 {
     let sub_count = 1 << SUB_BITS;
@@ -82,7 +84,7 @@ impl Totals {
         self.buckets.iter().sum()
     }
 
-    /// The values that were recorded after `earlier`.
+    /// Returns a histogram of the values that were recorded after the snapshot `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
         let buckets = self.buckets.iter().zip(&earlier.buckets);
         let mut new = Self {
@@ -95,12 +97,12 @@ impl Totals {
         new
     }
 
-    /// In microseconds; 0 without values.
+    /// Returns the mean of the recorded values in microseconds, or 0 if there are none.
     pub fn mean(&self) -> u64 {
         self.sum_micros.checked_div(self.count()).unwrap_or(0)
     }
 
-    /// How many values were at most `micros`.
+    /// Returns how many recorded values were at most `micros`.
     pub fn up_to(&self, micros: u64) -> u64 {
         self.buckets
             .iter()
@@ -110,7 +112,7 @@ impl Totals {
             .sum()
     }
 
-    /// The value that `share` of all values do not exceed, to a quarter of a doubling; 0 without values.
+    /// Returns the quantile for `share`, rounded up to the end of its bucket, or 0 if the histogram is empty.
     pub fn quantile(&self, share: f64) -> u64 {
         let count = self.count();
         if count == 0 {

@@ -1,4 +1,4 @@
-//! What is posted to the admin side: its limits, and what is said of what exceeds them or is no JSON.
+//! Bodies of admin POST requests: size and depth limits, and error messages for invalid JSON.
 
 use axum::body::{Bytes, to_bytes};
 use axum::extract::{FromRequest, Request};
@@ -7,12 +7,12 @@ use serde::de::DeserializeOwned;
 
 use super::{Refusal, bad};
 
-/// The largest body, in bytes: a list of thousands of servers.
+/// Maximum size of an admin request body, in bytes. It fits a list of thousands of servers.
 pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// How deep lists and objects may be nested. The deepest that is known here has three levels.
+/// Maximum nesting of lists and objects. Valid requests need at most three levels.
 const NESTING_MAX: usize = 16;
 
-/// A body within its limits.
+/// An admin request body that is within the size limit.
 pub(super) struct Posted(Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Posted {
@@ -28,7 +28,7 @@ impl<S: Send + Sync> FromRequest<S> for Posted {
     }
 }
 
-/// The depth of lists and objects in `json`.
+/// Returns the maximum nesting depth of lists and objects in `json`.
 fn nesting(json: &[u8]) -> usize {
     let (mut depth, mut deepest, mut in_text, mut is_escaped) = (0_usize, 0, false, false);
     for byte in json {
@@ -45,7 +45,7 @@ fn nesting(json: &[u8]) -> usize {
     deepest
 }
 
-/// serde's complaint in the words of JSON, and without its place in the line: the path before it says more.
+/// Rewrites a serde error in JSON terms. Drops the line and column, because the field path is more useful.
 fn plain(complaint: &str) -> String {
     const WORDS: [(&str, &str); 13] = [
         ("expected f64", "expected a number"),
@@ -80,7 +80,7 @@ fn plain(complaint: &str) -> String {
 }
 
 impl Posted {
-    /// What is asked for, in JSON.
+    /// Parses the body as JSON.
     pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
         let json = self.0.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.0);
         if nesting(json) > NESTING_MAX {
@@ -88,7 +88,7 @@ impl Posted {
                 "the request has more than {NESTING_MAX} levels of lists and objects"
             )));
         }
-        // Nothing at all is read as what is missing.
+        // Treat an empty body as `null`, so that the error says what was expected.
         let json = if json.trim_ascii().is_empty() {
             b"null"
         } else {

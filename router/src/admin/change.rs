@@ -1,4 +1,4 @@
-//! Changing the servers of a pool, and how far that is.
+//! Admin endpoints that change a pool's servers and report the progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::control::{ChangeError, KeyMigration, Order};
 use crate::old_values::Safety;
 use crate::route::config::definition::ServerList;
 
-/// How long whoever changes servers waits for an answer; one that has to wait for another change comes into force later.
+/// How long a request to change servers blocks. A change that waits longer for another one gets 202 and is
+/// applied later.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
 
 impl From<ChangeError> for Refusal {
@@ -30,12 +31,13 @@ impl From<ChangeError> for Refusal {
     }
 }
 
-/// How far a change of servers is, what it waits for, and what the last one left behind.
+/// Returns the progress of the current change of servers, what it waits for, and the old values that the last
+/// change left on servers.
 pub(super) async fn progress(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &to_json(&admin))
 }
 
-/// Asked without waiting: while a phase begins, there is nothing to tell yet.
+/// Describes the change without blocking. Details are missing while a phase is starting.
 pub(super) fn to_json(admin: &Admin) -> Value {
     let old_values = &admin.shared.old_values;
     let cleaning = old_values.cleaning();
@@ -74,7 +76,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
     told
 }
 
-/// Goes back to the servers before the change under way.
+/// Aborts the change of servers that is in progress, and returns to the previous server list.
 pub(super) async fn abort(State(admin): State<Admin>) -> Answer {
     let control = Arc::clone(&admin.control);
     let aborted = blocking(move || control.abort()).await?;
@@ -82,28 +84,29 @@ pub(super) async fn abort(State(admin): State<Admin>) -> Answer {
     Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)))
 }
 
-/// A change of one pool.
+/// The body of an admin request that changes one pool's servers.
 #[derive(Debug, Deserialize)]
 #[serde(
     deny_unknown_fields,
     expecting = r#"a JSON object such as {"servers": ["n1=10.0.0.1:11211", "n2=10.0.0.2:11211"]}"#
 )]
 pub(super) struct TopologyChange {
-    /// `main`, unless there is only one anyway.
+    /// Defaults to the only pool, or to `main` if there are several.
     pool: Option<String>,
     hash: Option<String>,
-    /// None, with `force`: what waits is meant.
+    /// An empty list with `force` forces the waiting change.
     #[serde(default)]
     servers: Vec<ServerInput>,
-    /// Whether what looks like a mistake is meant: servers that this router has never had are emptied, those that do not
-    /// answer are let in, and many may go at once.
+    /// Skips the safety checks: servers new to this router are flushed, unreachable ones are accepted, and
+    /// many may be removed at once.
     #[serde(default)]
     force: bool,
     #[serde(default)]
     how: KeyMigration,
 }
 
-/// `{"name": "n1", "address": "127.0.0.1:1", "weight": 1}`, or in short `"n1=127.0.0.1:1"`.
+/// A server in an admin request: `{"name": "n1", "address": "127.0.0.1:1", "weight": 1}`, or in short
+/// `"n1=127.0.0.1:1"`.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
 enum ServerInput {
@@ -136,7 +139,8 @@ impl TryFrom<Value> for ServerInput {
     }
 }
 
-/// Servers without a weight have the weight 1 if another has one.
+/// Converts the servers of a request to a server list. If any server has a weight, those without a weight get
+/// 1.
 fn list(servers: Vec<ServerInput>) -> ServerList {
     let written = |server| match server {
         ServerInput::Short(text) => (text, None),
@@ -155,10 +159,11 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
     ServerList { servers, weights }
 }
 
-/// How often it is looked whether a server has left.
+/// Poll interval while waiting for a server to leave.
 const LEAVE_LOOK: Duration = Duration::from_millis(100);
 
-/// Has a server leave its pools, and answers when what it has is elsewhere: for whoever is about to end it.
+/// Removes a server from its pools, and replies once its items have moved. Call it before stopping the
+/// server.
 pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
     let ServerQuery { server } = body.read()?;
     let is_used = || {
@@ -176,24 +181,26 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
     Ok(answer(StatusCode::OK, &json!({"left": server})))
 }
 
-/// Which routers a change of a pool reaches.
+/// Which routers apply a change to a pool's servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reach {
     /// All routers of the cluster agree on the pool's servers.
     Cluster,
-    /// This router has a cluster that does not agree on them, or other routers surely use the pool, too.
+    /// Only this router applies the change, although other routers use the pool too. Either its cluster does
+    /// not coordinate this pool, or the pool is replicated.
     OnlyThisOfSeveral,
-    /// Nobody knows of other routers.
+    /// No other routers are known.
     OnlyThis,
 }
 
 impl Reach {
-    /// That of a pool, which is `agreed` on if its router has a cluster, and `replicated` or not.
+    /// The reach of a change. `agreed` is whether the cluster manages the pool, or `None` without a cluster.
     const fn of(agreed: Option<bool>, is_replicated: bool) -> Self {
         match agreed {
             Some(true) => Self::Cluster,
             Some(false) => Self::OnlyThisOfSeveral,
-            // Nothing shows the others, and a router that writes to fewer replicas leaves old values on the rest.
+            // We cannot detect other routers here, and one that writes to fewer replicas leaves stale values
+            // on the rest.
             None if is_replicated => Self::OnlyThisOfSeveral,
             None => Self::OnlyThis,
         }
@@ -216,7 +223,7 @@ impl Reach {
     }
 }
 
-/// Which routers a change of `pool` reaches.
+/// Returns which routers would apply a change to the servers of `pool`.
 fn reach(admin: &Admin, pool: &str) -> Reach {
     let config = admin.shared.config.load();
     let view = config.pools.iter().find(|view| view.pool.name == pool);
@@ -257,9 +264,9 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         cause: "POST /topology",
         is_for_now: false,
     };
-    // The last word counts, whatever is still to come of an earlier one.
+    // The latest request wins, so cancel any earlier one that is still waiting.
     control.withdraw(Some(&pool));
-    // Waits for servers that have to be cleaned, and for every worker's word; for the change before it only so long.
+    // `apply` waits for server cleanup, all workers and any earlier change. Reply 202 if that takes too long.
     let applied = blocking(move || control.apply(definition, order));
     let Ok(applied) = tokio::time::timeout(CHANGE_PATIENCE, applied).await else {
         return accepted();

@@ -1,4 +1,4 @@
-//! `POST /changes`: changes of database rows, whose keys are deleted.
+//! The admin endpoint `POST /changes`, which receives database row changes and deletes their cache keys.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use service::histogram::Totals;
 use super::{Admin, Answer, Refusal, answer, bad};
 use crate::database::Durability;
 
-/// The largest body, in bytes: thousands of events with their schemas.
+/// Maximum size of a `POST /changes` body, in bytes. It fits thousands of events with their schemas.
 const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// How long the sender waits before it is told to send the changes again.
+/// How long a request waits for its deletes before the sender gets 503 and must retry.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the router knows of changes, and how far it has carried out the log of the database.
+/// Reports the change counters and how far the database log has been applied.
 pub(super) async fn status(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &to_json(&admin))
 }
 
-/// The same, for the page. `null` without rules.
+/// The status as JSON, also used by the live page. `null` without invalidation rules.
 pub(super) fn to_json(admin: &Admin) -> Value {
     let Some(database) = &admin.shared.database else {
         return Value::Null;
@@ -71,7 +71,8 @@ pub(super) fn to_json(admin: &Admin) -> Value {
     })
 }
 
-/// Answers when the keys have been deleted, or when their deletes are stored durably.
+/// Handles `POST /changes`. Replies when the rows' keys have been deleted, or when their deletes are stored
+/// durably.
 pub(super) async fn changes(State(admin): State<Admin>, body: Body) -> Answer {
     let Some(database) = &admin.shared.database else {
         let why = "this router has no rules for changes: start it with --invalidation-rules FILE";

@@ -1,4 +1,4 @@
-//! Answers as programs know them that were written for an earlier release: what has another name now is there by both.
+//! Admin endpoints of earlier releases. Their responses carry renamed fields under both names.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::body::Posted;
 use super::{Admin, Answer, answer, discard_pending, pending};
 
-/// Fields of a server that has something pending: their former names, and those of now.
+/// Renamed fields of a server's pending deletes, as (former name, current name).
 const SERVER_FIELDS: [(&str, &str); 2] = [("owed", "pending"), ("paid_total", "replayed_total")];
 
-/// `told` with the former names beside those of now.
+/// Adds the former field names to the response `told`.
 fn with_former_names(mut told: Value) -> Value {
     let servers = told["servers"].as_array_mut();
     for server in servers.into_iter().flatten() {
@@ -23,12 +23,12 @@ fn with_former_names(mut told: Value) -> Value {
     told
 }
 
-/// `GET /spool`, which is `/invalidations` now.
+/// Handles `GET /spool`, the former name of `GET /invalidations`.
 pub(super) async fn spool(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &with_former_names(pending(&admin)))
 }
 
-/// `POST /spool/forgive`, which is `/invalidations/discard` now.
+/// Handles `POST /spool/forgive`, the former name of `POST /invalidations/discard`.
 pub(super) async fn forgive(State(admin): State<Admin>, body: Posted) -> Answer {
     let discarded = discard_pending(&admin, &body)?;
     let told = json!({"discarded": discarded, "forgiven": discarded});

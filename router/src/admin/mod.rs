@@ -1,4 +1,4 @@
-//! The admin side: HTTP for operators, probes and Prometheus. Never on a request's way.
+//! The admin HTTP server for operators, probes and Prometheus. It is never on the request path.
 
 mod body;
 mod change;
@@ -32,18 +32,19 @@ use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use body::Posted;
 
-/// What the admin side answers from.
+/// The state that the admin handlers use.
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub shared: Arc<Shared>,
     pub control: Arc<ControlPlane>,
-    /// No new clients are taken: said by /readyz, so that load balancers look elsewhere.
+    /// The router accepts no new clients. `/readyz` reports this, so that load balancers stop sending
+    /// traffic.
     pub draining: Arc<AtomicBool>,
-    /// Drains the router and ends it, for its successor.
+    /// Drains and stops this router, so that a new router can take over.
     pub leave: Arc<dyn Fn() + Send + Sync>,
 }
 
-/// The paths.
+/// Builds the admin server's routes.
 pub(crate) fn router(admin: Admin) -> Router {
     let recorder = page::Recorder::start(&admin.shared);
     Router::new()
@@ -70,7 +71,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/drain", post(leave))
         .route("/invalidations", get(spool))
         .route("/invalidations/discard", post(discard))
-        // Their former names.
+        // Aliases for the former path names.
         .route("/leave", post(leave))
         .route("/spool", get(former::spool))
         .route("/spool/forgive", post(former::forgive))
@@ -86,7 +87,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .with_state(admin)
 }
 
-/// What is here, for whoever mistypes it.
+/// All paths, to suggest one after a typo.
 const PATHS: [&str; 23] = [
     "/",
     "/history",
@@ -130,7 +131,7 @@ fn answer(status: StatusCode, body: &Value) -> Response {
     (status, kind, format!("{body:#}\n")).into_response()
 }
 
-/// Why something is not done: a status, and `{"error": …}`.
+/// An error response: a status, and `{"error": …}`.
 struct Refusal(StatusCode, String);
 
 impl IntoResponse for Refusal {
@@ -141,13 +142,13 @@ impl IntoResponse for Refusal {
 
 type Answer = Result<Response, Refusal>;
 
-/// It was asked for wrongly.
+/// A 400 Bad Request response.
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn bad(why: impl ToString) -> Refusal {
     Refusal(StatusCode::BAD_REQUEST, why.to_string())
 }
 
-/// Waits for `work` that waits for workers and servers.
+/// Runs `work` on a blocking thread, because it waits for workers or servers.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|panic| Refusal(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string()))
@@ -157,7 +158,7 @@ async fn topology(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &describe(&admin.shared))
 }
 
-/// The servers of each pool and how they are.
+/// The servers of each pool and their states.
 fn describe(shared: &Shared) -> Value {
     let config = shared.config.load();
     let status = shared.status.lock().clone();
@@ -198,7 +199,7 @@ fn pool(view: &PoolView, shared: &Shared) -> Value {
     json!({"name": view.pool.name, "hash": hash, "servers": servers})
 }
 
-/// The configuration in use, where it comes from and how the last attempt to change it went.
+/// Returns the configuration in use, its source files and the result of the last reload.
 async fn config(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &config_json(&admin.shared))
 }
@@ -221,7 +222,8 @@ fn config_json(shared: &Shared) -> Value {
     })
 }
 
-/// Reads the file again, changed or not: 400 with the reason if it is bad.
+/// Reloads the configuration file, even if it has not changed. Returns 400 with the reason if the file is
+/// invalid.
 async fn reload(State(admin): State<Admin>) -> Answer {
     let control = Arc::clone(&admin.control);
     blocking(move || control.reread(ReloadMode::Always)).await?;
@@ -232,7 +234,8 @@ async fn reload(State(admin): State<Admin>) -> Answer {
     }
 }
 
-/// `?op=get&key=…`: the servers that a request may reach, first choice first.
+/// The query `?op=get&key=…`, which asks for the servers that such a request may reach, in order of
+/// preference.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ExplainQuery {
@@ -256,7 +259,7 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
     Ok(answer(StatusCode::OK, &told))
 }
 
-/// Every server: how it is, and what is under way on it.
+/// Lists every server with its state and request counters.
 async fn servers(State(admin): State<Admin>) -> Response {
     let shared = &admin.shared;
     let drained = shared.drained.lock().clone();
@@ -289,7 +292,8 @@ async fn servers(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &json!({"servers": servers}))
 }
 
-/// What the names of servers stand for: what is in use of it (`found`), and which servers were named last (`heard`).
+/// Lists the discovery names, with the result in use (`found`) and the servers in the latest answer
+/// (`heard`).
 async fn names(State(admin): State<Admin>) -> Response {
     let names: Vec<Value> = admin
         .shared
@@ -309,7 +313,8 @@ async fn names(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &json!({"names": names}))
 }
 
-/// Everybody in the clusters that this router takes servers from: how they do, since when, and who says so.
+/// Lists the members of the gossip clusters that supply servers: each one's state, since when, and which
+/// member reported it.
 fn members(shared: &Shared) -> Value {
     let now = clock::unix();
     let clusters = shared
@@ -319,7 +324,7 @@ fn members(shared: &Shared) -> Value {
         .into_iter()
         .map(|(name, membership)| {
             let members = membership.members();
-            // Members are known by the port of their clients, if they have any.
+            // Show servers by their client address, and routers by their gossip address.
             let known_as = |address: SocketAddr| {
                 let server = members.iter().find(|member| member.address == address);
                 server
@@ -342,7 +347,7 @@ fn members(shared: &Shared) -> Value {
     json!({"clusters": clusters.collect::<Vec<_>>()})
 }
 
-/// Which server an operator means.
+/// The body of an admin request that names one server.
 #[derive(Debug, Deserialize)]
 #[serde(
     deny_unknown_fields,
@@ -378,7 +383,7 @@ async fn leave(State(admin): State<Admin>) -> Response {
     (StatusCode::ACCEPTED, "leaving\n").into_response()
 }
 
-/// Invalidations that are pending for servers.
+/// Returns the pending deletes of each server.
 async fn spool(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &pending(&admin))
 }
@@ -418,7 +423,8 @@ fn pending(admin: &Admin) -> Value {
     })
 }
 
-/// For whom nothing is to be pending any more: for a server that was emptied, or whose router will not come back.
+/// Selects the server whose pending deletes to discard, for example after it was flushed or when its router
+/// will not return.
 #[derive(Debug, Deserialize)]
 #[serde(
     deny_unknown_fields,

@@ -3,15 +3,15 @@
 /// Where the routers of a cluster agree on their servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Coordinator {
-    /// This router. Other routers may use it as their coordinator.
+    /// This router is the coordinator. Other routers may use it as theirs.
     Own,
-    /// The router with that admin address.
+    /// The coordinator is the router with this admin address.
     Router(String),
-    /// An etcd cluster with these members.
+    /// The coordinator is an etcd cluster with these members.
     Etcd { members: Vec<String>, over_tls: bool },
 }
 
-/// `own`, `http://HOST:PORT` or `etcd://HOST:PORT,…`, `etcds://` over TLS.
+/// Parses `--coordinator`: `own`, `http://HOST:PORT`, `etcd://HOST:PORT,…`, or `etcds://…` for etcd over TLS.
 pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
     let addresses = |listed: &str| -> Result<Vec<String>, String> {
         let addresses = listed.trim_end_matches('/').split(',');

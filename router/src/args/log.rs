@@ -1,8 +1,8 @@
-//! The environment variable `ROUTER_LOG`: a level, or levels by module.
+//! Parses the environment variable `ROUTER_LOG`, which sets one log level or a level for each module.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// The levels, with their names in other programs.
+/// The log levels, each with the names that other programs use for it.
 const LEVELS: [(LevelFilter, &[&str]); 6] = [
     (LevelFilter::OFF, &["off", "none", "quiet"]),
     (LevelFilter::ERROR, &["error", "err", "critical", "crit", "fatal"]),
@@ -53,7 +53,7 @@ fn present_paths(module: &str) -> impl Iterator<Item = String> {
     moved.chain([module.to_owned()])
 }
 
-/// Reads `LEVEL` or `MODULE=LEVEL,…,LEVEL`. Nothing is `info`.
+/// Parses `LEVEL` or `MODULE=LEVEL,…,LEVEL`. The default is `info`.
 ///
 /// # Errors
 /// An unknown level, with the known ones.

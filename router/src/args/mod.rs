@@ -25,12 +25,12 @@ use values::{
     admin, bytes, connections, moment, octal, param, port, resolver, route_prefix, threads, timeout,
 };
 
-/// Port of DNS servers.
+/// The default port of DNS servers.
 pub(crate) const DNS_PORT: u16 = 53;
-/// Limit for the connections of a worker to one server.
+/// Maximum number of connections from one worker to one server.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 
-/// The headings of `--help`, in its order.
+/// The section headings of `--help`, in the order in which they appear.
 mod heading {
     pub(super) const CLIENTS: &str = "Addresses and clients";
     pub(super) const SERVERS: &str = "Servers";
@@ -52,7 +52,7 @@ mod heading {
 #[derive(Clone, Parser)]
 #[command(name = "router", version, max_term_width = 80, after_help = EXAMPLES)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
-// Charts and unit files put the user's flags behind their own: the last one counts.
+// Helm charts and systemd units append the user's flags to their own, so the last occurrence of a flag wins.
 #[command(args_override_self = true)]
 #[command(group = clap::ArgGroup::new("pool").args(["sharded", "replicated", "embedded", "config"]))]
 pub struct Options {
@@ -776,9 +776,8 @@ Examples:
   router -c router.json --check-config            check the file
 The environment variable ROUTER_LOG sets the log level [default: info].";
 
-/// The command line for clap. Defaults stand in the first line of each option, and in `--help` the paragraphs of an
-/// option
-/// follow each other without empty lines.
+/// Builds the clap command. Each option's first line shows its default, and `--help` prints an option's
+/// paragraphs without blank lines.
 fn command() -> Command {
     let help = Arg::new("help").short('h').long("help").action(ArgAction::Help);
     let version = Arg::new("version")
@@ -842,10 +841,10 @@ pub enum FlushPolicy {
 }
 
 impl Options {
-    /// Reads a command line that begins with the program's name. It may contain options of mcrouter.
+    /// Parses a command line that begins with the program's name. It may contain mcrouter's options.
     ///
     /// # Errors
-    /// The first error, ready to print.
+    /// Returns the first error in the command line, ready to print.
     pub fn read<I, T>(args: I) -> Result<Self, clap::Error>
     where
         I: IntoIterator<Item = T>,
@@ -866,7 +865,7 @@ impl Options {
             .skip(1)
             .map(|arg| arg.to_str().map(str::to_owned))
             .collect();
-        // Only paths can be something else than UTF-8. mcrouter's options are UTF-8.
+        // Only paths can be invalid UTF-8. mcrouter's options are always UTF-8.
         if let Some(words) = words {
             let translated = mcrouter::translate(words)
                 .map_err(|why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, why))?;
@@ -883,7 +882,7 @@ impl Options {
             &mut options.admin_host,
         ] {
             *list = list.iter().map(|name| name.trim().to_owned()).collect();
-            // A comma at the end of a list leaves an empty name.
+            // A trailing comma in a list leaves an empty name, which is dropped.
             if list.len() > 1 {
                 list.retain(|name| !name.is_empty());
             }
@@ -894,7 +893,8 @@ impl Options {
         Ok(options)
     }
 
-    /// What `flush_all` does. The default denies it for the servers of a file, because other programs may use them too.
+    /// Returns what `flush_all` does. With `--config` it is denied by default, because other programs may use
+    /// the same servers.
     #[must_use]
     pub fn flush_policy(&self) -> FlushPolicy {
         match self.flush_all_policy {
@@ -988,7 +988,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_flag_that_is_given_twice_the_last_counts() {
+    fn the_last_value_of_a_repeated_flag_wins() {
         let options = Options::read([
             "router",
             "-p",

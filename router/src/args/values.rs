@@ -1,4 +1,5 @@
-//! Values on the command line. Each has a unit, and an error names a valid value.
+//! Parsers for the values of command-line options. Each value has a unit, and each error message shows a
+//! valid value.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -8,16 +9,17 @@ use service::amount;
 
 use super::{CONNECTIONS_MAX, DNS_PORT};
 
-/// Limit for worker threads. A larger number is meant for mcrouter's `-t`, which is a timeout.
+/// Maximum number of worker threads. A larger number was probably meant for mcrouter's `-t`, which is a
+/// timeout.
 const THREADS_MAX: usize = 1024;
 
-/// Allowed sizes, in bytes.
+/// The range that size options accept, in bytes.
 const SIZES: RangeInclusive<usize> = 1 << 10..=1 << 30;
 
-/// Longest time that an option may make requests wait.
+/// Maximum value of the options that delay requests, such as `--batch-delay`.
 const MOMENT_MAX: Duration = Duration::from_millis(10);
 
-/// A timeout.
+/// Parses a timeout, which needs a unit and must not be 0.
 pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     if text.trim().bytes().all(|byte| byte.is_ascii_digit()) && !text.trim().is_empty() {
         let text = text.trim();
@@ -29,7 +31,7 @@ pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A time that requests wait. It must be short.
+/// Parses a short delay that is added to requests. It may be at most 10 ms.
 pub(super) fn moment(text: &str) -> Result<Duration, String> {
     let moment = amount::time(text)?;
     if moment > MOMENT_MAX {
@@ -38,7 +40,7 @@ pub(super) fn moment(text: &str) -> Result<Duration, String> {
     Ok(moment)
 }
 
-/// The admin address: `HOST:PORT`.
+/// Parses the admin address, `HOST:PORT`.
 pub(super) fn admin(text: &str) -> Result<String, String> {
     let text = text.trim();
     if text.parse::<u16>().is_ok() {
@@ -72,7 +74,7 @@ pub(super) fn listen(text: &str) -> Result<std::net::IpAddr, String> {
     }
 }
 
-/// A port. mcrouter accepts several.
+/// Parses one port number. A list of ports, which mcrouter accepts, gets its own error message.
 pub(super) fn port(text: &str) -> Result<u16, String> {
     text.parse().ok().ok_or_else(|| {
         if text.contains(',') {
@@ -83,7 +85,7 @@ pub(super) fn port(text: &str) -> Result<u16, String> {
     })
 }
 
-/// The number of worker threads. mcrouter's `-t` is a timeout instead.
+/// Parses the number of worker threads. In mcrouter, `-t` is a timeout instead.
 pub(super) fn threads(text: &str) -> Result<usize, String> {
     let count: usize = text
         .parse()
@@ -97,7 +99,7 @@ pub(super) fn threads(text: &str) -> Result<usize, String> {
     ))
 }
 
-/// Permission bits: `700`, `0660`.
+/// Parses octal file permissions such as `700` or `0660`.
 pub(super) fn octal(text: &str) -> Result<u32, String> {
     if text.starts_with('/') {
         return Err(format!(
@@ -110,7 +112,7 @@ pub(super) fn octal(text: &str) -> Result<u32, String> {
         .ok_or_else(|| format!("{text:?} is not a permission such as 700"))
 }
 
-/// `NAME:VALUE`.
+/// Parses one `NAME:VALUE` pair of `--config-params`.
 pub(super) fn param(text: &str) -> Result<(String, String), String> {
     let (name, value) = text
         .split_once(':')
@@ -118,7 +120,7 @@ pub(super) fn param(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// `/region/cluster/`. As in mcrouter, the outer slashes may be missing.
+/// Parses a routing prefix, `/region/cluster/`. As in mcrouter, the outer slashes are optional.
 pub(super) fn route_prefix(text: &str) -> Result<String, String> {
     match text.trim_matches('/').split('/').collect::<Vec<_>>()[..] {
         [region, cluster] if ![region, cluster].iter().any(|part| ["", "*"].contains(part)) => {
@@ -130,7 +132,7 @@ pub(super) fn route_prefix(text: &str) -> Result<String, String> {
     }
 }
 
-/// The address of a DNS server.
+/// Parses the address of a DNS server. The port is optional.
 pub(super) fn resolver(text: &str) -> Result<SocketAddr, String> {
     let whole = text.parse().ok();
     let address = text.trim_start_matches('[').trim_end_matches(']').parse().ok();
@@ -139,7 +141,7 @@ pub(super) fn resolver(text: &str) -> Result<SocketAddr, String> {
         .ok_or_else(|| format!("{text:?} is not an address such as 10.96.0.10 or 127.0.0.1:5353"))
 }
 
-/// Connections of a worker to a server.
+/// Parses the number of connections from each worker to each server.
 pub(super) fn connections(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
@@ -147,7 +149,7 @@ pub(super) fn connections(text: &str) -> Result<usize, String> {
         .ok_or_else(|| format!("{text:?} is not a number from 1 to {CONNECTIONS_MAX}"))
 }
 
-/// The size of a buffer or a value.
+/// Parses the size of a buffer or a value, from 1 KiB to 1 GiB.
 pub(super) fn bytes(text: &str) -> Result<usize, String> {
     usize::try_from(amount::bytes(text)?)
         .ok()

@@ -1,5 +1,6 @@
-//! Copies what moves from its old owners in the background, so that a change ends before everybody has asked for everything.
-//! Sans route: it talks to the servers itself, by the same claims as a get that misses (see `route::transition`).
+//! Copies moved keys from their old owners in the background, so that a server change can finish before
+//! clients have read every key. It bypasses the routes and talks to the servers directly, using the same
+//! claims as a get that misses (see `route::transition`).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -29,54 +30,55 @@ use crate::server_lists::other_routers::is_record;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
-/// Keys copied at a time from one server, and about how many bytes.
+/// Batch limits per source server: keys, and approximate bytes.
 const BATCH: usize = 500;
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
-/// Batches under way from one server if somebody has said how fast it may be.
+/// Concurrent batches per source server when a copy rate is configured.
 const COPIES_AT_ONCE: u32 = 3;
-/// Of its own accord it takes so much of the time: three parts of ten, for copying to be felt little by clients.
+/// By default, copying runs 30 % of the time, so that clients barely notice it.
 const WORKS: u32 = 3;
 const RESTS: u32 = 7;
-/// When a new owner is tried again that did not answer.
+/// Delay before retrying a new owner that did not answer.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How often a new owner is asked what it evicts.
+/// How often to read a new owner's eviction statistics.
 const EVICTIONS_LOOK: Duration = Duration::from_secs(1);
-/// How long a change stays open for clients if not everything can be copied in the background. Servers that are discovered meanwhile are
-/// used after it.
+/// How long a change of servers stays open if the background copy cannot copy all items. In this time, items
+/// are copied when clients request them. Servers that are discovered meanwhile are used afterwards.
 const STAYS_OPEN: Duration = Duration::from_secs(60);
-/// How often it is looked whether a change has been told to end, while there is nothing to do but to wait for that.
+/// Poll interval while waiting for a change to be stopped.
 const STOP_LOOK: Duration = Duration::from_millis(100);
 
-/// How far copying is; shared with who does it.
+/// Progress and control flags, shared with the copy thread.
 #[derive(Debug, Default)]
 pub(crate) struct Copying {
     stopped: AtomicBool,
-    /// Somebody waits for the end of the change.
+    /// Another change is waiting for this one to end.
     is_awaited: AtomicBool,
-    /// A thread copies.
+    /// The copy thread is running.
     is_under_way: AtomicBool,
-    /// Items of the old owners, and how many of these were looked at.
+    /// Total items on the old owners, and how many were examined so far.
     items: AtomicU64,
     looked_at: AtomicU64,
 }
 
 impl Copying {
-    /// What is not copied yet stays where it is.
+    /// Stops copying. The remaining items stay on their old owners.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Relaxed);
     }
 
-    /// Another change waits for this one: it does not stay open for clients to find what could not be copied.
+    /// Signals that another change is waiting. This change then does not stay open for clients to read
+    /// uncopied items.
     pub(crate) fn await_end(&self) {
         self.is_awaited.store(true, Relaxed);
     }
 
-    /// Whether nobody copies in the background.
+    /// Whether no background copy is running.
     pub(crate) fn is_over(&self) -> bool {
         !self.is_under_way.load(Relaxed)
     }
 
-    /// The share of the old owners' items that was looked at.
+    /// The fraction of the old owners' items examined so far.
     pub(crate) fn done(&self) -> f64 {
         let (items, looked_at) = (self.items.load(Relaxed), self.looked_at.load(Relaxed));
         #[expect(clippy::cast_precision_loss, reason = "a share to be shown")]
@@ -86,7 +88,8 @@ impl Copying {
 }
 
 impl Copying {
-    /// Leaves clients the time to ask for what could not be copied: it is read at its old owner, and copied then if it can be.
+    /// Gives clients time to request items that could not be copied. Such a get reads the old owner and
+    /// copies the item if possible.
     fn stay_open(&self) {
         let until = clock::now() + STAYS_OPEN;
         let is_over = || self.stopped.load(Relaxed) || self.is_awaited.load(Relaxed);
@@ -96,7 +99,7 @@ impl Copying {
     }
 }
 
-/// Lets everybody know that a thread copies no more, whatever ended it.
+/// A guard that clears `is_under_way` when the copy thread ends, for any reason.
 struct UnderWay(Arc<Copying>);
 
 impl UnderWay {
@@ -112,23 +115,23 @@ impl Drop for UnderWay {
     }
 }
 
-/// What became of the items of an old owner.
+/// Whether the items that moved away from a server were copied, or were left on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Copied,
-    /// It does not list them, or their new owners take no copies.
+    /// The server cannot list its keys, or their new owners cannot accept copies.
     LeftThere,
 }
 
-/// A pool whose keys are copied to where `after` has them.
+/// A pool whose keys are copied to their owners in the ring `after`.
 pub(crate) struct Copied {
     pub moving: Arc<Moving>,
     pub after: Arc<KeyRing>,
     pub targets: Vec<Arc<Server>>,
 }
 
-/// Copies in a thread of its own; not what an old owner has missed something about. Without a thread, whoever asks for a key has it
-/// copied all the same.
+/// Starts the copy thread. It skips keys for which the old owner has missed a write. If the thread cannot
+/// start, keys are still copied when clients read them.
 pub(crate) fn start(
     pools: Vec<Copied>,
     rate: Option<u32>,
@@ -202,7 +205,7 @@ impl Source {
                         copied, left, "a server that should receive items does not answer"
                     );
                 }
-                // Whoever asks for a key has it copied all the same.
+                // Keys are still copied when clients read them.
                 Err(InspectError::Refused(_)) => {
                     learn(&server, Lack::KeyLists, true);
                     return Outcome::LeftThere;
@@ -219,7 +222,7 @@ impl Source {
         }
     }
 
-    /// Goes through all that the server has.
+    /// Lists all keys of the server and copies those that move.
     async fn copy_list(&self, server: &Server) -> Result<Copies, InspectError> {
         let mut connection = open(server, &self.tls).await?;
         if !connection
@@ -227,7 +230,7 @@ impl Source {
             .await?
             .is_some_and(Version::has_meta_commands)
         {
-            // It does not tell when an item ends.
+            // Without meta commands, the server cannot report an item's TTL.
             learn(server, Lack::MetaCommands, true);
             return Ok(Copies {
                 taken: false,
@@ -238,11 +241,11 @@ impl Source {
         let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
         let items = number("curr_items").unwrap_or(0);
         self.copying.items.fetch_add(items, Relaxed);
-        // Its clock may be another than ours.
+        // The server's clock may differ from ours.
         let its_time = number("time").unwrap_or_else(|| clock::unix().as_secs());
         let list = KeyList::begin(connection).await?;
         let list = Mutex::new(List { list, its_time });
-        // One waits for the new owner while another reads from the old one.
+        // Concurrent batches overlap reads from the old owner with writes to the new one.
         let ready_reply = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
         let copies = (0..ready_reply).map(|_| Box::pin(self.copy_batches(server, &list, ready_reply)));
         let mut all = Copies::default();
@@ -255,7 +258,8 @@ impl Source {
         Ok(all)
     }
 
-    /// Copies what `list` has next until it ends, as one of `ready_reply`.
+    /// Copies batches from `list` until it ends. `ready_reply` is the number of tasks that do this
+    /// concurrently.
     async fn copy_batches(
         &self,
         server: &Server,
@@ -292,16 +296,16 @@ impl Source {
                 Some(rate) => (Duration::from_secs(1) * count * ready_reply / rate).saturating_sub(took),
                 None => took * RESTS / WORKS,
             };
-            // No time at all would be a millisecond.
+            // Even a sleep of zero would take a millisecond.
             if !rest.is_zero() {
                 tokio::time::sleep(rest).await;
             }
         }
     }
 
-    /// What has to be copied of what the server lists next, and where to; nothing at the end.
+    /// The next listed items to copy, each with its target server. Empty at the end of the list.
     async fn next_batch(&self, server: &Server, list: &mut List) -> io::Result<Vec<(usize, Listed)>> {
-        // Ten a second at least, for a slow pace to be an even one.
+        // At least ten batches per second, to keep a low rate smooth.
         let whole = self
             .rate
             .map_or(BATCH, |rate| BATCH.min((rate / 10).max(1) as usize));
@@ -332,15 +336,15 @@ impl Source {
         Ok(batch)
     }
 
-    /// The place of the server that has the key now, if this one had it before.
+    /// The index of the key's new owner, if the key moves away from this server.
     fn target(&self, key: &[u8]) -> Option<usize> {
         let Copied { moving, after, .. } = &*self.pool;
         let is_mine = moving.old_owner(key, after) == Some(self.place) && moving.is_up_to_date(key);
         is_mine.then(|| after.placing().owner(key))
     }
 
-    /// Claims keys at their new owner, reads those that are not there at the old one, and stores them. How many these were; nothing if
-    /// the new owner can hold no claims.
+    /// Claims keys at their new owner, reads the claimed ones from the old owner, and stores them. Returns
+    /// how many were stored, or `None` if the new owner does not support claims.
     async fn copy_items(
         &self,
         from: &mut Connection,
@@ -372,9 +376,10 @@ impl Source {
                 Some((key, claimed.meta_flag(b'c').filter(|lease| *lease != 0)?))
             })
             .collect();
-        // From here on claims are ours, and have to end.
+        // We now hold claims, and must fill or release each one.
         let ended = async {
-            // A write may have missed the old owner before the key was claimed.
+            // Skip keys that are not up to date on the old owner: a write may have missed that server before
+            // the key was claimed.
             let reads = claimed
                 .iter()
                 .map(|(key, _)| key.read_item().filter(|_| moving.is_up_to_date(&key.key)));
@@ -413,13 +418,13 @@ impl Source {
     }
 }
 
-/// What became of a list.
+/// The result of copying one server's key list.
 #[derive(Debug)]
 struct Copies {
     copied: u64,
-    /// What could not be copied as a new owner did not answer.
+    /// Items that were not copied because a new owner did not answer.
     left: usize,
-    /// Whether all new owners take copies.
+    /// Whether all the servers that the keys move to accept copied items.
     taken: bool,
 }
 
@@ -433,18 +438,18 @@ impl Default for Copies {
     }
 }
 
-/// What a server says that it has.
+/// A server's key listing.
 struct List {
     list: KeyList<Connection>,
-    /// The server's own time when it was asked, in seconds.
+    /// The server's clock when the listing began, in Unix seconds.
     its_time: u64,
 }
 
-/// An item of a list.
+/// An item from a server's key listing.
 struct Listed {
     request: OwnedRequest,
     class: Option<u64>,
-    /// For how many seconds nobody had asked for it.
+    /// Seconds since the item was last accessed.
     idle: Option<u64>,
 }
 
@@ -452,7 +457,7 @@ struct Listed {
 struct NewOwner {
     connection: Connection,
     holds_claims: bool,
-    /// What it evicts, by class of items.
+    /// The server's eviction statistics, by slab class.
     evictions: HashMap<u64, Evictions>,
     looked: Option<Instant>,
 }
@@ -460,7 +465,7 @@ struct NewOwner {
 #[derive(Clone, Copy)]
 struct Evictions {
     count: u64,
-    /// For how many seconds nobody had asked for an item that is evicted now; `None` while none is.
+    /// Idle time in seconds of the items that are being evicted. `None` if there are no evictions.
     idle: Option<u64>,
 }
 
@@ -486,7 +491,7 @@ impl NewOwner {
         })
     }
 
-    /// Leaves out what would take the place of something that was used later: of a server that is full, and evicts.
+    /// Drops items that would evict more recently used ones from a full server.
     async fn would_keep(&mut self, items: Vec<Listed>) -> io::Result<Vec<OwnedRequest>> {
         let now = clock::now();
         if self.looked.is_none_or(|looked| now >= looked + EVICTIONS_LOOK) {
@@ -526,7 +531,7 @@ impl NewOwner {
     }
 }
 
-/// Sends all requests and takes their replies, in the same order; nothing where there was nothing to ask.
+/// Pipelines the requests and returns their replies in order. A `None` request yields `None`.
 async fn ask_all(
     connection: &mut Connection,
     requests: Vec<Option<OwnedRequest>>,
@@ -547,7 +552,7 @@ async fn ask_all(
     Ok(replies)
 }
 
-/// A number that a list says of an item, behind ` name=`.
+/// Parses the number after `name`, such as ` size=`, in a line of a key listing.
 fn said(line: &[u8], name: &[u8]) -> Option<u64> {
     let from = memchr::memmem::find(line, name)? + name.len();
     let digits = line[from..]

@@ -1,8 +1,8 @@
-//! Which keys carry the load: the most asked for of a worker's requests of late, from a sample of them.
+//! Finds a worker's most requested keys by sampling its recent requests.
 //!
-//! A sampled key is counted by the space-saving rule (Metwally et al., 2005): a fixed number of counters, and a key that
-//! has none takes over the smallest, remembering how much of it was another's. Counts are halved from time to time, so
-//! that yesterday's hot key cools down.
+//! Uses the space-saving algorithm (Metwally et al., 2005). There is a fixed number of counters. A key
+//! without one takes over the smallest and records the inherited count as its error. Counts are halved
+//! periodically, so that formerly hot keys cool down.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,23 +10,25 @@ use std::sync::Arc;
 use ahash::AHashMap;
 use parking_lot::Mutex;
 
-/// One request in so many is looked at, on average.
+/// On average, one in this many requests is sampled.
 const SAMPLE_EVERY: u32 = 32;
-/// Counters: a key with more than one request in so many is found for certain.
+/// Number of counters. A key with more than `1 / COUNTERS` of the samples is certain to be found.
 const COUNTERS: usize = 4096;
-/// Samples after which all counts are halved.
+/// Number of sampled requests after which all hot key counts are halved.
 const WINDOW: u64 = 16_384;
-/// Samples before anything is said of any key, and of one key.
+/// Minimum samples before a share is reported: in total, and for the key itself.
 const SAMPLES_MIN: u64 = 64;
 const COUNT_MIN: u64 = 4;
 
-/// The share of all requests from which on a key is hot that is on one of so many servers: a thirtieth of what that server is asked.
+/// The share of all requests above which a key is hot in a pool of `servers` servers: 3 % of one server's
+/// load.
 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
 pub(crate) fn share_of_load(servers: usize) -> f64 {
     0.03 / servers.max(1) as f64
 }
 
-/// A worker's sampler. The requests that are not sampled cost a decrement.
+/// Samples one worker's requests to find hot keys. A request that is not sampled costs only a counter
+/// decrement.
 #[derive(Debug, Default)]
 pub(crate) struct HotKeys {
     until_next: Cell<u32>,
@@ -35,7 +37,7 @@ pub(crate) struct HotKeys {
 }
 
 impl HotKeys {
-    /// A request for `key` came by.
+    /// Records a request for `key`.
     #[inline]
     pub(crate) fn seen(&self, key: &[u8]) {
         match self.until_next.get() {
@@ -46,7 +48,7 @@ impl HotKeys {
 
     #[cold]
     fn sample(&self, key: &[u8]) {
-        // A gap drawn anew each time: clients that take turns regularly must not hide from it. (Marsaglia's xorshift.)
+        // Draw a random gap (Marsaglia's xorshift), so that periodic request patterns are sampled too.
         let mut random = self.random.get().max(1);
         random ^= random << 13;
         random ^= random >> 17;
@@ -56,12 +58,12 @@ impl HotKeys {
         self.top.lock().count(key);
     }
 
-    /// The share of the worker's requests that are for `key`, from below; 0 for keys that are not hot.
+    /// A lower bound on the share of the worker's requests that are for `key`. 0 for keys that are not hot.
     pub(crate) fn share(&self, key: &[u8]) -> f64 {
         self.top.lock().share(key)
     }
 
-    /// For whoever asks about all workers.
+    /// The shared counters, for reports across all workers.
     pub(crate) fn shared(&self) -> Arc<Mutex<TopKeys>> {
         Arc::clone(&self.top)
     }
@@ -71,19 +73,19 @@ impl HotKeys {
 struct Counter {
     key: Box<[u8]>,
     count: u64,
-    /// How much of the count may be another key's.
+    /// The possible overcount: the part of `count` inherited from the key that this counter tracked before.
     error: u64,
 }
 
-/// The counters.
+/// A bounded set of counters that tracks the most requested keys.
 #[derive(Debug, Default)]
 pub(crate) struct TopKeys {
     counters: Vec<Counter>,
     places: AHashMap<Box<[u8]>, usize>,
     total: u64,
-    /// No counter is below this.
+    /// A lower bound on the counts of all tracked keys.
     floor: u64,
-    /// Where the next smallest counter is looked for.
+    /// The index at which the next search for the smallest counter starts.
     cursor: usize,
 }
 
@@ -91,7 +93,7 @@ pub(crate) struct TopKeys {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct HotKey {
     pub key: Box<[u8]>,
-    /// From 0 to 1.
+    /// The key's share of all sampled requests, from 0 to 1.
     pub share: f64,
 }
 
@@ -126,8 +128,8 @@ impl TopKeys {
         }
     }
 
-    /// A counter that none is below. Whoever has been found is counted up, so that one round finds all that stand on
-    /// the floor, and costs a step or two for each.
+    /// Finds a smallest counter. The caller increments it, so one sweep of the cursor finds all counters at
+    /// the floor, at a step or two each.
     fn smallest(&mut self) -> usize {
         for _ in 0..self.counters.len() {
             let place = self.cursor;
@@ -163,13 +165,13 @@ impl TopKeys {
         certain as f64 / self.total as f64
     }
 
-    /// Forgets everything.
+    /// Clears all hot key counts.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 }
 
-/// The hottest keys over several workers, hottest first; of the requests of all.
+/// The hottest keys of all workers, hottest first. Shares are relative to all workers' requests.
 #[expect(clippy::cast_precision_loss, reason = "shares")]
 pub(crate) fn hottest(workers: &[Arc<Mutex<TopKeys>>], most: usize) -> Vec<HotKey> {
     let mut counts: AHashMap<Box<[u8]>, f64> = AHashMap::new();

@@ -1,5 +1,6 @@
-//! What is counted. Each worker counts in its own [`WorkerCounters`] and, per server, [`ServerCounters`]; they
-//! are summed when somebody asks (`stats`, /metrics). A worker's numbers are declared with the names by which they are told.
+//! The router's counters. Each worker has its own [`WorkerCounters`] and, per server, [`ServerCounters`].
+//! They are summed on demand for `stats` and /metrics. Each worker counter is declared together with its
+//! published names.
 
 pub(crate) mod hot_keys;
 
@@ -20,7 +21,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
 
-/// Replies by what they said.
+/// Reply counts by kind.
 #[derive(Debug, Default)]
 pub(crate) struct ByKind([Counter; Kind::ALL.len()]);
 
@@ -34,7 +35,7 @@ impl ByKind {
     }
 }
 
-/// Requests that got no reply, by why.
+/// Counts of requests that got no reply, by error.
 #[derive(Debug, Default)]
 pub(crate) struct ByError([Counter; UpstreamError::ALL.len()]);
 
@@ -52,7 +53,7 @@ impl ByError {
     }
 }
 
-/// Requests of clients by operation: each key of a retrieval counts.
+/// Counts client requests by operation. Each key of a multi-get counts as one request.
 #[derive(Debug, Default)]
 pub(crate) struct ByOp([Counter; Op::ALL.len()]);
 
@@ -66,7 +67,7 @@ impl ByOp {
     }
 }
 
-/// Latencies by what was asked for.
+/// Latency histograms by request class.
 #[derive(Debug, Default)]
 pub(crate) struct ByFamily([Histogram; LatencyClass::ALL.len()]);
 
@@ -82,9 +83,10 @@ impl ByFamily {
 
 /// A counter of a worker, with its names in metrics and `stats`.
 pub(crate) struct WorkerCounter {
-    /// Its metric. It is a gauge unless the name ends in `_total`. Empty if there is no metric.
+    /// The counter's metric name, or empty if it has no metric. The metric is a gauge unless the name ends in
+    /// `_total`.
     pub metric: &'static str,
-    /// Its names in `stats`.
+    /// The counter's names in the `stats` reply.
     pub stats: &'static [&'static str],
     pub about: &'static str,
     pub of: fn(&WorkerCounters) -> &Counter,
@@ -100,13 +102,13 @@ impl WorkerCounter {
 /// Declares the counters: the field, its metric, its names in `stats`, and its description.
 macro_rules! worker_counters {
     ($($field:ident $metric:literal [$($stat:literal),*] $about:literal;)+) => {
-        /// What a worker counts about its clients and their requests.
+        /// One worker's counters of its clients and their requests.
         #[derive(Debug, Default)]
         pub(crate) struct WorkerCounters {
             pub requests: ByOp,
             /// Replies to clients. A get with several keys counts once for each key.
             pub replies: ByKind,
-            /// Requests that no server answered.
+            /// Counts the requests that no server replied to, by error.
             pub failures: ByError,
             $(#[doc = $about] pub $field: Counter,)+
         }
@@ -168,7 +170,7 @@ worker_counters! {
 }
 
 impl WorkerCounters {
-    /// All of them, always in one order.
+    /// All counters, in a fixed order.
     fn all(&self) -> impl Iterator<Item = &Counter> {
         let several = self
             .requests
@@ -180,27 +182,27 @@ impl WorkerCounters {
     }
 }
 
-/// One worker's dealings with one server.
+/// One worker's counters for one server.
 #[derive(Debug, Default)]
 pub(crate) struct ServerCounters {
     pub requests: Counter,
     pub replies: ByKind,
-    /// Keys that were found and not found, beside the one that `replies` counts for each reply.
+    /// Additional hits and misses of multi-key gets. `replies` counts only one per reply.
     more_hits: Counter,
     more_misses: Counter,
     pub errors: ByError,
     pub bytes_read: Counter,
     pub tkos: Counter,
-    /// Writes given up whose replies may still come: the server may still carry them out.
+    /// Timed-out writes that the server may still execute.
     pub given_up: Counter,
-    /// Signs that the server does not answer: timeouts (those that come together are one), broken connections, connects
-    /// and probes that failed.
+    /// Timeouts, broken connections, and failed connects and probes. Simultaneous timeouts count once.
     pub failures: Counter,
-    /// Times the connection closed on writes under way: what was sent may or may not have arrived.
+    /// Times the connection closed with writes in flight, whose outcome is therefore unknown.
     pub losses: Counter,
-    /// Connections that were given up with writes under way, and that the server has not closed yet: it may still carry these out.
+    /// Connections abandoned with writes in flight. The server has not closed them yet, and may still execute
+    /// the writes.
     pub closing: AtomicU64,
-    /// A [`ServerState`] as its number.
+    /// The connection's [`ServerState`], stored as a number.
     pub state: Counter,
     pub latency: ByFamily,
 }
@@ -213,7 +215,7 @@ impl ServerCounters {
             .unwrap_or(ServerState::New)
     }
 
-    /// A reply that has `found` of several keys, and is counted in `replies`.
+    /// Counts the additional hits and misses of a reply that found `found` of `keys` keys.
     pub(crate) fn count_keys(&self, keys: usize, found: usize) {
         let missing = keys.saturating_sub(found) as u64;
         let found = found as u64;
@@ -222,7 +224,8 @@ impl ServerCounters {
             .add(missing - u64::from(found == 0 && missing > 0));
     }
 
-    /// Requests, hits and misses. Each key of a get counts, as it does for clients.
+    /// Returns the server's request, hit and miss counts. Each key of a multi-get counts separately, as in
+    /// the client counters.
     pub(crate) fn by_key(&self) -> (u64, u64, u64) {
         let (more_hits, more_misses) = (self.more_hits.get(), self.more_misses.get());
         (
@@ -232,12 +235,12 @@ impl ServerCounters {
         )
     }
 
-    /// Replies, whatever they said.
+    /// The total of all kinds of replies.
     pub(crate) fn replied(&self) -> u64 {
         Kind::ALL.into_iter().map(|kind| self.replies.get(kind)).sum()
     }
 
-    /// Requests that wait for their replies.
+    /// Returns the number of requests that are waiting for the server's reply.
     pub(crate) fn inflight(&self) -> u64 {
         self.requests
             .get()
@@ -245,13 +248,13 @@ impl ServerCounters {
     }
 }
 
-/// All counters of the process, by whom they are counted for.
+/// All counters of the process, by worker and by server.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     workers: Mutex<Vec<Arc<WorkerCounters>>>,
     hot_keys: Mutex<Vec<Arc<Mutex<TopKeys>>>>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
-    /// The sums at the last `stats reset`.
+    /// The sums of the workers' counters at the last `stats reset`.
     at_reset: Mutex<WorkerCounters>,
 }
 
@@ -259,7 +262,7 @@ pub(crate) struct Registry {
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionCounters {
     pub worker: usize,
-    /// Which of the worker's connections to it.
+    /// The index among the worker's connections to this server.
     pub lane: usize,
     pub destination: Arc<Server>,
     pub counters: Arc<ServerCounters>,
@@ -279,12 +282,12 @@ impl Registry {
         counters
     }
 
-    /// What clients ask for most.
+    /// The most requested keys, hottest first.
     pub(crate) fn hot_keys(&self, most: usize) -> Vec<HotKey> {
         hot_keys::hottest(&self.hot_keys.lock(), most)
     }
 
-    /// The counters of one connection of a worker to a server; they go on where they were if the server was here before.
+    /// The counters of one worker connection to a server. Existing counters are reused.
     pub(crate) fn destination(
         &self,
         (worker, lane): (usize, usize),
@@ -305,7 +308,7 @@ impl Registry {
         counters
     }
 
-    /// What is seen of a server over all workers.
+    /// A server's reply count, failure count and TKO state over all workers.
     pub(crate) fn seen(&self, name: &str) -> Seen {
         let is_tko = matches!(self.state(name), ServerState::SoftTko | ServerState::HardTko);
         let destinations = self.destinations.lock();
@@ -323,7 +326,7 @@ impl Registry {
         )
     }
 
-    /// Forgets a server that left the configuration.
+    /// Removes the counters of one connection to a server that is no longer in the configuration.
     pub(crate) fn forget(&self, (worker, lane): (usize, usize), destination: &Server) {
         let mut destinations = self.destinations.lock();
         if let Some(known) = destinations.get_mut(&destination.name) {
@@ -334,19 +337,19 @@ impl Registry {
         }
     }
 
-    /// The sum over all workers.
+    /// Returns the sum of one counter over all workers.
     pub(crate) fn sum(&self, of: impl Fn(&WorkerCounters) -> u64) -> u64 {
         self.workers.lock().iter().map(|counters| of(counters)).sum()
     }
 
-    /// The same, counted from the last `stats reset`.
+    /// The sum over all workers since the last `stats reset`.
     pub(crate) fn since_reset(&self, of: impl Fn(&WorkerCounters) -> u64) -> u64 {
         let before = of(&self.at_reset.lock());
         self.sum(of).saturating_sub(before)
     }
 
-    /// Has [`Registry::since_reset`] count from now on, and forgets what was asked for most. Metrics go on as they were:
-    /// a counter that falls would be taken for a restart.
+    /// Restarts [`Registry::since_reset`] from zero and clears the hot keys. Metrics are not reset, because
+    /// Prometheus would take a falling counter for a restart.
     pub(crate) fn reset(&self) {
         let workers = self.workers.lock();
         let at_reset = self.at_reset.lock();
@@ -362,7 +365,7 @@ impl Registry {
         }
     }
 
-    /// Every server's counters, by name, one entry per worker.
+    /// Returns the counters of every server by name, with one entry for each worker connection.
     pub(crate) fn destinations(&self) -> Vec<(String, Vec<ConnectionCounters>)> {
         let destinations = self.destinations.lock();
         destinations
@@ -371,7 +374,8 @@ impl Registry {
             .collect()
     }
 
-    /// The state of a server over all workers: down if it is down for any.
+    /// Returns a server's combined state over all workers. The server is down if any worker has marked it
+    /// down.
     pub(crate) fn state(&self, name: &str) -> ServerState {
         let destinations = self.destinations.lock();
         destinations

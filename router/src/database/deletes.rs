@@ -1,5 +1,5 @@
-//! Sends deletes as a client does, over a connection to a worker of this router. They reach every server that a client's delete
-//! reaches.
+//! Sends the deletes for database changes over a client connection to one of this router's workers. They
+//! therefore reach every server that a client's delete reaches.
 
 use std::io;
 use std::os::unix::net::UnixStream as StdStream;
@@ -21,17 +21,18 @@ use super::kept::Kept;
 use super::outbox::{Delete, Outbox, Outcome};
 use super::{Database, Durability};
 
-/// Deletes that wait for their answers.
+/// Maximum number of deletes awaiting a reply.
 const IN_FLIGHT_MAX: usize = 1000;
-/// Bytes to be written at once.
+/// How many bytes of delete requests are buffered for one write.
 const WRITE_BYTES: usize = 64 * 1024;
-/// How long to wait before connecting again.
+/// How long to wait before reconnecting to a worker.
 const RECONNECT: Duration = Duration::from_millis(20);
-/// Longest key of memcached, and of one that has to be encoded.
+/// Maximum key length: for plain memcached keys, and for keys that need base64 encoding.
 const KEY_MAX_BYTES: usize = 250;
 const ENCODED_KEY_MAX_BYTES: usize = 186;
 
-/// Opens a connection to a worker. `NotConnected`: the router takes no requests any more.
+/// A callback that opens a client connection to a worker. The error `NotConnected` means that the router no
+/// longer accepts requests.
 pub(crate) type Connect = Arc<dyn Fn() -> io::Result<StdStream> + Send + Sync>;
 
 fn connect(connect: &Connect) -> io::Result<UnixStream> {
@@ -44,7 +45,7 @@ fn is_plain(key: &[u8]) -> bool {
     key.iter().all(|byte| *byte > b' ' && *byte != 0x7F)
 }
 
-/// Whether a client can store something under the key.
+/// Whether `key` has a valid length for a memcached key.
 pub(super) fn is_key(key: &[u8]) -> bool {
     let max = if is_plain(key) {
         KEY_MAX_BYTES
@@ -67,7 +68,7 @@ fn encode(key: &[u8], out: &mut BytesMut) {
     }
 }
 
-/// What a reply means. `None`: the router does not take the request, and never will.
+/// Classifies the reply to a delete. `None` means that the router rejected it permanently.
 fn outcome(reply: &[u8]) -> Option<Outcome> {
     let word = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
     match word {
@@ -77,7 +78,7 @@ fn outcome(reply: &[u8]) -> Option<Outcome> {
     }
 }
 
-/// Carries out deletes until the router takes no requests any more.
+/// Sends deletes until the router accepts no more requests.
 pub(super) async fn run(
     database: Arc<Database>,
     open: Connect,
@@ -95,14 +96,15 @@ pub(super) async fn run(
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
-            // The process has too many open files: the deletes wait.
+            // Probably too many open files. The deletes stay queued for the retry.
             Err(_) => {}
         }
         tokio::time::sleep(RECONNECT).await;
     }
 }
 
-/// Uses a connection until it ends, which is an error, or until there are no more orders.
+/// Sends deletes over one connection. Returns `Ok` when the order channel closes, and an error when the
+/// connection ends.
 async fn talk(
     database: &Database,
     mut stream: UnixStream,
@@ -164,7 +166,8 @@ async fn until(at: Option<std::time::Instant>) {
     }
 }
 
-/// Adds the keys that have one of these forms, at all servers that answer. After an error, some servers have not been asked.
+/// Adds the keys that match one of the templates `forms`, from all servers that answer. After an error, the
+/// list is incomplete.
 pub(super) async fn keys_like(open: &Connect, forms: &[Template], keys: &mut Vec<Vec<u8>>) -> io::Result<()> {
     let mut stream = connect(open)?;
     stream.write_all(b"lru_crawler metadump all\r\n").await?;

@@ -1,4 +1,4 @@
-//! Deletes that the router has not finished, in a file of the --state folder.
+//! Saves the unfinished deletes for database changes in a file in the state folder.
 
 use std::io;
 use std::path::Path;
@@ -9,10 +9,10 @@ use tracing::error;
 
 use super::outbox::KeptKeys;
 
-/// Limit for the keys in the file.
+/// Maximum number of keys in the file of unfinished deletes.
 const KEYS_MAX: usize = 1_000_000;
 
-/// The file, and how many deletes there are of each key. Without --state there is none.
+/// The file of unfinished deletes, and their count per key. Without a state folder there is no file.
 #[derive(Default)]
 pub(super) struct Kept {
     file: Option<KeySet>,
@@ -20,7 +20,8 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Opens the file, and returns the keys that a former process has not finished.
+    /// Opens the file of unfinished deletes, and returns the keys that the previous router process left in
+    /// it.
     pub(super) fn open(folder: Option<&Path>, syncs: bool) -> io::Result<(Self, Vec<Box<[u8]>>)> {
         let Some(folder) = folder else {
             return Ok((Self::default(), Vec::new()));
@@ -36,7 +37,7 @@ impl Kept {
         Ok((Self { file, keys }, found.keys))
     }
 
-    /// Takes the file down to what is still in it.
+    /// Compacts the file if it holds many obsolete entries.
     fn tidy(&mut self) {
         if let Some(file) = &mut self.file
             && file.is_wasteful()

@@ -1,6 +1,8 @@
-//! Removes old values after the router has missed changes of the database: it deletes all keys that rules have for the tables.
+//! Removes stale values after the router has missed database changes, by deleting all keys that match the
+//! rules of the affected tables.
 //!
-//! A file in the --state folder names the tables until that is done, so that it survives a restart.
+//! A file in the state folder lists the tables until that is done, so that the work continues after a
+//! restart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,22 +21,23 @@ use tracing::{error, info, warn};
 use super::{Database, Durability, InvalidateError, UnlessAllAnswer};
 
 const FILE: &str = "database-missed.json";
-/// Stands for all tables that have a rule.
+/// The table name that stands for all tables with an invalidation rule.
 const ALL: &str = "*";
-/// How long to wait after an attempt that did not reach all servers.
+/// How long to wait before retrying when the deletes did not reach all servers.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Tables whose keys are to be deleted.
+/// The tables whose changes were missed, and whose cache keys must all be deleted.
 #[derive(Debug, Default)]
 pub(super) struct Missed {
     file: Option<PathBuf>,
-    /// And how often changes of them were missed. What is missed while keys are being deleted is another time.
+    /// How often each table has missed changes. The count detects a new gap that occurs while its keys are
+    /// being deleted.
     tables: Mutex<BTreeMap<String, u64>>,
     changed: Notify,
 }
 
 impl Missed {
-    /// Goes on with what a former process has not finished.
+    /// Loads the tables that an earlier process had not finished.
     pub(super) fn open(state: Option<&Path>) -> Self {
         let file = state.map(|folder| folder.join(FILE));
         let found = file.as_deref().and_then(|file| fs::read(file).ok());
@@ -52,13 +55,13 @@ impl Missed {
         self.tables.lock().is_empty()
     }
 
-    /// Keeps a note for a process that is killed before it can call [`Missed::add`].
+    /// Saves "all tables" in advance, in case the process is killed before it calls [`Missed::add`].
     pub(super) fn expect(&self) {
         let tables = self.tables.lock();
         self.keep(tables.keys().map(String::as_str).chain([ALL]));
     }
 
-    /// What was expected has not happened.
+    /// Undoes `expect`, because no changes were missed after all.
     pub(super) fn withdraw(&self) {
         self.keep(self.tables.lock().keys().map(String::as_str));
     }
@@ -71,14 +74,14 @@ impl Missed {
         self.changed.notify_one();
     }
 
-    /// These tables are done.
+    /// Removes the finished tables, unless they have missed changes again.
     fn remove(&self, done: &BTreeMap<String, u64>) {
         let mut tables = self.tables.lock();
         tables.retain(|table, times| done.get(table) != Some(times));
         self.keep(tables.keys().map(String::as_str));
     }
 
-    /// The old file stays until the new one is complete.
+    /// Saves the table list atomically.
     fn keep<'t>(&self, tables: impl Iterator<Item = &'t str>) {
         let Some(file) = &self.file else { return };
         let tables: Vec<&str> = tables.collect();
@@ -99,7 +102,8 @@ impl Missed {
 }
 
 impl Database {
-    /// Changes of a table, or of all tables, were missed. Their keys are deleted in the background.
+    /// Reports that changes to a table, or to all tables, were missed. Unless the rules say to only report
+    /// this, the tables' keys are deleted in the background.
     pub(super) fn record_missed(&self, table: Option<&Table>, reason: &str) {
         self.log.gaps.add(1);
         let tables = table.map_or_else(|| "all tables with a rule".to_owned(), Table::to_string);
@@ -118,9 +122,10 @@ impl Database {
         }
     }
 
-    /// Deletes the keys of tables whose changes were missed, until all servers have done that.
+    /// Deletes the keys of tables with missed changes, and retries until it has reached all servers.
     pub(super) async fn delete_missed(self: Arc<Self>) {
-        // At once where it is possible, and once more when the last server is back. Anything else would keep the cache empty.
+        // Delete at once on the reachable servers, and again when all are back. Deleting on every retry would
+        // keep the cache empty.
         let mut is_first = true;
         let mut told = String::new();
         loop {

@@ -49,14 +49,14 @@ use kept::Kept;
 use missed::Missed;
 use outbox::{Delete, Outbox};
 
-/// Deletes that may wait, in all. The log is read on when some have been done.
+/// Maximum number of queued deletes. At the limit, reading the log pauses.
 const DELETES_MAX: usize = 200_000;
-/// Orders that may wait for the task that carries them out.
+/// Capacity of the channel to the task that sends the deletes.
 const ORDERS_MAX: usize = 1000;
-/// Different problems that are logged.
+/// Maximum number of distinct rule problems that are logged.
 const PROBLEMS_MAX: usize = 1000;
 
-/// Why the options do not start.
+/// Why the database options are invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseError {
     #[error("--invalidation-rules {}: {source}", path.display())]
@@ -67,7 +67,7 @@ pub(crate) enum DatabaseError {
     OnlyGets,
 }
 
-/// Why the deletes of a change are not ordered.
+/// Why the deletes for a change could not be queued.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidateError {
     #[error("the router is stopping")]
@@ -76,38 +76,38 @@ pub(crate) enum InvalidateError {
     Truncated { table: String, source: io::Error },
 }
 
-/// Who delivers a change again if this process ends before it is finished.
+/// How a change is recovered if this process stops before its deletes are finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// The log of the database.
+    /// The database delivers the change again from its log.
     Log,
-    /// Nobody: the router keeps it itself, if it has a --state folder.
+    /// The change is not delivered again, so the router saves its deletes in the state folder, if it has one.
     Own,
 }
 
-/// What happens to the keys of a table when some servers do not say which keys they have.
+/// What to do with a table's keys when some servers fail to list their keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UnlessAllAnswer {
     DeleteNone,
-    /// Those at the other servers.
+    /// Delete the keys on the servers that did answer.
     DeleteSome,
 }
 
-/// What has happened so far.
+/// Counters for database invalidation.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    /// Changes of tables that have a rule.
+    /// Counts the row changes in tables that have an invalidation rule.
     pub changes: Counter,
     pub deletes: Counter,
     pub failures: Counter,
-    /// Keys that are not known, because a rule and the log do not fit.
+    /// Keys that could not be built, because a rule needs a column that the change lacks.
     pub problems: Counter,
-    /// Columns of the database that a rule needs and that are missing, in the table or in the log.
+    /// The number of columns that a rule needs but that are missing from the table or from the database log.
     pub table_problems: Counter,
     pub waiting: Waiting,
 }
 
-/// Deletes that are not finished.
+/// A gauge of the deletes for database changes that are not finished yet.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting(Counter);
 
@@ -123,11 +123,11 @@ impl Waiting {
 
 type Orders = mpsc::Receiver<(Delete, Durability)>;
 
-/// Everything about changes of the database.
+/// The state of database invalidation: rules, queued deletes and log status.
 pub(crate) struct Database {
     rules_file: PathBuf,
     rules: ArcSwap<Rules>,
-    /// Why the rules file was not taken, if it has an error.
+    /// Why the rules file was rejected, if it has an error.
     pub rules_error: Mutex<Option<String>>,
     poll: Option<Duration>,
     state: Option<PathBuf>,
@@ -140,14 +140,15 @@ pub(crate) struct Database {
     missed: Missed,
     reported: Mutex<BTreeSet<ColumnProblem>>,
     pub counts: Counts,
-    /// The database whose log this router follows, if it does.
+    /// The database whose change log this router follows, if any.
     pub url: Option<DatabaseUrl>,
     pub log: LogStatus,
     pub positions: Option<Arc<Positions>>,
 }
 
 impl Database {
-    /// Reads the options. `None` if there are no rules.
+    /// Sets up invalidation by database changes from the options. Returns `None` without
+    /// `--invalidation-rules`.
     pub(crate) fn new(
         options: &Options,
         positions: Option<Arc<Positions>>,
@@ -189,7 +190,7 @@ impl Database {
         })))
     }
 
-    /// Works until `open`, which connects to a worker, says that the router takes no requests any more.
+    /// Runs until `open`, which connects to a worker, reports that the router accepts no more requests.
     pub(crate) async fn run(self: Arc<Self>, open: Connect, servers: Arc<Registry>, tls: Tls) {
         let Some(orders) = self.ordered.lock().take() else {
             return;
@@ -231,13 +232,13 @@ impl Database {
         });
         deletes::run(Arc::clone(&self), open, kept, outbox, orders).await;
         missed.abort();
-        // Another router can read the log while this one answers its last requests.
+        // Release the log, so that another router can read it while this one drains.
         if let Some(follower) = follower {
             follower.abort();
         }
     }
 
-    /// Takes up changes of the rules file.
+    /// Reloads the rules file when it changes.
     async fn watch_rules(self: Arc<Self>, every: Duration) {
         let text = |path: &PathBuf| std::fs::read(path).ok();
         let mut known = text(&self.rules_file);
@@ -264,7 +265,7 @@ impl Database {
         }
     }
 
-    /// Orders the deletes that changes need, as a part of `batch`. The mistakes that were found in rules on the way.
+    /// Queues the deletes for `changes` as part of `batch`. Returns the rule problems that it found.
     pub(crate) async fn invalidate(
         &self,
         changes: &[Change],
@@ -278,7 +279,8 @@ impl Database {
             let is_relevant =
                 !affected.keys.is_empty() || !affected.forms.is_empty() || !affected.problems.is_empty();
             self.counts.changes.add(u64::from(is_relevant));
-            // Of a table in the log, more is known from the table itself.
+            // Problems with changes from the log are reported by the log follower, which knows the table's
+            // columns.
             if durability == Durability::Own {
                 self.report(&affected.problems);
             }
@@ -294,7 +296,7 @@ impl Database {
         Ok(problems)
     }
 
-    /// A server that the router does not use at the moment.
+    /// The name of a server that is currently TKO, if any.
     fn server_down(&self) -> Option<String> {
         let servers = self.servers.get()?;
         let is_down =
@@ -330,7 +332,7 @@ impl Database {
         Ok(())
     }
 
-    /// Deletes the keys of all rows of a table.
+    /// Deletes the cache keys of all rows of a table.
     async fn delete_all(
         &self,
         table: &str,
@@ -347,7 +349,7 @@ impl Database {
         if !forms.is_empty() {
             let open = self.open.lock().clone().ok_or(InvalidateError::Stopping)?;
             listed = deletes::keys_like(&open, &forms, &mut keys).await;
-            // It was not asked, and may come back with its keys.
+            // A TKO server was not listed, and may come back with its keys.
             if let (Ok(()), Some(server)) = (&listed, self.server_down()) {
                 listed = Err(io::Error::other(format!("{server} does not answer")));
             }
@@ -361,7 +363,7 @@ impl Database {
         })
     }
 
-    /// Logs each problem once.
+    /// Logs each problem with a rule's columns only once.
     fn log_once(&self, problems: &BTreeSet<ColumnProblem>) {
         for problem in problems {
             let mut reported = self.reported.lock();
@@ -382,7 +384,7 @@ impl ChangeSink for Database {
                 .await
             {
                 Ok(found) => problems.extend(found),
-                // Not all servers have said which keys they have.
+                // Some servers failed to list their keys.
                 Err(error @ InvalidateError::Truncated { .. }) => {
                     self.missed_changes(Some(change.table()), &error.to_string());
                 }

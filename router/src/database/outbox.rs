@@ -1,4 +1,4 @@
-//! Which keys are to be deleted, and when. Knows no socket.
+//! The queue of keys to delete, with retries and repeats. It does no I/O.
 //!
 //! ```text
 //! add ─▶ ready ─▶ in flight ─┬─ done ───▶ wait for `repeat_after` ─▶ ready ─▶ in flight ─▶ finished
@@ -15,32 +15,32 @@ use database_log::batch::Batch;
 use database_log::positions::Positions;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// First and longest wait after a failed delete.
+/// Initial and maximum backoff after a failed delete.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Keys whose deletes survive this process.
+/// Durable storage for keys whose deletes must survive a restart of the router.
 pub(crate) trait KeptKeys {
-    /// Keeps a key. False if that is not possible.
+    /// Saves a key durably. Returns false if that is not possible.
     fn keep(&mut self, key: &[u8]) -> bool;
-    /// Forgets a key that was kept once.
+    /// Undoes one `keep` of the key.
     fn forget(&mut self, key: &[u8]);
 }
 
-/// A key to be deleted.
+/// The delete of one cache key, caused by a database change.
 #[derive(Debug)]
 pub(crate) struct Delete {
     pub key: Box<[u8]>,
     batch: Arc<Batch>,
-    /// When the change was read.
+    /// When the router read the database change that caused this delete.
     since: Instant,
     failures: u32,
     is_applied: bool,
     is_finished: bool,
     is_kept: bool,
-    /// Where reads see that the key is not finished.
+    /// Where the key is registered as unfinished, for reads that name a log position.
     positions: Option<Arc<Positions>>,
-    /// Room in the queue. Kept deletes need none.
+    /// A permit that counts against the queue limit. Deletes saved to disk need none.
     _room: Option<OwnedSemaphorePermit>,
 }
 
@@ -64,7 +64,7 @@ impl Delete {
         }
     }
 
-    /// Lets reads know of the key until it is finished.
+    /// Registers the key in `positions` until the delete is finished.
     pub(crate) fn shown_in(mut self, positions: &Arc<Positions>) -> Self {
         positions.begin(&self.key);
         self.positions = Some(Arc::clone(positions));
@@ -93,12 +93,12 @@ impl Drop for Delete {
     }
 }
 
-/// What became of a delete.
+/// The result of one attempt to delete a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The key is gone, or no server can have it.
+    /// The key was deleted, or no server can have it.
     Done,
-    /// To be tried again.
+    /// The delete failed and must be retried.
     Failed,
 }
 
@@ -128,7 +128,7 @@ impl Ord for Waiting {
     }
 }
 
-/// All deletes that are not finished.
+/// The queue of unfinished deletes: ready to send, in flight, or waiting to be retried or repeated.
 #[derive(Default)]
 pub(crate) struct Outbox {
     ready: VecDeque<Delete>,
@@ -142,13 +142,13 @@ impl Outbox {
         self.ready.push_back(delete);
     }
 
-    /// Keeps a delete that has to survive this process even if it succeeds at once.
+    /// Queues a delete and first saves it to disk, so that its repeat survives a restart.
     pub(crate) fn add_kept(&mut self, mut delete: Delete, kept: &mut impl KeptKeys) {
         delete.is_kept = kept.keep(&delete.key);
         self.add(delete);
     }
 
-    /// Adds a delete that a former process has kept.
+    /// Queues a delete that an earlier process saved.
     pub(crate) fn add_recovered(&mut self, mut delete: Delete) {
         delete.is_kept = true;
         self.add(delete);
@@ -162,7 +162,7 @@ impl Outbox {
         self.in_flight.len()
     }
 
-    /// The next key to send. Its answer is expected after those of the keys before.
+    /// The next key to send. Replies must arrive in the order of sending.
     pub(crate) fn next(&mut self, now: Instant) -> Option<&[u8]> {
         while self.next_wakeup().is_some_and(|due| due <= now)
             && let Some(Reverse(waiting)) = self.waiting.pop()
@@ -173,12 +173,12 @@ impl Outbox {
         self.in_flight.back().map(|delete| &*delete.key)
     }
 
-    /// When [`Outbox::next`] has another key, if nothing else happens.
+    /// Returns when the next waiting delete is due, so that [`Outbox::next`] returns it.
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
         self.waiting.peek().map(|Reverse(waiting)| waiting.due)
     }
 
-    /// The answer to the oldest key in flight.
+    /// Handles the reply to the oldest delete in flight.
     pub(crate) fn answered(
         &mut self,
         outcome: Outcome,
@@ -192,7 +192,7 @@ impl Outbox {
         let due = match outcome {
             Outcome::Done => {
                 delete.applied();
-                // A delete that comes late needs no second one.
+                // A delete that completes after `repeat_after` needs no repeat.
                 let repeat_at = delete.since + repeat_after;
                 if now >= repeat_at {
                     delete.finished();
@@ -224,7 +224,7 @@ impl Outbox {
         }));
     }
 
-    /// The connection has ended: what was in flight has to be sent again.
+    /// Queues the in-flight deletes to be sent again after the connection has closed.
     pub(crate) fn disconnected(&mut self) {
         while let Some(delete) = self.in_flight.pop_back() {
             self.ready.push_front(delete);
@@ -245,7 +245,7 @@ mod tests {
 
     const REPEAT: Duration = Duration::from_secs(1);
 
-    /// Keeps keys, if it can.
+    /// An in-memory key store. With `None`, saving fails.
     struct Kept(Option<BTreeSet<Vec<u8>>>);
 
     impl KeptKeys for Kept {

@@ -1,11 +1,12 @@
-//! The keys of a sample row, for people who write rules.
+//! Implements `--row-keys`, which prints the cache keys of a sample row so that operators can check their
+//! rules.
 
 use std::path::Path;
 
 use changes::{Change, Row, Rules, Table, Value};
 use serde_json::Value as Json;
 
-/// A row as a person types it: a JSON object, or `id=7,mail=ann@example.com`.
+/// Parses a sample row from the command line: a JSON object, or `id=7,mail=ann@example.com`.
 fn row(text: &str) -> Result<Row, String> {
     let columns = match serde_json::from_str(text) {
         Ok(Json::Object(columns)) => columns
@@ -30,7 +31,7 @@ fn row(text: &str) -> Result<Row, String> {
     Ok(Row { columns, is_whole })
 }
 
-/// The keys of a row, one on each line.
+/// Returns the cache keys that the rules produce for a sample row, one on each line.
 pub(crate) fn keys(rules: Option<&Path>, table: &str, columns: &str) -> Result<String, String> {
     let path = rules.ok_or("--row-keys: add --invalidation-rules FILE")?;
     let rules =

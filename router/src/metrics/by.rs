@@ -1,13 +1,13 @@
-//! Sums of counters by server or by pool.
+//! Sums connection counters by server or by pool for the metrics page.
 
 use service::exposition::Exposition;
 
 use crate::counters::ConnectionCounters;
 
-/// Label values with an older name: the label, the old value and the new value. The page has both.
+/// Renamed label values: the label, the old value and the new value. `/metrics` reports both values.
 const FORMER_VALUES: [(&str, &str, &str); 1] = [("error", "owed", "pending")];
 
-/// The names of a label's value: the new name, then the old one.
+/// Returns a label value's current name, followed by its former name if it has one.
 pub(super) fn names_of_value(label: &str, value: &'static str) -> impl Iterator<Item = &'static str> {
     let former = FORMER_VALUES
         .into_iter()
@@ -15,14 +15,14 @@ pub(super) fn names_of_value(label: &str, value: &'static str) -> impl Iterator<
     std::iter::once(value).chain(former.map(|(_, former, _)| former))
 }
 
-/// A label, and the counters of each of its values.
+/// Connection counters grouped by the values of a metric label, such as `server` or `pool`.
 pub(super) struct By<'c> {
     pub label: &'static str,
     pub groups: Vec<(&'c str, Vec<&'c ConnectionCounters>)>,
 }
 
 impl<'c> By<'c> {
-    /// The sum for each value of the label.
+    /// Returns the sum of one counter for each value of the label.
     pub(super) fn sum(&self, of: impl Fn(&ConnectionCounters) -> u64) -> Vec<(&'c str, u64)> {
         let sum = |counted: &[&ConnectionCounters]| counted.iter().map(|counted| of(counted)).sum();
         let groups = self.groups.iter();

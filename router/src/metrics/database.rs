@@ -1,4 +1,4 @@
-//! Metrics of changes of the database.
+//! Metrics of the cache invalidation by database changes.
 
 use database_log::log::{LogStatus, Role};
 use service::exposition::Exposition;
@@ -13,7 +13,7 @@ pub(super) fn database(page: &mut Exposition, shared: &Shared) {
     let log = database
         .filter(|database| database.url.is_some())
         .map(|database| &database.log);
-    // These are always there, because alerts name them.
+    // Always export these metrics, because alert rules refer to them.
     metrics! { page;
         gauge "router_database_log_behind_seconds" = log.map_or(0, LogStatus::behind_seconds),
             "How long the oldest change has waited for its deletes, or for how long the log has not been read";

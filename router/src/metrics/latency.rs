@@ -9,7 +9,7 @@ const BOUNDS_MICROS: [u64; 14] = [
     63, 127, 255, 511, 1_023, 2_047, 4_095, 8_191, 16_383, 32_767, 131_071, 524_287, 1_048_575, 4_194_303,
 ];
 
-/// The samples of one histogram, in seconds.
+/// Writes one latency histogram to the metrics page, in seconds.
 pub(super) fn histogram(page: &mut Exposition, name: &str, labels: Labels<'_>, totals: &Totals) {
     let buckets = BOUNDS_MICROS.map(|bound| (seconds(bound), totals.up_to(bound)));
     page.histogram(
@@ -20,7 +20,7 @@ pub(super) fn histogram(page: &mut Exposition, name: &str, labels: Labels<'_>, t
     );
 }
 
-/// Microseconds as seconds, the base unit.
+/// Converts microseconds to seconds, which is Prometheus's base unit.
 #[expect(clippy::cast_precision_loss, reason = "a metric")]
 fn seconds(micros: u64) -> f64 {
     micros as f64 / 1e6

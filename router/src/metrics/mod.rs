@@ -19,7 +19,7 @@ use crate::counters::ConnectionCounters;
 use crate::settings::Shared;
 use by::By;
 
-/// Metrics that had another name: the old name and the new name. The page has both.
+/// Renamed metrics, as pairs of old and new name. `/metrics` reports both names.
 #[rustfmt::skip]
 static FORMER_NAMES: &[(&str, &str)] = &[
     ("router_debt_keys", "router_invalidations_pending"),
@@ -51,7 +51,7 @@ static FORMER_NAMES: &[(&str, &str)] = &[
 /// The counters of each server by its name, with one entry per thread.
 type Destinations = [(String, Vec<ConnectionCounters>)];
 
-/// The whole page.
+/// Builds the complete `/metrics` page.
 pub(crate) fn page(shared: &Shared) -> Exposition {
     let mut page = Exposition::with_former_names(FORMER_NAMES);
     process::process(&mut page, shared);

@@ -1,5 +1,5 @@
-//! Listening sockets that whoever started the program has opened: systemd (`LISTEN_FDS`), or a parent that names them.
-//! Clients that connect while the program is replaced wait in them.
+//! Listening sockets inherited from systemd (`LISTEN_FDS`) or from a parent process. Clients that connect
+//! during a restart wait in their accept queues.
 
 use std::io;
 use std::net::TcpListener;
@@ -12,17 +12,18 @@ use socket2::Socket;
 /// The first descriptor that systemd passes on (sd_listen_fds(3)).
 const SYSTEMD_FIRST: RawFd = 3;
 
-/// At most one of each kind.
+/// The inherited listeners: at most one TCP and one Unix socket.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
     pub tcp: Option<TcpListener>,
     pub unix: Option<UnixListener>,
 }
 
-/// The descriptors that systemd has passed on to process `pid`, by what its environment says.
+/// Returns the file descriptors that systemd has passed to process `pid`, according to its environment
+/// variables.
 pub(crate) fn systemds(pid: u32, variable: impl Fn(&str) -> Option<String>) -> Vec<RawFd> {
     let number = |name| variable(name)?.parse::<u32>().ok();
-    // What somebody above us was passed is not ours.
+    // The variables may be meant for a parent process.
     if number("LISTEN_PID") != Some(pid) {
         return Vec::new();
     }
@@ -30,10 +31,10 @@ pub(crate) fn systemds(pid: u32, variable: impl Fn(&str) -> Option<String>) -> V
     (SYSTEMD_FIRST..).take(count as usize).collect()
 }
 
-/// Takes descriptors over; nothing else may use them from now on.
+/// Takes ownership of the descriptors. Nothing else may use them afterwards.
 ///
 /// # Errors
-/// One is no listening socket, or the second of its kind.
+/// A descriptor is not a listening socket, or is the second of its kind.
 pub(crate) fn take(descriptors: &[RawFd]) -> io::Result<Inherited> {
     let mut inherited = Inherited::default();
     for &descriptor in descriptors {
@@ -52,18 +53,18 @@ pub(crate) fn take(descriptors: &[RawFd]) -> io::Result<Inherited> {
 }
 
 fn socket(descriptor: RawFd) -> Option<Socket> {
-    // Only an open descriptor can be owned.
+    // Check that the descriptor is an open socket before taking ownership of it.
     let open = std::fs::read_link(format!("/proc/self/fd/{descriptor}")).ok()?;
     if !open.to_string_lossy().starts_with("socket:") {
         return None;
     }
-    // It calls every socket one of unix; that is only the name of the type.
+    // The library returns every socket as `Listener::Unix`, whatever its address family.
     let Ok(Listener::Unix(listener)) = Binding::FileDescriptor(descriptor).try_into() else {
         return None;
     };
     let socket = Socket::from(OwnedFd::from(listener));
     socket.set_nonblocking(true).ok()?;
-    // Other systems cannot say.
+    // Only Linux can report whether a socket is listening.
     #[cfg(target_os = "linux")]
     if !socket.is_listener().is_ok_and(|listens| listens) {
         return None;

@@ -1,4 +1,4 @@
-//! What a worker is woken by: sockets, and the clock.
+//! The event sources that wake a worker: sockets and timers.
 
 pub(crate) mod inherited;
 pub(crate) mod ready;

@@ -1,8 +1,8 @@
-//! Which sockets have something to say. The runtime wakes a socket's waker; the waker leaves the socket's token here
-//! and wakes the worker once, however many sockets became ready meanwhile.
+//! Collects ready sockets for a worker. The runtime calls a socket's waker, which queues the socket's token
+//! here. The worker is woken once, however many sockets became ready.
 //!
-//! That is what lets one turn of a worker read everything that arrived before it writes anything: requests of several
-//! clients to one server leave in one write, and so do replies.
+//! One turn of the worker can therefore read everything that arrived before it writes. Requests from several
+//! clients to one server go out in one write, and so do replies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,26 +10,26 @@ use std::task::{Wake, Waker};
 
 use parking_lot::Mutex;
 
-/// What became ready.
+/// Identifies the socket or other event source that woke a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Token {
-    /// The listening socket.
+    /// The listening socket has a client to accept.
     Listener,
-    /// Word from the main thread.
+    /// A message from the main thread.
     Control,
-    /// The moment the worker asked to be woken at.
+    /// The worker's timer has fired.
     Timer,
-    /// The last turn left something to be done.
+    /// The previous turn left work unfinished.
     Unfinished,
-    /// Pending deletes that requests wait for are saved.
+    /// Pending deletes have been saved, so the requests that waited for that can be answered.
     Invalidations,
-    /// A client's socket.
+    /// The socket of the client with this ID is ready.
     Client(u32),
-    /// A server's connection, or its connecting.
+    /// A server connection, or a connect in progress.
     Server(u32),
 }
 
-/// The tokens of one worker, filled by wakers.
+/// One worker's queue of ready event sources, which their wakers fill.
 #[derive(Debug, Default)]
 pub(crate) struct Readiness(Mutex<State>);
 
@@ -40,8 +40,8 @@ struct State {
 }
 
 impl Readiness {
-    /// Moves the tokens into `into`, which must be empty; its room is used for the next ones. From now on the first
-    /// token that comes wakes `worker`.
+    /// Moves the tokens into `into`, which must be empty, and reuses its allocation. The next token that
+    /// arrives wakes `worker`.
     pub(crate) fn take(&self, worker: &Waker, into: &mut Vec<Token>) {
         let mut state = self.0.lock();
         if !state.worker.as_ref().is_some_and(|known| known.will_wake(worker)) {
@@ -50,12 +50,12 @@ impl Readiness {
         std::mem::swap(&mut state.tokens, into);
     }
 
-    /// Leaves a token without waking anybody: for a worker that will look again by itself.
+    /// Queues a token without a wakeup, for a worker that will check the queue anyway.
     pub(crate) fn requeue(&self, token: Token) {
         self.0.lock().tokens.push(token);
     }
 
-    /// Whether nothing waits.
+    /// Whether no tokens are queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().tokens.is_empty()
     }
@@ -70,7 +70,8 @@ impl Readiness {
     }
 }
 
-/// The waker of one socket. `queued` keeps its token from standing in the list twice.
+/// The waker of one socket, which adds its token to the worker's ready queue. `queued` prevents duplicate
+/// entries.
 #[derive(Debug)]
 pub(crate) struct SocketWaker {
     token: Token,
@@ -87,12 +88,12 @@ impl SocketWaker {
         })
     }
 
-    /// To be called when the token is taken up: from now on it may be queued again.
+    /// Call this when the token is processed, so that it can be queued again.
     pub(crate) fn taken(&self) {
         self.queued.store(false, Ordering::Release);
     }
 
-    /// Queues the token without waking the worker, which is awake.
+    /// Queues the socket's token without waking the worker. Use it when the worker is already running.
     pub(crate) fn queue(&self) {
         if !self.queued.swap(true, Ordering::AcqRel) {
             self.ready.requeue(self.token);

@@ -1,4 +1,4 @@
-//! A stream socket, TCP or unix, read and written by polling. Knows nothing of what is said over it.
+//! A TCP, Unix or TLS stream that is read and written by polling. It knows nothing about the protocol.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use servers::tls::Session;
 use tokio::io::{AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-/// A connected stream.
+/// A connected TCP, Unix or TLS socket.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
@@ -20,28 +20,29 @@ pub(crate) enum Socket {
     Tls(Box<Session>),
 }
 
-/// What one read brought.
+/// The result of one read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Read {
-    /// So many bytes, and there may be more.
+    /// This many bytes were read, and more may be available.
     Full(usize),
-    /// So many bytes, and no more for now: the waker is set.
+    /// This many bytes were read, and the socket is now empty. The waker is registered.
     Drained(usize),
-    /// The other side will send nothing more.
+    /// The peer has closed its sending side of the connection.
     Eof,
-    /// Nothing now: the waker is set.
+    /// No data is available. The waker is registered.
     Pending,
 }
 
-/// What one system call received; nothing if there was nothing.
+/// The byte count of one `recv` call, or `None` if the call failed or was not made.
 #[derive(Default)]
 struct Received(Option<usize>);
 
 impl Received {
-    /// Reads once. A read that leaves room has emptied the socket, and is told to the runtime as one that would block.
+    /// Calls `recv` once. A short read has emptied the socket, so it is reported to the runtime as
+    /// `WouldBlock`.
     ///
-    /// The calls here are the system's and nothing around them: the C library's makes each a point where the thread may
-    /// be cancelled, which costs more than what is done in user space besides.
+    /// These are raw system calls. The C library makes each call a thread cancellation point, which costs
+    /// more than the rest of our work in user space.
     #[inline]
     fn take(&mut self, socket: impl AsFd, buffer: &mut [u8]) -> io::Result<()> {
         let room = buffer.len();
@@ -55,14 +56,14 @@ impl Received {
     }
 }
 
-/// Writes once.
+/// Writes to the socket with a single `send` system call.
 #[inline]
 fn send(socket: impl AsFd, bytes: &[u8]) -> io::Result<usize> {
     Ok(rustix::net::send(socket, bytes, SendFlags::empty())?)
 }
 
 impl Socket {
-    /// Who is at the other end, if that has an address.
+    /// The peer's address. `None` for a Unix socket.
     pub(crate) fn peer(&self) -> Option<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.peer_addr().ok(),
@@ -71,10 +72,10 @@ impl Socket {
         }
     }
 
-    /// Reads into `buffer`, which must not be empty.
+    /// Reads from the socket into `buffer`, which must not be empty.
     ///
-    /// A read that does not fill the buffer has emptied the socket: the next call would only cost a system call to
-    /// learn it, so the waker is set instead.
+    /// A read that does not fill the buffer has emptied the socket. The waker is then registered at once,
+    /// which saves the system call of another read.
     pub(crate) fn read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> io::Result<Read> {
         let mut received = Received::default();
         let tried = match self {
@@ -85,7 +86,7 @@ impl Socket {
         match (received.0, tried) {
             (Some(length), _) => self.after(cx, length, length == buffer.len()),
             (None, Err(error)) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-            // Nothing came: to be woken when something does, unless that is now.
+            // No data. Register the waker, unless the socket has become readable meanwhile.
             (None, _) => self.wait(cx, Read::Pending, Read::Full(0)),
         }
     }
@@ -94,7 +95,7 @@ impl Socket {
         let mut into = ReadBuf::new(buffer);
         match session.poll_read(cx, &mut into) {
             Poll::Pending => Ok(Read::Pending),
-            // What the socket has is not what the session has: only another read tells.
+            // The TLS session may have buffered more data, so the caller must read again.
             Poll::Ready(result) => result.map(|()| match into.filled().len() {
                 0 => Read::Eof,
                 length => Read::Full(length),
@@ -102,7 +103,7 @@ impl Socket {
         }
     }
 
-    /// The same, behind what `buffer` already holds, into its spare room.
+    /// Like `read`, but appends to `buffer` within its spare capacity.
     pub(crate) fn read_more(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> io::Result<Read> {
         let room = buffer.capacity() - buffer.len();
         let polled = match self {
@@ -130,13 +131,13 @@ impl Socket {
         self.wait(cx, Read::Drained(length), Read::Full(length))
     }
 
-    /// Has the socket wake its owner: `then` if that is to come, `now` if there is something to read already.
+    /// Registers the read waker and returns `then`, or returns `now` if the socket is already readable.
     #[inline]
     fn wait(&mut self, cx: &mut Context<'_>, then: Read, now: Read) -> io::Result<Read> {
         let ready = match self {
             Self::Tcp(stream) => stream.poll_read_ready(cx),
             Self::Unix(stream) => stream.poll_read_ready(cx),
-            // What the socket has is not what the session has: only another read tells.
+            // The TLS session may have buffered more data, so the caller must read again.
             Self::Tls(_) => return Ok(now),
         };
         match ready {
@@ -145,7 +146,7 @@ impl Socket {
         }
     }
 
-    /// Closes without sending what is still in the system's buffers.
+    /// Closes the socket and discards the data that is still in the kernel's send buffer.
     pub(crate) fn abort(self) {
         let tcp = match &self {
             Self::Tcp(stream) => Some(stream),
@@ -153,12 +154,13 @@ impl Socket {
             Self::Tls(session) => session.tcp(),
         };
         if let Some(stream) = tcp {
-            // A socket that cannot be told so is closed the ordinary way.
+            // If setting `SO_LINGER` fails, the socket is closed normally.
             let _ = socket2::SockRef::from(stream).set_linger(Some(std::time::Duration::ZERO));
         }
     }
 
-    /// Writes as much of `bytes` as the socket takes. Less than all means the waker is set.
+    /// Writes as much of `bytes` as the socket accepts. After a partial write, the waker is registered for
+    /// when the socket is writable again.
     pub(crate) fn write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> io::Result<usize> {
         let mut written = 0;
         while written < bytes.len() {
@@ -175,7 +177,7 @@ impl Socket {
         Ok(written)
     }
 
-    /// Whether something written is still on our side: then a write of nothing goes on with it.
+    /// Whether the TLS session still buffers written data. An empty write flushes it.
     pub(crate) fn holds_back(&self) -> bool {
         match self {
             Self::Tcp(_) | Self::Unix(_) => false,
@@ -183,7 +185,8 @@ impl Socket {
         }
     }
 
-    /// A socket that takes bytes, as it nearly always does, is written to without arranging to be woken.
+    /// Tries a direct write first, which nearly always succeeds. Registers a waker only if the write would
+    /// block.
     #[inline]
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = match self {

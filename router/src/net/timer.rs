@@ -1,5 +1,6 @@
-//! Wakes workers at the times they ask for, from a thread of its own. A runtime that keeps timers itself reads the
-//! clock three times a turn and looks through them: 200 instructions a request, for timers that hardly ever ring.
+//! Wakes workers at their deadlines from a separate thread. With its own timers, the runtime would read the
+//! clock three times per turn and scan them. That costs 200 instructions per request, for timers that rarely
+//! fire.
 
 use std::io;
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use std::time::Instant;
 use parking_lot::{Condvar, Mutex};
 use servers::clock;
 
-/// The thread that waits for everybody's next moment; it ends when this is dropped.
+/// The thread that serves all workers' timers. It stops when this is dropped.
 pub(crate) struct TimerThread {
     timers: Arc<TimerState>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// One worker's way to ask.
+/// One worker's timer.
 pub(crate) struct Timer {
     timers: Arc<TimerState>,
     number: usize,
@@ -25,14 +26,14 @@ pub(crate) struct Timer {
 #[derive(Default)]
 struct TimerState {
     state: Mutex<State>,
-    /// Told when the nearest moment has come nearer, and at the end.
+    /// Notified when the earliest deadline moves earlier, and at shutdown.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     sleepers: Vec<Entry>,
-    /// What the thread waits for.
+    /// The earliest deadline, which the thread sleeps until.
     nearest: Option<Instant>,
     ended: bool,
 }
@@ -46,7 +47,7 @@ impl TimerThread {
     /// Starts the thread.
     ///
     /// # Errors
-    /// If the system has no thread to give.
+    /// The thread cannot be spawned.
     pub(crate) fn start() -> io::Result<Self> {
         let timers = Arc::new(TimerState::default());
         let works = Arc::clone(&timers);
@@ -76,14 +77,14 @@ impl Drop for TimerThread {
         self.timers.state.lock().ended = true;
         self.timers.changed.notify_one();
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say at its end.
+            // The thread returns no result.
             let _ = thread.join();
         }
     }
 }
 
 impl Timer {
-    /// Rings once, at `at` or shortly after, instead of whenever it would have rung.
+    /// Sets the timer to fire once, at `at` or shortly after. This replaces any earlier setting.
     pub(crate) fn ring_at(&self, at: Instant) {
         let mut state = self.timers.state.lock();
         if let Some(sleeper) = state.sleepers.get_mut(self.number) {
@@ -112,7 +113,7 @@ impl TimerState {
 }
 
 impl State {
-    /// Wakes everybody whose moment has come and finds the next.
+    /// Fires all timers that are due, and finds the next deadline.
     fn ring(&mut self, now: Instant) {
         for sleeper in &mut self.sleepers {
             if sleeper.at.is_some_and(|at| at <= now) {
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn bells_ring_in_the_order_of_their_moments_and_never_early() {
+    fn timers_fire_in_order_and_never_early() {
         let thread = TimerThread::start().unwrap();
         let (sender, receiver) = channel();
         let timer = |name| thread.timer(Waker::from(Arc::new(Tell(name, sender.clone()))));

@@ -1,5 +1,5 @@
-//! The configurations that a router has gone by of late, in a file: one that starts with other servers learns from it what
-//! these may have missed.
+//! A file with the router's recent configurations. A router that restarts with different servers uses it to
+//! find out which writes they may have missed.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,23 +10,24 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
 
-/// How many are kept while a server may have something old. One that left longer ago is a stranger when it returns.
+/// Maximum configurations kept while servers may hold stale values. A server that left before the oldest one
+/// counts as new when it returns.
 const CONFIGURATIONS_MAX: usize = 32;
-/// What this code writes and reads.
+/// The version of the file format.
 const FORMAT: u32 = 1;
 
-/// The file.
+/// The contents of the history file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stored {
     format: u32,
-    /// The newest is the last.
+    /// Oldest first.
     configurations: Vec<Value>,
-    /// The list of servers that clients got last, with its version.
+    /// The server list that was last published to clients, with its version.
     #[serde(rename = "told_list", default, skip_serializing_if = "Option::is_none")]
     published: Option<PublishedList>,
 }
 
-/// A list of servers as clients get it by `config get cluster`.
+/// A server list as the router returns it for `config get cluster`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PublishedList {
     pub version: u64,
@@ -40,7 +41,7 @@ pub(crate) struct ConfigHistory {
 }
 
 impl ConfigHistory {
-    /// The past that is kept in `folder`; none if it cannot be read.
+    /// Loads the history from `folder`. It is empty if the file cannot be read.
     pub(crate) fn open(folder: &Path) -> Self {
         let path = folder.join("configurations.json");
         let read = || -> io::Result<Stored> {
@@ -62,17 +63,17 @@ impl ConfigHistory {
         }
     }
 
-    /// The newest is the last.
+    /// The stored configurations, oldest first.
     pub(crate) fn configurations(&self) -> Vec<Value> {
         self.stored.lock().configurations.clone()
     }
 
-    /// The list that clients got last.
+    /// Returns the server list that was last published to clients.
     pub(crate) fn published(&self) -> Option<PublishedList> {
         self.stored.lock().published.clone()
     }
 
-    /// Takes note of the list that clients get from now on.
+    /// Saves the server list that clients get from now on.
     pub(crate) fn publish(&self, list: &PublishedList) {
         let mut stored = self.stored.lock();
         if stored.published.as_ref() != Some(list) {
@@ -81,7 +82,7 @@ impl ConfigHistory {
         }
     }
 
-    /// Takes note of the configuration in use. Those before it are kept while they matter.
+    /// Saves the configuration in use. Earlier ones are kept only if `earlier_matter`.
     pub(crate) fn add(&self, source: &Value, earlier_matter: bool) {
         let mut stored = self.stored.lock();
         let known = &mut stored.configurations;

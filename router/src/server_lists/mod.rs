@@ -1,5 +1,5 @@
-//! The servers that clients and other routers are told of: `config get cluster`, and whether the routers that share servers have
-//! the same list.
+//! Publishes the server list to clients (`config get cluster`), and checks that routers which share servers
+//! have the same list.
 
 pub(crate) mod config_history;
 pub(crate) mod other_routers;
@@ -23,17 +23,17 @@ pub(crate) use version::VersionBy;
 
 #[derive(Debug)]
 pub(crate) struct ServerLists {
-    /// What clients get by `config get cluster`.
+    /// The server list and version that `config get cluster` returns to clients.
     published: Mutex<PublishedList>,
-    /// Where that outlives the router.
+    /// Saves the published list across restarts.
     history: Option<Arc<ConfigHistory>>,
-    /// By which other routers know this one.
+    /// This router's name, as other routers see it.
     router: String,
-    /// Routers that share these servers and have another list of them.
+    /// Other routers that use the same servers but have a different server list.
     differences: Mutex<Differences>,
-    /// What the log has said of them.
+    /// The differences that were already logged.
     reported: Mutex<BTreeSet<String>>,
-    /// How long such lists may differ while a change is rolled out.
+    /// How long the server lists of routers may differ while a change is rolled out.
     pub rollout: Duration,
 }
 
@@ -51,7 +51,7 @@ impl ServerLists {
         }
     }
 
-    /// Has clients get the servers of `config` from now on.
+    /// Publishes the servers of `config` to clients.
     pub(crate) fn publish(&self, config: &Config) {
         let servers = version::listed(config);
         let mut told = self.published.lock();
@@ -67,7 +67,8 @@ impl ServerLists {
         }
     }
 
-    /// The answer to `config get cluster`: the version of the list in use, and the servers of `config`.
+    /// Returns the reply to `config get cluster`: the version of the server list in use, and the servers of
+    /// `config`.
     pub(crate) fn published(&self, config: &Config, by: &VersionBy<'_>) -> (u64, String) {
         let number = match by {
             VersionBy::Cluster(rings) => version::of_rings(rings),
@@ -77,7 +78,8 @@ impl ServerLists {
         (number, version::listed(config))
     }
 
-    /// Compares the servers of `config` with those of other routers that use them. Blocks.
+    /// Compares the server lists of `config` with those of other routers that use the same servers. This call
+    /// blocks.
     pub(crate) fn compare(&self, config: &Config, tls: &Tls) -> io::Result<()> {
         let version = self.published.lock().version;
         let own = Line::of(config, &self.router, version, clock::unix().as_secs());
@@ -110,14 +112,14 @@ impl ServerLists {
         Ok(())
     }
 
-    /// What an operator has to know of routers that use another list of servers for longer than a rollout takes.
+    /// Warnings about routers that have used a different server list for longer than a rollout takes.
     pub(crate) fn differing(&self, config: &Config) -> Vec<String> {
         self.differences
             .lock()
             .describe(config, self.rollout, clock::now())
     }
 
-    /// How many such routers there are.
+    /// The number of routers whose list has differed for longer than a rollout takes.
     pub(crate) fn differing_routers(&self) -> usize {
         self.differences.lock().routers(self.rollout, clock::now())
     }

@@ -1,11 +1,13 @@
-//! Notices routers that share these servers and have another list of them. Without a coordinator, routers change one after the
-//! other, and as long as their lists differ, one of them may read what another has written elsewhere since.
+//! Detects routers that share our servers but have a different server list. Without a coordinator, routers
+//! change one after the other. While their lists differ, one may read a stale value for a key that another
+//! has written elsewhere.
 //!
-//! Each router leaves a line about itself in a small item on the servers, which lives for a minute:
+//! Each router writes a line about itself into a small item on the servers, with a TTL of one minute:
 //!
 //! ```text
 //! ROUTER UNIX_SECONDS LIST_VERSION LIST POOL=SERVERS POOL=SERVERS …
 //! ```
+//!
 //! `LIST`, `POOL` and `SERVERS` are fingerprints. Each router keeps the others' lines when it writes its own.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,21 +23,21 @@ use super::version;
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
-/// The item's key. Nobody copies or cleans it.
+/// The key of the shared item. Server changes neither copy nor delete it.
 const KEY: &str = "hearth.routers";
-/// How long the item lives, in seconds.
+/// The TTL of the item `hearth.routers`, in seconds.
 const TTL_SECONDS: u64 = 60;
-/// How long a line counts, by the clocks of two machines.
+/// Maximum age of a line, allowing for clock skew between machines.
 const LINE_SECONDS_MAX: u64 = 120;
-/// Lines in an item, and pools in a line.
+/// The maximum number of router lines in the item `hearth.routers`, and of pools in one line.
 const LINES_MAX: usize = 64;
 const POOLS_MAX: usize = 32;
-/// Servers that get the item: the same ones for all routers, as far as they have them.
+/// Maximum number of servers that store the item. All routers pick the same ones where their lists overlap.
 const SERVERS_MAX: usize = 32;
-/// How long a difference counts that is not seen any more: its router may have ended.
+/// A difference that is no longer seen is dropped after this time, because its router may have stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
 
-/// Whether `key` is the item's.
+/// Whether `key` is `hearth.routers`, the item in which routers record their server lists.
 pub(crate) fn is_record(key: &[u8]) -> bool {
     key == KEY.as_bytes()
 }
@@ -44,24 +46,24 @@ fn fingerprint(text: &str) -> u64 {
     spooky64(text.as_bytes())
 }
 
-/// What a router says of itself.
+/// One router's line in the shared item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
     router: String,
     unix: u64,
-    /// Of the list for `config get cluster`, and what that is.
+    /// The version and the fingerprint of the list for `config get cluster`.
     pub version: u64,
     pub list: u64,
-    /// The servers of each pool.
+    /// Maps the fingerprint of each pool to the fingerprint of its server list.
     pools: BTreeMap<u64, u64>,
 }
 
-/// What placement goes by in a pool: its hash, and its servers with their weights.
+/// A fingerprint of a pool's key placement: its hash function, servers and weights.
 fn servers(view: &PoolView) -> u64 {
     let placed = view.topology.as_ref().zip(view.hashed.as_ref());
     let placed = placed.map(|(topology, hashed)| topology.checksum() ^ hashed.checksum());
     placed.unwrap_or_else(|| {
-        // Each key is on every server: their order does not matter.
+        // In a replicated pool every server has every key, so the order of the servers does not matter.
         let names: BTreeSet<&str> = view
             .pool
             .servers
@@ -73,7 +75,7 @@ fn servers(view: &PoolView) -> u64 {
 }
 
 impl Line {
-    /// That of the router `router`, which uses `config`.
+    /// The line for the router named `router`, which uses `config`.
     pub(crate) fn of(config: &Config, router: &str, version: u64, unix: u64) -> Self {
         let pools = config.pools.iter().take(POOLS_MAX);
         Self {
@@ -116,7 +118,7 @@ impl Line {
     }
 }
 
-/// The lines that the item has once `own` is among them.
+/// The item's new lines: other routers' recent lines, plus `own`.
 fn merged(found: &[Line], own: &Line) -> Vec<Line> {
     let is_fresh =
         |line: &&Line| line.unix.abs_diff(own.unix) <= LINE_SECONDS_MAX && line.router != own.router;
@@ -127,7 +129,7 @@ fn merged(found: &[Line], own: &Line) -> Vec<Line> {
     lines
 }
 
-/// Leaves `own` on a server; what other routers have left there.
+/// Writes `own` into the item on a server, and returns the other routers' lines.
 pub(crate) async fn exchange(server: &Server, own: &Line, tls: &Tls) -> io::Result<Vec<Line>> {
     let mut connection = open(server, tls).await?;
     connection
@@ -148,13 +150,13 @@ pub(crate) async fn exchange(server: &Server, own: &Line, tls: &Tls) -> io::Resu
     let text = text.join("\n");
     let set = format!("set {KEY} 0 {TTL_SECONDS} {}\r\n{text}\r\n", text.len());
     connection.ask_for_lines(set.as_bytes()).await?;
-    // A server that does not keep it, such as a full one, is tried again.
+    // Ignore the reply. If the store fails, for example on a full server, the next round retries.
     let _answer = connection.line().await?;
     found.retain(|line| line.router != own.router && line.unix.abs_diff(own.unix) <= LINE_SECONDS_MAX);
     Ok(found)
 }
 
-/// Whether a server has the item.
+/// Whether a server has the item `hearth.routers`, in which routers record their server lists.
 pub(crate) async fn has_record(server: &Server, tls: &Tls) -> io::Result<bool> {
     let mut connection = open(server, tls).await?;
     connection
@@ -163,7 +165,7 @@ pub(crate) async fn has_record(server: &Server, tls: &Tls) -> io::Result<bool> {
     Ok(connection.line().await?.starts_with(b"VALUE "))
 }
 
-/// The servers of `config` that get the item.
+/// Returns the servers of `config` on which this router stores the item `hearth.routers`.
 pub(crate) fn places(config: &Config) -> Vec<std::sync::Arc<Server>> {
     let servers = config.servers();
     let by_place: BTreeMap<_, _> = servers
@@ -172,19 +174,19 @@ pub(crate) fn places(config: &Config) -> Vec<std::sync::Arc<Server>> {
     by_place.into_values().take(SERVERS_MAX).cloned().collect()
 }
 
-/// A pool whose servers differ at another router, since when, and when that was last seen.
+/// When another router's differing server list for a pool was first and last seen.
 #[derive(Debug, Clone, Copy)]
 struct Difference {
     since: Instant,
     seen: Instant,
 }
 
-/// The other routers whose lists differ from this router's.
+/// The other routers whose server lists differ from this router's.
 #[derive(Debug, Default)]
 pub(crate) struct Differences(BTreeMap<(String, u64), Difference>);
 
 impl Differences {
-    /// Takes note of what other routers say.
+    /// Compares other routers' lines with ours and records the differences.
     pub(crate) fn hear(&mut self, own: &Line, others: &[Line], now: Instant) {
         for other in others {
             for (pool, servers) in &own.pools {
@@ -207,7 +209,8 @@ impl Differences {
             .retain(|(_, pool), known| own.pools.contains_key(pool) && now < known.seen + FORGET_AFTER);
     }
 
-    /// The pools, by fingerprint, whose lists have differed for longer than `rollout`, with the routers that differ.
+    /// Returns the fingerprints of the pools whose server lists have differed for longer than `rollout`, each
+    /// with the routers that differ.
     fn lasting(&self, rollout: Duration, now: Instant) -> BTreeMap<u64, BTreeSet<&str>> {
         let mut lasting: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
         for ((router, pool), known) in &self.0 {
@@ -218,13 +221,13 @@ impl Differences {
         lasting
     }
 
-    /// How many other routers have had another list for longer than `rollout`.
+    /// Returns how many other routers have had a different server list for longer than `rollout`.
     pub(crate) fn routers(&self, rollout: Duration, now: Instant) -> usize {
         let lasting = self.lasting(rollout, now);
         lasting.values().flatten().collect::<BTreeSet<_>>().len()
     }
 
-    /// What an operator has to know, for each pool of `config`.
+    /// A warning for each pool of `config` whose list has differed for longer than `rollout`.
     pub(crate) fn describe(&self, config: &Config, rollout: Duration, now: Instant) -> Vec<String> {
         let lasting = self.lasting(rollout, now);
         let pools = config.pools.iter().filter_map(|view| {

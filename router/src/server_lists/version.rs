@@ -1,5 +1,6 @@
-//! The version of the server list that clients ask for by `config get cluster`. They take a list only if its version is higher
-//! than that of the list they have, so it never goes back: not by a restart, and not from one router to another.
+//! The version of the server list that `config get cluster` returns. Clients accept a list only if its
+//! version is higher than that of their current list. So the version must never decrease, neither after a
+//! restart nor from one router to another.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +8,20 @@ use cluster::transition::ResizeRecord;
 
 use crate::route::tree::Config;
 
-/// Versions are seconds since the beginning of 2025, so that a router which remembers nothing begins above what it said
-/// before. They fit into 31 bits until 2093, which some clients need.
+/// Versions are seconds since the start of 2025, so a router without saved state still starts above its
+/// earlier versions. They fit into 31 bits until 2093, which some clients need.
 const BEGIN_UNIX: u64 = 1_735_689_600;
 
-/// Who gives a list its version.
+/// The source of a server list's version.
 pub(crate) enum VersionBy<'r> {
     ThisRouter,
-    /// The cluster, by these rings.
+    /// The cluster. The version is derived from these rings.
     Cluster(&'r BTreeMap<String, ResizeRecord>),
-    /// The cluster, which this router has not met yet.
+    /// The cluster, which this router has not reached yet.
     Unknown,
 }
 
-/// Of a list whose version is not known yet: whoever has one keeps it.
+/// The version reported while the real one is unknown. Clients that already have a list keep it.
 pub(super) const LOWEST: u64 = 1;
 
 /// The servers of a configuration as `config get cluster` lists them: `HOST|IP|PORT`, in the configuration's order.
@@ -44,12 +45,13 @@ pub(crate) fn listed(config: &Config) -> String {
     servers.join(" ")
 }
 
-/// The version of a list that takes the place of one with the version `before`.
+/// Returns the version for a server list that replaces the list with version `before`.
 pub(crate) fn next(before: u64, now_unix: u64) -> u64 {
     now_unix.saturating_sub(BEGIN_UNIX).max(before + 1)
 }
 
-/// The version that all routers of a cluster give to the list made up of these rings. Each change of a ring raises it.
+/// Returns the server list version that all routers of a cluster derive from these rings. Every change of a
+/// ring raises it.
 pub(crate) fn of_rings(rings: &BTreeMap<String, ResizeRecord>) -> u64 {
     let epochs = rings.values().map(|ring| ring.epoch);
     epochs

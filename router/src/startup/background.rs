@@ -1,4 +1,4 @@
-//! The thread beside the workers: admin HTTP, the configuration file, signals. Never on a request's way.
+//! The background thread: admin HTTP, configuration reloads and signals. It is never on the request path.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,25 +23,25 @@ use crate::control::ControlPlane;
 use crate::control::cluster_loop::{Joined, Joining};
 use crate::settings::Shared;
 
-/// What the thread works with.
+/// The background thread's inputs.
 pub(crate) struct Background {
     pub admin: Option<std::net::TcpListener>,
-    /// Whom it answers.
+    /// Access control for the admin port.
     pub access: Access,
-    /// Changes of what names stand for, since the first configuration was checked.
+    /// Signals changes in name resolution since the first configuration was checked.
     pub name_changes: watch::Receiver<u64>,
     pub shared: Arc<Shared>,
     pub control: Arc<ControlPlane>,
-    /// With what it joins its cluster, if it is of one.
+    /// What the router needs to join its cluster, if it has one.
     pub joining: Option<Joining>,
     pub stop: Stop,
     pub signals: Signals,
-    /// How often the configuration and certificates are looked at, if they are.
+    /// Poll interval for the configuration and certificate files. `None` turns polling off.
     pub config_poll: Option<Duration>,
 }
 
 impl Background {
-    /// Works until the router has ended; lets go of `hears` once signals are heard.
+    /// Runs until the router has stopped. Drops `hears` once the signal handlers are installed.
     pub(crate) fn run(self, hears: mpsc::Sender<()>) {
         let runtime = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
@@ -107,7 +107,7 @@ impl Background {
             meet_the_others(joined, &self.shared, &self.control).await;
         }
         drop(hears);
-        // An error means that the other side is gone: an end as well.
+        // An error means that the sender was dropped, which is also a shutdown.
         let _ = ended.wait_for(|ended| *ended).await;
         self.control.end();
         if let Some(joined) = joined {
@@ -116,7 +116,7 @@ impl Background {
     }
 }
 
-/// Starts what is looked after at regular times.
+/// Starts the periodic tasks.
 fn start_timers(control: &Arc<ControlPlane>, shared: &Arc<Shared>, config_poll: Option<Duration>) {
     tokio::spawn(every(
         SETTLE_TICK,
@@ -151,10 +151,11 @@ fn start_timers(control: &Arc<ControlPlane>, shared: &Arc<Shared>, config_poll: 
     }
 }
 
-/// How long a router that starts waits for its coordinator before it is ready without.
+/// How long a starting router waits for its coordinator before it becomes ready anyway.
 const MEET_MAX: Duration = Duration::from_secs(5);
 
-/// Waits until the router goes by its cluster's servers. One that is to serve in any case does so by its own list then.
+/// Waits until the router uses its cluster's server list. On timeout, a router with `OnPartition::Serve` uses
+/// its own list.
 async fn meet_the_others(joined: &Joined, shared: &Shared, control: &Arc<ControlPlane>) {
     let mut in_touch = joined.in_touch.clone();
     let met = tokio::time::timeout(MEET_MAX, in_touch.wait_for(Option::is_some)).await;
@@ -172,16 +173,16 @@ async fn watch_names(control: Arc<ControlPlane>, mut changes: watch::Receiver<u6
     }
 }
 
-/// How often it is looked whether what servers' names stand for has settled.
+/// How often to check whether discovered server lists have settled.
 const SETTLE_TICK: Duration = Duration::from_secs(1);
-/// How often it is looked whether the next phase of a change may begin.
+/// How often to check whether a server change can enter its next phase.
 const CHANGE_TICK: Duration = Duration::from_millis(20);
-/// How often servers are looked for that have something to forget, and changes that wait.
+/// How often to check for servers with old values to clean up, and for postponed changes.
 const TIDY_TICK: Duration = Duration::from_millis(500);
-/// The configuration file is looked at no more often.
+/// Minimum poll interval for the configuration file.
 const POLL_MIN: Duration = Duration::from_millis(10);
 
-/// Does `work`, which may take its time, whenever it `is_due` by then.
+/// Checks `is_due` every `pause`, and then runs `work` on a blocking thread.
 fn every(
     pause: Duration,
     control: &Arc<ControlPlane>,
@@ -202,12 +203,12 @@ fn every(
     }
 }
 
-/// When this router first leaves word of its servers for other routers, and how often it does from then on.
+/// Delay until this router first compares its server list with other routers, and the interval afterwards.
 const FIRST_COMPARISON: Duration = Duration::from_secs(30);
 const COMPARISON_TICK: Duration = Duration::from_secs(15);
 
 async fn compare_lists(shared: Arc<Shared>) {
-    // A rollout may be shorter in a test.
+    // Tests may set a short `--rollout-time`, so no pause is longer than a quarter of it.
     let pause = |usual: Duration| usual.min(shared.server_lists.rollout / 4);
     tokio::time::sleep(pause(FIRST_COMPARISON)).await;
     loop {
@@ -219,13 +220,13 @@ async fn compare_lists(shared: Arc<Shared>) {
             }
         })
         .await;
-        // Not in step with the others, so that none always comes behind the same one.
+        // Jitter, so that routers do not always compare in the same order.
         let share = rand::random_range(0.7..1.3);
         tokio::time::sleep(pause(COMPARISON_TICK).mul_f64(share)).await;
     }
 }
 
-/// How often servers of pools that eject are looked at.
+/// How often to check the health of servers in pools that eject failing servers.
 const HEALTH_TICK: Duration = Duration::from_millis(100);
 
 async fn watch_health(control: Arc<ControlPlane>, shared: Arc<Shared>) {
@@ -244,7 +245,7 @@ async fn watch_health(control: Arc<ControlPlane>, shared: Arc<Shared>) {
             let names = pool.servers.iter().map(|server| server.name.as_str());
             let withheld = control.withheld();
             let seen = |name| match shared.registry.seen(name) {
-                // Nobody asks it, so nobody would see it fail.
+                // A withheld server gets no requests, so its failure would go unnoticed.
                 seen if withheld.contains(name) => seen.failing(terms),
                 seen => seen,
             };
@@ -274,7 +275,7 @@ async fn watch_health(control: Arc<ControlPlane>, shared: Arc<Shared>) {
     }
 }
 
-/// The signals a router obeys.
+/// The Unix signals that the router handles: SIGTERM, SIGINT and SIGHUP.
 struct SignalStreams {
     terminate: Signal,
     interrupt: Signal,
@@ -303,7 +304,8 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, control: Arc<ControlPlan
             _ = interrupt.recv() => break,
             _ = hang_up.recv() => {
                 let control = Arc::clone(&control);
-                // Not waited for: it may have to wait for a change of servers, and other signals may not.
+                // Do not await the reload. It may block on a server change, and other signals must still be
+                // handled.
                 tokio::task::spawn_blocking(move || {
                     control.reread_users();
                     control.reread(ReloadMode::Always);

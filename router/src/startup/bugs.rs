@@ -1,4 +1,5 @@
-//! What a panic in the router costs: a route handle here panics for certain keys, in a router with real clients and a real server.
+//! Tests the effect of a panic in the router. A route handle panics for certain keys, with real clients and a
+//! real server.
 
 use std::borrow::Cow;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -18,13 +19,13 @@ use crate::route::tree::Config;
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::{Control, config_barrier};
 
-/// Panics as soon as it sees the key.
+/// A key that makes the faulty route handle panic as soon as it gets the request.
 const AT_ONCE: &str = "bug-at-once";
-/// Panics when the server has answered.
+/// A key that makes the faulty route handle panic when the server has replied.
 const WITH_THE_REPLY: &str = "bug-with-the-reply";
-/// Panics as a task, when the server has answered.
+/// A key that makes the faulty route handle panic inside a task, after the server has replied.
 const IN_A_TASK: &str = "bug-in-a-task";
-/// Panics in what is carried out beside the request.
+/// Panics in a detached background request.
 const BESIDE: &str = "bug-beside";
 
 struct Faulty(Handle);
@@ -58,7 +59,7 @@ impl Route for Faulty {
     }
 }
 
-/// A router of one worker before one embedded node, with the faulty handle at the root of its route tree.
+/// A test router with one worker and one embedded node. The root of its route tree is the handle that panics.
 struct Router(Running);
 
 impl Router {
@@ -80,7 +81,7 @@ impl Router {
         router
     }
 
-    /// Has the worker go by another root.
+    /// Replaces the root of the worker's route tree.
     fn configure(&self, root: impl FnOnce(Blueprint) -> Blueprint) {
         let node = self.0.nodes[0].addr();
         let source = serde_json::json!({"pools": {"p": {"servers": [format!("node1={node}")]}}, "route": "PoolRoute|p"});
@@ -97,7 +98,8 @@ impl Router {
         Client::connect(self.0.addr)
     }
 
-    /// Connections that the node has taken so far, without the one that asks.
+    /// Returns how many connections the cache node has accepted, not counting the test's own `stats`
+    /// connections.
     fn connections(&self, asked_before: u64) -> u64 {
         let mut node = Client::connect(self.0.nodes[0].addr());
         node.send("stats\r\n");
@@ -110,7 +112,7 @@ impl Router {
         }
     }
 
-    /// Whether requests are left that began by an earlier configuration.
+    /// Whether all requests from earlier configurations have ended.
     fn has_left(&self) -> bool {
         let (tell, told) = mpsc::channel();
         self.0.stop.workers[0].send(Control::AreLeft(tell));
@@ -132,7 +134,7 @@ impl Client {
         self.0.get_mut().write_all(bytes.as_ref()).expect("it reads");
     }
 
-    /// The next line; `None` if it closed.
+    /// Reads the next reply line. Returns `None` if the router closed the connection.
     fn line(&mut self) -> Option<String> {
         let mut line = String::new();
         match self.0.read_line(&mut line) {
@@ -145,7 +147,7 @@ impl Client {
 }
 
 #[test]
-fn a_bug_costs_the_connection_of_the_client_whose_request_it_met_and_nobody_else_anything() {
+fn a_panic_affects_only_the_client_whose_request_caused_it() {
     let router = Router::start();
     let mut bystander = router.client();
     bystander.send("set k 0 0 1\r\nv\r\n");
@@ -171,13 +173,14 @@ fn a_bug_costs_the_connection_of_the_client_whose_request_it_met_and_nobody_else
             binary_get(key),
         ];
         for request in requests {
-            // Others are served in the same turns.
+            // Another client's requests are handled in the same event loop iterations as the request that
+            // panics.
             bystander.send("get k\r\n".repeat(20));
             let mut unlucky = router.client();
             unlucky.send(&request);
             if request[0] == 0x80 {
                 let mut one = [0];
-                // A reply or a close: only silence is wrong.
+                // Accept a reply or a closed connection. Only a hang is a failure.
                 if let Err(error) = unlucky.0.read_exact(&mut one) {
                     let closed = [
                         std::io::ErrorKind::ConnectionReset,
@@ -197,7 +200,7 @@ fn a_bug_costs_the_connection_of_the_client_whose_request_it_met_and_nobody_else
     }
     assert_eq!(router.connections(1), connections, "connections to the server");
 
-    // Nothing waits for ever in the tree that had the bug.
+    // Check that no request is stuck in the route tree that panicked.
     router.configure(|good| good);
     let began = clock::now();
     while !router.has_left() {
@@ -213,7 +216,7 @@ fn a_bug_costs_the_connection_of_the_client_whose_request_it_met_and_nobody_else
 #[test]
 fn a_router_whose_worker_ends_by_a_bug_ends_with_an_error() {
     let mut router = Router::start();
-    // Nothing a client or an operator does ends a worker; so its thread is played.
+    // No client or operator action can kill a worker, so simulate the panic of its thread.
     router.0.vital.run(|| panic!("a bug, on purpose"));
     assert!(router.0.wait().is_err());
 }

@@ -1,4 +1,4 @@
-//! With whom the router agrees, and where it looks for servers.
+//! Sets up the coordinator and server discovery at startup.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use crate::control::cluster_loop::{Joining, Keeper};
 use crate::control::participant::ClusterConfig;
 use crate::settings::Settings;
 
-/// Where servers are looked for that are not listed by their addresses.
+/// Creates the resolver for host names and discovery sources.
 pub(super) fn resolver(
     options: &Options,
     settings: &Settings,
@@ -40,7 +40,8 @@ pub(super) fn resolver(
     }))
 }
 
-/// With what the router joins its cluster, if it is of one; the others know it by the host's name and its `own` port.
+/// The settings for joining the cluster, if there is a coordinator. Other routers know this one by its host
+/// name and the port of `own`.
 pub(super) fn joining(
     options: &Options,
     own: SocketAddr,
@@ -56,7 +57,7 @@ pub(super) fn joining(
     let (cluster, events) = Cluster::new(options.cluster.clone());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let name = format!("{host}:{}", own.port());
-    // Without state it is called anew each time.
+    // Without a state folder, the router gets a new ID at each start.
     let router = match invalidations.router_id.as_str() {
         "" => format!("{:016x}-", rand::random::<u64>()),
         kept => format!("{kept}-"),
@@ -80,7 +81,7 @@ pub(super) fn joining(
     })
 }
 
-/// The etcd where the routers agree, if they do in one.
+/// The etcd client, if etcd is the coordinator.
 pub(super) fn etcd(options: &Options, tls: &Tls) -> Result<Option<Arc<Etcd>>, StartError> {
     let Some(Coordinator::Etcd { members, over_tls }) = &options.coordinator else {
         return Ok(None);
@@ -104,7 +105,7 @@ pub(super) fn etcd(options: &Options, tls: &Tls) -> Result<Option<Arc<Etcd>>, St
     Ok(Some(Arc::new(Etcd::new(members.clone(), secured, login))))
 }
 
-/// The secret of the cluster's members; empty if there is none.
+/// Reads the gossip cluster's shared secret from `--cluster-key`. It is empty without that option.
 fn cluster_key(options: &Options) -> Result<Vec<u8>, StartError> {
     let secret = |file: &PathBuf| Token::new(file)?.secret();
     let secret = options.cluster_key.as_ref().map(secret).transpose();

@@ -1,4 +1,4 @@
-//! Which configuration a router starts with.
+//! Selects and loads the configuration that the router starts with.
 
 use std::path::PathBuf;
 
@@ -16,14 +16,14 @@ use crate::route::tree::Config;
 use crate::server_lists::config_history::ConfigHistory;
 use crate::settings::{ConfigStatus, Settings};
 
-/// What the configuration is read from, and what there is to watch.
+/// The source of the initial configuration, and the files to watch for changes.
 pub(super) struct ConfigOrigin {
     source: Value,
     pub file: Option<PathBuf>,
     pub files: Option<Vec<(PathBuf, String)>>,
 }
 
-/// The file that `--config` names, unless it is the configuration itself.
+/// Returns the path that `--config` names, or `None` if the option holds the JSON text itself.
 fn config_path(options: &Options) -> Option<PathBuf> {
     let said = options.config.as_ref()?.to_string_lossy();
     let path = said.strip_prefix("file:").unwrap_or(&said);
@@ -34,7 +34,7 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
     if let Some(given) = &options.config {
         let said = given.to_string_lossy();
         let Some(path) = config_path(options) else {
-            // mcrouter takes a file's text in the place of its name too: there is nothing to watch then.
+            // Like mcrouter, accept inline JSON instead of a path. There is then no file to watch.
             let here = std::path::Path::new("--config");
             let source = config_file::read(here, said.into_owned(), &settings.outside)
                 .map_err(|error| error.of_file(here))?;
@@ -71,7 +71,7 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
     })
 }
 
-/// What a router goes by whose file is bad when it starts: what it went by before, if it keeps that.
+/// The last valid configuration from the state folder, for a start with an invalid file.
 fn last_good(
     options: &Options,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
@@ -88,7 +88,7 @@ fn last_good(
     Some((origin, config))
 }
 
-/// The configuration that the command line names, checked; nothing is opened but its files.
+/// Loads and checks the configuration that the command line names. Opens only files.
 pub(super) fn check(options: &Options) -> Result<Config, StartError> {
     let embedded: Vec<String> = (1..=options.embedded.unwrap_or(0))
         .map(|number| format!("node{number}=127.0.0.1:{number}"))
@@ -99,7 +99,7 @@ pub(super) fn check(options: &Options) -> Result<Config, StartError> {
         .map_err(|error| place(error, origin.file.as_ref()).into())
 }
 
-/// Errors of a file name the file.
+/// Adds the file name to an error, if the configuration is from a file.
 fn place(error: ConfigError, file: Option<&PathBuf>) -> ConfigError {
     match file {
         Some(file) => error.of_file(file),
@@ -107,7 +107,7 @@ fn place(error: ConfigError, file: Option<&PathBuf>) -> ConfigError {
     }
 }
 
-/// The configuration that is `named`, checked. If it is wrong, the last one that this router used, and what is wrong.
+/// Checks the configuration `named`. If it is invalid, returns the last valid one together with the error.
 fn usable(
     options: &Options,
     named: Result<ConfigOrigin, StartError>,
@@ -129,8 +129,8 @@ fn usable(
     }
 }
 
-/// The configuration to start with, which names the embedded `nodes` if nothing else is named; where it is from; and what
-/// operators are told of it.
+/// The configuration to start with, its origin and its status. It uses the embedded `nodes` if no other
+/// servers are given.
 pub(super) fn find(
     options: &Options,
     settings: &Settings,

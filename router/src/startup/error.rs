@@ -1,4 +1,4 @@
-//! Why a router does not start.
+//! The errors that prevent the router from starting.
 
 use std::io;
 use std::path::PathBuf;

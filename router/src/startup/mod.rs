@@ -1,4 +1,4 @@
-//! Putting a router together: sockets, workers, embedded nodes, the admin side.
+//! Router startup: sockets, workers, embedded nodes and the admin server.
 
 pub(crate) mod background;
 mod cluster;
@@ -42,8 +42,8 @@ use crate::server_lists::config_history::ConfigHistory;
 use crate::settings::{ChangeStatus, Settings, Shared};
 pub(crate) use error::StartError;
 
-/// Has servers forget what they should not have, by what this router used before. Gives back the change of servers in the middle
-/// of which its predecessor may have been killed, and the configuration as it is meanwhile.
+/// Deletes stale values from the servers, based on this router's earlier configurations. Returns the
+/// configuration to start with, and any server change that the previous process left unfinished.
 fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), StartError> {
     let config = shared.config.load_full();
     let defaults = Defaults {
@@ -55,7 +55,7 @@ fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), Start
     };
     let before = |saved: serde_json::Value| Config::check(saved, &defaults, 0).ok();
     shared.server_lists.publish(&config);
-    // Whoever starts a router may be inside a runtime, where nobody can wait for another one.
+    // Use a new thread, because the caller may be inside a runtime, where blocking on another runtime panics.
     let cleaned = std::thread::scope(|threads| {
         let clean = || shared.old_values.start(&config, before, &shared.settings.tls);
         threads.spawn(clean).join()
@@ -81,13 +81,13 @@ fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), Start
     Ok((config, change))
 }
 
-/// The configuration that the command line names, checked; nothing is opened but its files.
+/// Loads and checks the configuration that the command line names. Opens only files.
 pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
     users(options)?;
     configuration::check(options)
 }
 
-/// Starts everything; clients are accepted when this returns.
+/// Starts the router with all its threads. The router is accepting clients when this returns.
 pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, StartError> {
     let warn_of_file_limit = sockets::raise_file_limit(&mut options);
     options.notes.iter().for_each(|note| info!("{note}"));
@@ -106,7 +106,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         hosts: options.admin_host.clone(),
     };
     let sockets = sockets::listen(&options, threads)?;
-    // From here on clients that the predecessor does not take any more wait in our queues.
+    // From here on, clients that the old router no longer accepts wait in our accept queues.
     let patience = leave_of_predecessor(&options, &access)?;
     let (invalidations, mut delete_threads) = takeover::patiently(patience, || invalidations(&options))?;
     let strays = strays(&options).map_err(StartError::Gutter)?;
@@ -116,7 +116,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
 
     let own = admin_addr.unwrap_or(sockets.addr);
     let joining = cluster::joining(&options, own, etcd, &access, &invalidations);
-    // What a cluster's servers have from before, the cluster knows.
+    // In a cluster, the coordinator tracks earlier server lists, so no local history is needed.
     let folder = options.spool.as_deref().filter(|_| joining.is_none());
     let history = folder.map(|folder| Arc::new(ConfigHistory::open(folder)));
     let own_keys = OwnKeys::beginning_with(options.own_keys.clone());
@@ -181,7 +181,8 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     })
 }
 
-/// Has the predecessor leave that the router takes over from, if there is one; how long to wait for what it has open.
+/// In a takeover, asks the old router to drain. Returns how long to wait for it to release the state folder
+/// and the admin port.
 fn leave_of_predecessor(options: &Options, access: &Access) -> Result<Duration, StartError> {
     let Some(predecessor) = &options.take_over else {
         return Ok(Duration::ZERO);
@@ -190,7 +191,7 @@ fn leave_of_predecessor(options: &Options, access: &Access) -> Result<Duration, 
     Ok(options.drain_timeout + takeover::GRACE)
 }
 
-/// Starts the thread that replays pending deletes, and has it look at the servers of `config`.
+/// Starts the thread that replays pending deletes to the servers of `config`.
 fn replayers(shared: &Shared, config: &Config) -> Result<(Replayers, JoinHandle<()>), StartError> {
     let context = ReplayContext {
         invalidations: Arc::clone(&shared.invalidations),
@@ -203,21 +204,21 @@ fn replayers(shared: &Shared, config: &Config) -> Result<(Replayers, JoinHandle<
     Ok((replayers, thread))
 }
 
-/// Starts the thread beside the workers. Signals are heard when this returns.
+/// Starts the background thread. The signal handlers are installed when this returns.
 fn start_background(background: Background, vital: &Vital) -> Result<JoinHandle<()>, StartError> {
     let (hears, heard) = mpsc::channel();
-    // Without it nobody hears signals.
+    // The thread is essential, because it handles signals.
     let runs = vital.clone();
     let thread = std::thread::Builder::new()
         .name("router-side".to_owned())
         .spawn(move || runs.run(|| background.run(hears)))
         .map_err(StartError::Thread)?;
-    // An error: it said why.
+    // The thread drops the sender when it is ready, or after it has logged a failure.
     let _ = heard.recv();
     Ok(thread)
 }
 
-/// Who may log in, if clients have to.
+/// Loads the users that may log in, if a login is required.
 fn users(options: &Options) -> Result<Option<Users>, StartError> {
     let memcacheds = || options.enable_sasl.then(Users::memcacheds_file).flatten();
     match options.auth_file.clone().or_else(memcacheds) {
@@ -230,7 +231,8 @@ fn users(options: &Options) -> Result<Option<Users>, StartError> {
     }
 }
 
-/// Invalidations that are pending for servers, from before the last end if there is a spool; and the thread that writes it.
+/// Creates the ledger of pending deletes. With a state folder, loads the saved ones and starts the writer
+/// thread.
 fn invalidations(options: &Options) -> Result<(Arc<Invalidations>, Vec<JoinHandle<()>>), StartError> {
     let terms = BacklogConfig {
         limit_bytes: options.spool_limit as u64,
@@ -249,7 +251,8 @@ fn invalidations(options: &Options) -> Result<(Arc<Invalidations>, Vec<JoinHandl
     Ok((invalidations, vec![writer]))
 }
 
-/// The keys that requests left in failover pools, from before the last end if there is a spool, whose lock is held.
+/// Creates the set of keys written to failover pools, and loads it from the state folder if there is one. The
+/// folder must already be locked.
 fn strays(options: &Options) -> io::Result<Arc<GutterWrites>> {
     let strays = GutterWrites::default();
     if let Some(folder) = &options.spool {

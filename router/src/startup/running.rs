@@ -1,4 +1,4 @@
-//! A router whose threads run, and how it ends in order.
+//! A running router and its graceful shutdown.
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,37 +15,37 @@ use tracing::{error, info, warn};
 
 use crate::worker::{Control, WorkerHandle};
 
-/// Whether the process's signals are this router's.
+/// Whether this router handles the process's signals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Signals {
     Obey,
     Ignore,
 }
 
-/// What threads may take to end beyond the drain timeout, if the workers have used that up.
+/// Extra time for other threads to stop if the workers have used up the drain timeout.
 const LAST_GRACE: Duration = Duration::from_secs(1);
-/// How often a thread is looked at that is to end.
+/// Poll interval while waiting for a thread to stop.
 const END_TICK: Duration = Duration::from_millis(2);
 
-/// Threads that a router is of no use without. When one of them panics the router ends with an error, so that whoever watches over
-/// it starts another.
+/// Guards essential threads. If one panics, the router exits with an error, so that its supervisor restarts
+/// it.
 #[derive(Clone, Default)]
 pub(crate) struct Vital(Arc<VitalState>);
 
 #[derive(Default)]
 struct VitalState {
     has_panicked: AtomicBool,
-    /// Known once all threads have been started.
+    /// The handle that stops the router. It is set once all threads have started.
     stop: OnceLock<Stop>,
 }
 
-/// A thread has panicked that the router was of no use without.
+/// An essential thread has panicked.
 #[derive(Debug, thiserror::Error)]
 #[error("a thread stopped because of an internal error")]
 pub(crate) struct ThreadPanicked;
 
 impl Vital {
-    /// Does what the calling thread is there for.
+    /// Runs `work`, and stops the router if it panics.
     pub(crate) fn run(&self, work: impl FnOnce()) {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             let thread = std::thread::current();
@@ -60,7 +60,7 @@ impl Vital {
         }
     }
 
-    /// Says how the router is ended.
+    /// Sets the handle that stops the router after a panic.
     pub(crate) fn end_with(&self, stop: &Stop) {
         let _ = self.0.stop.set(stop.clone());
         if self.has_panicked() {
@@ -73,10 +73,10 @@ impl Vital {
     }
 }
 
-/// A router whose threads run.
+/// A running router: its listening addresses and the handles of its threads.
 pub(crate) struct Running {
     pub addr: SocketAddr,
-    /// Where clients are taken over TLS.
+    /// The address for TLS clients.
     pub tls_addr: Option<SocketAddr>,
     pub unix: Option<PathBuf>,
     pub admin_addr: Option<SocketAddr>,
@@ -85,21 +85,21 @@ pub(crate) struct Running {
     pub workers: Vec<JoinHandle<()>>,
     pub background: Option<JoinHandle<()>>,
     pub invalidations: Arc<Invalidations>,
-    /// They end when nobody can add or replay pending deletes any more.
+    /// These threads stop once pending deletes can no longer be added or replayed.
     pub delete_threads: Vec<JoinHandle<()>>,
-    /// Embedded nodes outlive the workers that ask them.
+    /// Embedded nodes outlive the workers that send them requests.
     pub nodes: Vec<cache_node::embedded::Handle>,
 }
 
-/// Ends a router: from its handle, or from a signal.
+/// Stops a running router. It is used by the embedding program's handle and by the signal handler.
 #[derive(Clone)]
 pub(crate) struct Stop {
     pub workers: Vec<WorkerHandle>,
     pub draining: Arc<AtomicBool>,
     pub drain_timeout: Duration,
-    /// When the drain began, if it has.
+    /// When the router began to drain its clients, if it has begun.
     pub drained_since: Arc<OnceLock<Instant>>,
-    /// True once everything has ended.
+    /// Becomes true when the router has completely stopped.
     pub ended: watch::Sender<bool>,
 }
 
@@ -124,12 +124,12 @@ impl Stop {
         }
     }
 
-    /// Drains, and ends when that has taken long enough.
+    /// Drains the router, and forces it to stop after the drain timeout.
     pub(crate) fn leave(&self) {
         self.drain();
         let stop = self.clone();
         let patience = self.drain_timeout;
-        // It ends with the process; nobody has to wait for it.
+        // The thread ends with the process, so it is not joined.
         let _ = std::thread::Builder::new()
             .name("router-leave".to_owned())
             .spawn(move || {
@@ -146,7 +146,7 @@ impl Stop {
 }
 
 impl Running {
-    /// Waits until a signal has ended it, or a bug.
+    /// Waits until a signal or a panic has stopped the router.
     pub(crate) fn wait(&mut self) -> Result<(), ThreadPanicked> {
         for worker in self.workers.drain(..) {
             let _panicked = worker.join();
@@ -158,7 +158,7 @@ impl Running {
         Ok(())
     }
 
-    /// Lets it answer what it was asked, and ends it.
+    /// Answers the open requests, then stops the router.
     pub(crate) fn drain(&mut self) {
         self.stop.drain();
         let patience = self.stop.drain_timeout;
@@ -177,7 +177,8 @@ impl Running {
         self.finish();
     }
 
-    /// Ends the threads beside the workers. Whatever they wait for, the router does not wait for them longer than for its clients.
+    /// Stops the threads other than the workers. Waits for them until the drain timeout, plus a short grace
+    /// period.
     fn finish(&mut self) {
         let now = clock::now();
         let began = self.stop.drained_since.get().copied().unwrap_or(now);
@@ -187,7 +188,7 @@ impl Running {
             end(background, by);
         }
         self.invalidations.stop();
-        // What is pending is to be on the disk.
+        // Allow time to write pending deletes to disk.
         let by = by.max(clock::now() + LAST_GRACE);
         for thread in self.delete_threads.drain(..) {
             end(thread, by);
@@ -198,7 +199,7 @@ impl Running {
     }
 }
 
-/// Waits for a thread that is to end, until `by`.
+/// Waits for a thread to stop, until the deadline `by`.
 fn end(thread: JoinHandle<()>, by: Instant) {
     while !thread.is_finished() {
         if clock::now() >= by {

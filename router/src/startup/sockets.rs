@@ -1,4 +1,4 @@
-//! What clients and operators connect to, and how many clients there may be.
+//! Opens the listening sockets, and fits the client limit to the open file limit.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
@@ -12,18 +12,18 @@ use crate::args::Options;
 use crate::net::inherited;
 use crate::worker::listener::{self, Listeners, Place};
 
-/// Files that a router has open beside the connections of clients and servers: logs, listeners, its spool, the admin side.
+/// File descriptors reserved for logs, listeners, the state folder and the admin server.
 const OTHER_FILES: u64 = 128;
 
-/// How many clients there may be at a time if `asked` are wanted and the process may have `files` files open. One in four is for
-/// connections to servers: a client too many is told so, but a server that cannot be connected to counts as down.
+/// The client limit, given the requested limit `asked` and the open file limit `files`. A quarter is reserved
+/// for server connections: an extra client only gets an error, but a failed connect marks a server down.
 fn clients_max(asked: usize, files: u64) -> usize {
     let clients = files.saturating_sub(OTHER_FILES) / 4 * 3;
     asked.min(usize::try_from(clients.max(1)).unwrap_or(usize::MAX))
 }
 
-/// Asks the system for as many open files as there may be clients and servers, and allows fewer clients if the limit is
-/// too low. Returns the warning about that: it must not stand in front of an error that ends the start.
+/// Raises the open file limit, and lowers the client limit if that is not enough. Returns a closure that logs
+/// the warning later, so that it does not precede a startup error.
 pub(super) fn raise_file_limit(options: &mut Options) -> impl FnOnce() + use<> {
     let asked = options.conn_limit;
     let files = service::raise_open_files((asked as u64).div_ceil(3) * 4 + OTHER_FILES);
@@ -41,15 +41,15 @@ pub(super) fn raise_file_limit(options: &mut Options) -> impl FnOnce() + use<> {
     }
 }
 
-/// What clients connect to.
+/// The listening sockets for clients.
 pub(super) struct Sockets {
-    /// For each worker.
+    /// The listening sockets of each worker.
     pub listeners: Vec<Listeners>,
     pub addr: SocketAddr,
     pub tls_addr: Option<SocketAddr>,
 }
 
-/// Opens what clients connect to.
+/// Opens the sockets on which the router accepts clients.
 pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, StartError> {
     let place = match options.take_over {
         Some(_) => Place::Predecessors,
@@ -60,7 +60,7 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
     let inherited = inherited::take(&options.listen_sock_fd).map_err(at("an inherited socket".to_owned()))?;
     let open = |addr| or_ipv4(addr, |addr| listener::listeners(addr, threads, place));
     let tcp = match inherited.tcp {
-        // They share its queue: nobody else can open another on that port.
+        // All workers share the inherited socket, because no second one can bind its port.
         Some(tcp) => (0..threads).map(|_| tcp.try_clone()).collect(),
         None => open(wanted),
     };

@@ -1,8 +1,8 @@
-//! Taking over from a running router without a moment in which nobody takes clients.
+//! Takes over from a running router without refusing any client.
 //!
-//! The successor opens its listeners beside its predecessor's (`SO_REUSEPORT`), tells it to leave, and waits for what
-//! only one of them can have: the spool and the admin port. New clients wait in the successor's queue meanwhile; the
-//! predecessor answers what it was asked and closes.
+//! The new router binds the same ports (`SO_REUSEPORT`) and asks the old one to drain. It then waits for the
+//! state folder and the admin port, which only one router can hold. New clients wait in its accept queue
+//! meanwhile. The old router answers its open requests and exits.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use servers::clock;
 use service::admin::Token;
 use service::admin::client::{RequestError, request};
 
-/// How much longer than its drain timeout a predecessor may take.
+/// Extra time, beyond its drain timeout, that the old router gets to exit during a takeover.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
-/// How often it is looked whether the predecessor is gone.
+/// Poll interval while waiting for the old router to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// How a predecessor is told to drain and end; the second path is that of earlier releases.
+/// Admin paths that make a router drain and exit. Earlier releases use the second.
 const LEAVE_PATHS: [&str; 2] = ["/drain", "/leave"];
 
-/// Has the router whose admin port is at `predecessor` drain and end.
+/// Asks the router with the admin address `predecessor` to drain and exit.
 pub(crate) fn ask_to_leave(predecessor: &str, token: Option<&Token>) -> Result<(), RequestError> {
     let [path, former_path] = LEAVE_PATHS;
     match request("POST", predecessor, path, "", token) {
@@ -29,7 +29,7 @@ pub(crate) fn ask_to_leave(predecessor: &str, token: Option<&Token>) -> Result<(
     }
 }
 
-/// Tries until it succeeds or `patience` is over.
+/// Retries `attempt` until it succeeds or the timeout `patience` has passed.
 pub(crate) fn patiently<T, E>(patience: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let deadline = clock::now() + patience;
     loop {
@@ -47,7 +47,8 @@ mod tests {
 
     use super::ask_to_leave;
 
-    /// A predecessor that knows only `known`; what it was asked.
+    /// Runs a fake old router that serves only the path `known`. Returns whether the request succeeded, and
+    /// the paths requested.
     fn asked(known: &'static str) -> (bool, Vec<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_predecessor_of_an_earlier_release_is_asked_in_its_words() {
+    fn takeover_falls_back_to_the_path_of_earlier_releases() {
         assert_eq!(asked("/drain"), (true, vec!["/drain".to_owned()]));
         let both = ["/drain", "/leave"].map(str::to_owned).to_vec();
         assert_eq!(asked("/leave"), (true, both.clone()));

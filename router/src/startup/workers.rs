@@ -14,7 +14,7 @@ use crate::settings::Shared;
 use crate::worker::listener::Listeners;
 use crate::worker::{Worker, WorkerHandle};
 
-/// Starts a thread for each of `listeners`.
+/// Starts one worker thread for each entry of `listeners`.
 pub(super) fn start(
     listeners: Vec<Listeners>,
     config: &Arc<Config>,
@@ -39,10 +39,10 @@ fn worker_thread(
     let thread = std::thread::Builder::new()
         .name(format!("router-{number}"))
         .spawn(move || {
-            // The system rounds short waits up by 50 microseconds unless told otherwise; without it they are longer.
+            // Linux adds 50 microseconds of timer slack by default, which lengthens short waits.
             #[cfg(target_os = "linux")]
             let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1));
-            // No timers: see `net::timer`.
+            // Tokio's timers are not enabled, because workers use the timer thread of `net::timer`.
             let runtime = match Builder::new_current_thread().enable_io().build() {
                 Ok(runtime) => runtime,
                 Err(error) => {
@@ -73,7 +73,7 @@ fn worker_thread(
     }
 }
 
-/// One for each core, unless the command line says otherwise.
+/// The number of worker threads: one per core, unless the command line sets it.
 pub(super) fn count(options: &Options) -> usize {
     match options.threads {
         0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),

@@ -1,4 +1,4 @@
-//! The numbers as `stats` tells them: memcached's and mcrouter's names, as far as they mean something for a router.
+//! Replies to `stats`, with memcached's and mcrouter's names where they apply to a router.
 
 pub(crate) mod process;
 
@@ -18,7 +18,7 @@ use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
 use process::Process;
 
-/// What `stats` tells of the servers, all together, among the router's own numbers.
+/// The `stats` fields that are summed over all servers.
 pub(crate) const OF_SERVERS: [&str; 8] = [
     "bytes",
     "limit_maxbytes",
@@ -32,19 +32,19 @@ pub(crate) const OF_SERVERS: [&str; 8] = [
 
 type Stats = Vec<(String, String)>;
 
-/// Numbers by their names, a line each.
+/// Appends `name = value` pairs to a list of statistics.
 macro_rules! tell {
     ($stats:expr; $($name:literal = $value:expr;)+) => {
         $($stats.push(($name.to_owned(), $value.to_string()));)+
     };
 }
 
-/// Seconds and microseconds with one dot, as memcached writes CPU times.
+/// Formats a duration as `SECONDS.MICROSECONDS`, as memcached does for CPU times.
 fn seconds(time: Duration) -> String {
     format!("{}.{:06}", time.as_secs(), time.subsec_micros())
 }
 
-/// `stats`
+/// Builds the reply to the plain `stats` command.
 pub(crate) fn general(shared: &Shared) -> Stats {
     let mut stats = Vec::new();
     let process = Process::read();
@@ -94,7 +94,7 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     stats
 }
 
-/// `stats cmd-error`: requests that failed, by what was wrong.
+/// Builds the reply to `stats cmd-error`: the number of failed requests for each kind of error.
 pub(crate) fn errors(shared: &Shared) -> Stats {
     let told = UpstreamError::ALL.map(|error| {
         let failures = shared.registry.since_reset(|worker| worker.failures.get(error));
@@ -106,7 +106,7 @@ pub(crate) fn errors(shared: &Shared) -> Stats {
     told.into()
 }
 
-/// memcached's counters of several commands together.
+/// Adds memcached's counters that sum several commands, such as `cmd_get` and `cmd_set`.
 fn commands(stats: &mut Stats, shared: &Shared) {
     let ops = |ops: &[Op]| {
         let sum = |worker: &WorkerCounters| ops.iter().map(|op| worker.requests.get(*op)).sum::<u64>();
@@ -120,7 +120,8 @@ fn commands(stats: &mut Stats, shared: &Shared) {
     }
 }
 
-/// Configuration and servers, by mcrouter's names and those of memcached's own proxy.
+/// Adds statistics of the configuration and the servers, under the names that mcrouter and memcached's own
+/// proxy use.
 fn fleet(stats: &mut Stats, shared: &Shared) {
     let status = shared.status.lock().clone();
     let config = shared.config.load();
@@ -172,7 +173,7 @@ fn fleet(stats: &mut Stats, shared: &Shared) {
     }
 }
 
-/// The latencies of several servers or workers together.
+/// Merges the latency histograms of several server connections.
 pub(crate) fn totals(counted: &[&ConnectionCounters]) -> Totals {
     let mut totals = Totals::default();
     for family in LatencyClass::ALL {
@@ -183,7 +184,7 @@ pub(crate) fn totals(counted: &[&ConnectionCounters]) -> Totals {
     totals
 }
 
-/// The same for one family of operations.
+/// The combined latency histogram for one class of operations.
 pub(crate) fn totals_of(counted: &[&ConnectionCounters], family: LatencyClass) -> Totals {
     let mut totals = Totals::default();
     for counted in counted {
@@ -192,14 +193,14 @@ pub(crate) fn totals_of(counted: &[&ConnectionCounters], family: LatencyClass) -
     totals
 }
 
-/// Which servers `stats servers` tells of.
+/// Which servers `stats servers` lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServerFilter {
     All,
     Suspect,
 }
 
-/// `stats servers`, `stats suspect_servers`: a line per server, as mcrouter's begin.
+/// `stats servers` and `stats suspect_servers`: one line per server, starting with mcrouter's fields.
 pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
     let mut stats = Vec::new();
     for (name, counted) in shared.registry.destinations() {
@@ -230,12 +231,12 @@ pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
     stats
 }
 
-/// The word that mcrouter has for a reply in `stats servers`: its exporter reads these.
+/// Returns mcrouter's result name for a reply in `stats servers`. mcrouter_exporter depends on these names.
 const fn result_of_reply(kind: Kind) -> &'static str {
     match kind {
         Kind::Hit => "found",
         Kind::Miss | Kind::NotFound => "notfound",
-        // mcrouter counts the new number of an `incr` as stored.
+        // mcrouter counts a successful `incr` or `decr` as stored.
         Kind::Stored | Kind::Number => "stored",
         Kind::NotStored => "notstored",
         Kind::Exists => "exists",
@@ -247,7 +248,7 @@ const fn result_of_reply(kind: Kind) -> &'static str {
     }
 }
 
-/// The same for a request that got no reply. What mcrouter does not know keeps the name that it has in metrics.
+/// mcrouter's name for an upstream error. Errors that mcrouter lacks keep their metric label.
 const fn result_of_error(error: UpstreamError) -> &'static str {
     match error {
         UpstreamError::Connect => "connect_timeout",
@@ -257,7 +258,8 @@ const fn result_of_error(error: UpstreamError) -> &'static str {
     }
 }
 
-/// `; found:3 notfound:1`: each result once, in the order in which they are first named. Results that never occurred are left out.
+/// Formats result counts as `; found:3 notfound:1`. Counts with the same name are summed, in order of first
+/// appearance. Zero counts are left out.
 fn results(counted: impl Iterator<Item = (&'static str, u64)>) -> String {
     let mut sums: Vec<(&str, u64)> = Vec::new();
     for (result, count) in counted.filter(|(_, count)| *count > 0) {
@@ -276,7 +278,7 @@ fn results(counted: impl Iterator<Item = (&'static str, u64)>) -> String {
     }
 }
 
-/// Hot keys that are told.
+/// Number of hot keys reported.
 pub(crate) const HOT_KEYS_TOLD: usize = 20;
 
 /// `stats hotkeys`: a line per key, with its share of the requests in percent.
@@ -291,7 +293,7 @@ pub(crate) fn hot_keys(shared: &Shared) -> Stats {
         .collect()
 }
 
-/// `stats settings`
+/// Builds the reply to `stats settings`.
 pub(crate) fn settings(shared: &Shared) -> Stats {
     let settings = &shared.settings;
     let mut stats = Vec::new();

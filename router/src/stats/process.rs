@@ -1,8 +1,8 @@
-//! What the system says of this process. Read when asked, from /proc.
+//! Memory and CPU usage of this process, read from /proc on demand.
 
 use std::time::Duration;
 
-/// Resident memory, CPU times.
+/// The resident memory and CPU times of the router process.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Process {
     pub resident_bytes: u64,
@@ -11,7 +11,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Zeros where the system does not tell.
+    /// Reads the current values. Unavailable ones are zero.
     pub(crate) fn read() -> Self {
         let resident_pages: u64 = std::fs::read_to_string("/proc/self/statm")
             .ok()
@@ -20,7 +20,7 @@ impl Process {
         let page = rustix::param::page_size() as u64;
         let tick = rustix::param::clock_ticks_per_second().max(1);
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The program's name, in brackets, may hold blanks; the fields behind it are counted from 3.
+        // The program name in parentheses may contain spaces. The first field after it is number 3.
         let behind = stat.rsplit_once(')').map_or("", |(_, behind)| behind);
         let time = |field: usize| {
             let ticks: u64 = behind

@@ -7,10 +7,10 @@ use crate::route::pool::hash::placing::moved;
 use crate::route::pool::hash::settings::HashSettings;
 use crate::route::tree::Config;
 
-/// Keys looked at. Their shares are true to a fifth of a percent.
+/// Number of sample keys. The resulting shares are accurate to 0.2 %.
 const KEYS: usize = 100_000;
 
-/// What `new` moves, as a table.
+/// Returns a table of the keys that move when `new` replaces `old`.
 pub(crate) fn compare(old: &Config, new: &Config) -> String {
     let mut told = String::new();
     for before in &old.pools {

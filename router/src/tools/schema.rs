@@ -8,7 +8,7 @@ use crate::route::config::check::REMARKS;
 use crate::route::config::pool_settings::PoolSettings;
 use crate::route::handles::HANDLES;
 
-/// The schema in ops/config/router.schema.json.
+/// Generates the JSON Schema that is published as `ops/config/router.schema.json`.
 pub(crate) fn schema() -> String {
     let mut generator = SchemaSettings::draft2020_12().into_generator();
     let handles: Vec<Value> = HANDLES
@@ -38,7 +38,7 @@ pub(crate) fn schema() -> String {
             {"type": "object", "required": ["type"], "properties": {"type": {"enum": names}}, "anyOf": handles}]}
     });
     for (name, mut settings) in generator.take_definitions(true) {
-        // A value that is not an object is the value of the first key.
+        // A settings object may be abbreviated to the value of its first key.
         let first = settings["properties"]
             .as_object()
             .and_then(|keys| keys.values().next().cloned());
@@ -69,9 +69,8 @@ pub(crate) fn schema() -> String {
     format!("{schema:#}\n")
 }
 
-/// Adds rules that the types do not express: unknown keys are errors, comments are allowed everywhere, and a missing
-/// value is
-/// left out instead of null.
+/// Adds schema rules that the Rust types do not express: unknown keys are errors, comments are allowed
+/// everywhere, and an optional value is omitted instead of null.
 fn tighten(schema: &mut Value) {
     match schema {
         Value::Object(fields) => {
@@ -85,7 +84,8 @@ fn tighten(schema: &mut Value) {
             if let Some(Value::Array(choices)) = fields.get_mut("anyOf") {
                 choices.retain(|choice| *choice != json!({"type": "null"}));
             }
-            // The list of handle names accepts all kinds of handles, so it stays open.
+            // The schema that lists all handle types must accept the keys of every type, so it allows unknown
+            // keys.
             if fields.contains_key("properties") && !fields.contains_key("anyOf") {
                 let remarks = format!("^({})", REMARKS.join("|"));
                 fields.insert("patternProperties".to_owned(), json!({remarks: true}));
@@ -120,7 +120,8 @@ mod tests {
         );
     }
 
-    /// A row for each handle, and one for pools. A setting is described in the first row that has it.
+    /// Builds the documentation table, with a row for each route handle and one for pools. Each setting is
+    /// described in the first row that has it.
     fn table() -> String {
         let schema: Value = serde_json::from_str(&schema()).expect("JSON");
         let text = |value: &Value| {

@@ -1,5 +1,5 @@
-//! `router --verify-placement CLIENT KEY`: whether keys are looked for where a client puts them, proven on one that it has stored. The
-//! servers are asked who has it.
+//! `router --verify-placement CLIENT KEY`: checks that the router places keys as a client library does. It
+//! asks all servers for a key that the client has stored.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use crate::route::tree::explain;
 use crate::startup::configuration;
 use crate::wire::request::Op;
 
-/// The proof, for a person; or why there is none.
+/// Returns a confirmation for the user, or an error that explains the mismatch.
 pub(crate) fn like(options: &Options, client: &str, key: &str) -> Result<String, String> {
     let placed_by = |hash: &str| {
         let options = Options {
@@ -65,7 +65,7 @@ pub(crate) fn like(options: &Options, client: &str, key: &str) -> Result<String,
 
 async fn has(server: &Server, tls: &Tls, key: &str) -> io::Result<bool> {
     let mut server = server.clone();
-    // A configuration that is only looked at has asked for no names.
+    // Host names are not resolved when a configuration is only checked.
     if let (Address::Tcp(address), []) = (&server.address, server.at.as_slice()) {
         server.at = lookup_host(address).await?.collect();
     }

@@ -1,8 +1,9 @@
-//! Closes a connection on which writes ran out of time.
+//! Closes a connection on which writes timed out.
 //!
-//! Writes that were sent may take effect for as long as the server, or a proxy before it, has their bytes. A connection that is given
-//! up with writes under way is therefore not closed from this side. It ends with a `quit`: a server answers in order, so it has
-//! carried out everything before that when it closes. Until then no pending delete is replayed to the server.
+//! A sent write can still take effect while the server, or a proxy in front of it, holds its bytes. The
+//! router therefore does not close such a connection itself, but sends `quit`. A server works in order, so it
+//! has executed all earlier requests when it closes. Until then, no pending delete is replayed to that
+//! server.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,16 +19,17 @@ use tokio::runtime::Handle;
 use crate::counters::ServerCounters;
 use crate::net::socket::{Read, Socket};
 
-/// Connections of a worker to a server that may be closing at a time.
+/// Maximum number of a worker's connections to one server that may be closing at a time.
 const CLOSING_CONNECTIONS_MAX: u64 = 16;
-/// The system at the other end confirms what it is sent, even if the server does not read it. One that is silent for so long is gone.
+/// TCP user timeout. The peer's kernel acknowledges data even if the server does not read it, so a host that
+/// is silent this long is gone.
 #[cfg(target_os = "linux")]
 const PEER_SILENT_MAX: Duration = Duration::from_secs(5);
-/// The end of every connection that is given up: nothing behind it is carried out.
+/// The last command on an abandoned connection. The server executes nothing after it.
 const QUIT: &[u8] = b"quit\r\n";
 
-/// Sees a connection out on which writes ran out of time: they count as under way until the server has closed it. `begun` is what is
-/// left to be sent of the last request.
+/// Sends `quit` on a connection whose writes timed out. The writes count as in flight until the server closes
+/// it. `begun` is the unsent rest of the last request.
 pub(super) fn see_out(socket: Socket, begun: Option<BytesMut>, counters: &Arc<ServerCounters>) {
     let (Some(mut last), Ok(runtime)) = (begun, Handle::try_current()) else {
         return socket.abort();
@@ -45,7 +47,7 @@ pub(super) fn see_out(socket: Socket, begun: Option<BytesMut>, counters: &Arc<Se
     });
 }
 
-/// Has the connection end by itself if the other side does not answer at all any more, or does not know it after a restart.
+/// Enables keepalives, so that the connection fails if the peer host is dead or has restarted.
 fn notice_a_dead_peer(socket: &Socket) {
     let tcp = match socket {
         Socket::Tcp(stream) => Some(stream),
@@ -54,14 +56,14 @@ fn notice_a_dead_peer(socket: &Socket) {
     };
     if let Some(stream) = tcp {
         let (socket, second) = (SockRef::from(stream), Duration::from_secs(1));
-        // Without them it ends when the other side closes it.
+        // Errors are ignored. Without these options, the connection ends only when the peer closes it.
         #[cfg(target_os = "linux")]
         let _ = socket.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(second).with_interval(second));
     }
 }
 
-/// A connection that is closing, as long as this lives.
+/// A guard that counts a connection as closing until it is dropped.
 struct Closing(Arc<ServerCounters>);
 
 impl Closing {
@@ -77,12 +79,12 @@ impl Drop for Closing {
     }
 }
 
-/// Sends `last`, and waits until the other side has closed the connection or is gone.
+/// Sends the bytes `last`, then waits until the server closes the connection or the connection fails.
 async fn closed(socket: &mut Socket, last: &[u8]) {
     let mut sent = 0;
     let mut replies = vec![0; 4096];
     poll_fn(|cx| {
-        // It may take nothing more before its replies are read.
+        // Keep reading, because the server may accept no more input until its replies are read.
         match send_more(socket, cx, last, &mut sent).and_then(|()| skip(socket, cx, &mut replies)) {
             Ok(()) => Poll::Pending,
             Err(_) => Poll::Ready(()),
@@ -98,7 +100,7 @@ fn send_more(socket: &mut Socket, cx: &mut Context<'_>, last: &[u8], sent: &mut 
     Ok(())
 }
 
-/// Reads what there is. An error is the end of it.
+/// Reads and discards available input. Returns an error when the connection has ended.
 fn skip(socket: &mut Socket, cx: &mut Context<'_>, replies: &mut [u8]) -> io::Result<()> {
     loop {
         match socket.read(cx, replies)? {
@@ -122,7 +124,7 @@ mod tests {
     use crate::counters::ServerCounters;
     use crate::net::socket::Socket;
 
-    /// In a runtime without timers, as workers have it.
+    /// Uses a runtime without timers, like a worker's.
     #[test]
     fn a_connection_with_late_writes_counts_until_the_server_has_closed_it() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();

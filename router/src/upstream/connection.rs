@@ -1,4 +1,4 @@
-//! One worker's connection to one server: the shell around [`Pipeline`] and [`Health`].
+//! One worker's connection to one server. It does the I/O for [`Pipeline`] and [`Health`].
 //!
 //! ```text
 //!   Idle ──request──▶ Connecting ──▶ Open ──closed while idle──▶ Idle
@@ -7,8 +7,8 @@
 //!                        ▼ │          ▼
 //!                       Pausing ◀── Probing (version sent, nothing else)
 //! ```
-//! Requests queue while it connects and are refused while the server is TKO. It tells nobody anything: the worker takes
-//! its replies one by one, and its [`Failures`].
+//! Requests are queued while connecting, and rejected while the server is TKO. There are no callbacks: the
+//! worker pulls the replies and the [`Failures`].
 
 use std::cell::Cell;
 use std::future::Future;
@@ -38,19 +38,19 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{MultigetId, ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};
 
-/// Why a connection is of no use that the server has refused.
+/// The error text for a connection that the server rejected at its connection limit.
 pub(super) const FULL: &str = "the server is at its limit of connections";
 
-/// Bytes that may wait to be sent to one server; a request that finds more is refused.
+/// Limit on the unsent bytes for one server. Above it, new requests are rejected.
 const UNSENT_MAX_BYTES: usize = 64 * 1024 * 1024;
-/// Room a send buffer keeps when it is empty.
+/// The capacity that an empty send buffer may keep.
 const UNSENT_KEPT_BYTES: usize = 256 * 1024;
-/// How long the connection for a probe may take to open.
+/// Maximum connect timeout for a probe.
 const PROBE_CONNECT_MAX: Duration = Duration::from_millis(400);
-/// The longest value taken from a server: memcached's largest `-I`.
+/// The largest value accepted from a server, which is memcached's maximum `-I`.
 pub(super) const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 
-/// Requests that no reply will come to, until the worker has told whoever waits for them.
+/// Failed requests that the worker has yet to report to their senders.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     entries: Vec<(Entry, UpstreamError, usize)>,
@@ -67,7 +67,7 @@ impl Failures {
         self.entries.is_empty()
     }
 
-    /// Each with its note.
+    /// Yields each failed request with its error and its note.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Entry, UpstreamError, &[u8])> {
         let mut start = 0;
         self.entries.iter().map(move |(entry, error, end)| {
@@ -83,74 +83,80 @@ pub(super) type Connecting = Pin<Box<dyn Future<Output = io::Result<Socket>>>>;
 pub(super) enum ConnectionState {
     Idle,
     Connecting(Connecting, Micros),
-    /// The probe is on its way; its answer is due by then.
+    /// A probe was sent. The time is the deadline for its reply.
     Probing(Socket, Micros),
     Open(Socket),
-    /// No connection until then.
+    /// Waiting until this time before reconnecting.
     Pausing(Micros),
 }
 
-/// A server as one worker knows it.
+/// One worker's connection to a server, with its queues and health state.
 pub(crate) struct ServerConnection {
     pub destination: Arc<Server>,
-    /// Which of the worker's connections to it this is, counted from 0.
+    /// Index of this connection among the worker's connections to the server.
     pub lane: usize,
     pub counters: Arc<ServerCounters>,
     pub(super) link: ConnectionState,
     pub(super) flight: Pipeline<PendingRequest, Micros>,
-    /// Requests not sent yet; the first `sent` bytes are. It begins with the first byte of a request.
+    /// The send buffer, of which the first `sent` bytes are already written. It always starts at a request
+    /// boundary.
     pub(super) out: BytesMut,
     pub(super) sent: usize,
-    /// The beginning of a reply whose rest has not come.
+    /// The start of an incomplete reply.
     pub(super) partial: BytesMut,
     pub failures: Failures,
-    /// The key of the delete whose reply is at hand, if that is an error.
+    /// The key of the current reply's request, if the reply is an error that may leave an old value on the
+    /// server.
     pub(super) refused_key: Vec<u8>,
-    /// The keys of the retrieval whose reply is at hand, if somebody watches them and some may be missing.
+    /// The keys of the current retrieval reply, if a handle watches them and some may have missed.
     pub(super) watched_keys: Vec<u8>,
-    /// Whether anybody ever watched a request here. Without that, replies are not looked at twice.
+    /// Whether any request on this connection was ever watched. If not, the check for watched misses is
+    /// skipped.
     pub(super) has_watchers: bool,
-    /// Whose its next replies are nobody knows.
+    /// Whether replies can no longer be matched to requests.
     pub(super) lost_count: bool,
-    /// The connection just given up, until it is known what was under way on it.
+    /// The socket that was just abandoned, kept until its in-flight requests have been examined.
     pub(super) parting: Option<Socket>,
     pub(super) health: Health,
-    /// When it last sent something: a server that is still sending is not dead, however long its reply takes.
+    /// When data last arrived. A server that is still sending is not dead, however long its reply takes.
     pub(super) last_received: Micros,
     pub(super) connected_at: Micros,
-    /// Requests without a reply that were sent after the connection had been idle: see [`super::idle`].
+    /// A copy of the unanswered requests that were sent after an idle period, for a retry: see
+    /// [`super::idle`].
     pub(super) unanswered: BytesMut,
     max_inflight: usize,
     unsent_max_bytes: usize,
     tls: Tls,
     pub ready: Arc<SocketWaker>,
     pub(super) waker: Waker,
-    /// It was found not to answer since the worker's other connections to the server were last told.
+    /// Set when the server is found unresponsive, until the worker has notified its other connections to that
+    /// server.
     pub(super) found_dead: bool,
-    /// Stands in the worker's list of those that have something to send.
+    /// Whether this connection is in the worker's list of connections to flush.
     pub dirty: bool,
-    /// No longer in the configuration: goes when its last reply has come.
+    /// The server was removed from the configuration. The connection is dropped after its last reply.
     pub retired: bool,
-    /// How long the newest reply took, until somebody takes note.
+    /// The latency of the newest reply, until the worker takes it.
     pub round_trip_us: Option<u64>,
-    /// An operator has taken it out of use: what is under way is answered, nothing new is sent.
+    /// An operator has drained the server. In-flight requests complete, but no new ones are sent.
     drained: bool,
-    /// Invalidations are pending for the server, or it is not known whether.
+    /// Whether the server has, or may have, pending deletes.
     is_behind: Arc<AtomicBool>,
-    /// The same; always so while the server is out of use. One look tells that a request may be queued.
+    /// Equals `is_behind`, but is always true while the server is drained or retired. The fast path then
+    /// needs only one check.
     is_special: Arc<AtomicBool>,
-    /// How many of the worker's connections to servers have ended.
+    /// Number of the worker's server connections that have closed.
     pub ended: Rc<Cell<u64>>,
     pub open_line: Option<OpenLine>,
 }
 
-/// A line of a retrieval that stands open at the end of what is queued: more keys may come.
+/// An unfinished retrieval line at the end of the send buffer, to which more keys can be added.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OpenLine {
     pub of: MultigetId,
-    /// Which part of it: see `Multiget`.
+    /// Which part of the multiget this line is: see `Multiget`.
     pub part: u32,
-    /// Where in the send buffer its keys begin.
+    /// The offset in the send buffer at which the keys of this get line begin.
     pub keys_at: usize,
 }
 
@@ -163,7 +169,7 @@ impl ServerConnection {
         ready: Arc<SocketWaker>,
         limits: &UpstreamConfig,
     ) -> Self {
-        // The bounds are the server's: its connections share them.
+        // The limits apply per server, so divide them among its connections.
         let lanes = destination.connections.max(1);
         Self {
             destination,
@@ -201,7 +207,8 @@ impl ServerConnection {
         }
     }
 
-    /// Whether a request may be queued now; [`UpstreamError::Enqueued`] if that depends on its key.
+    /// Checks whether this connection accepts another request now. Returns [`UpstreamError::Enqueued`] if
+    /// that depends on the request's key.
     #[inline]
     pub(crate) fn admits(&self) -> Result<(), UpstreamError> {
         if self.health.tko().is_some() {
@@ -220,7 +227,7 @@ impl ServerConnection {
         Ok(())
     }
 
-    /// Takes it out of use, or back.
+    /// Drains or undrains the server.
     pub(crate) fn drain(&mut self, drained: bool) {
         self.drained = drained;
         self.is_special = match self.retired || self.drained {
@@ -229,22 +236,23 @@ impl ServerConnection {
         };
     }
 
-    /// Where the bytes of the next request go. [`ServerConnection::commit`] has to follow.
+    /// The buffer to write the next request to. Call [`ServerConnection::commit`] afterwards.
     pub(crate) fn out(&mut self) -> &mut BytesMut {
         &mut self.out
     }
 
-    /// Where what has to be remembered of it goes.
+    /// The buffer for the next request's note: the bytes needed later to handle its reply.
     pub(crate) fn note(&mut self) -> &mut Vec<u8> {
         self.flight.note()
     }
 
-    /// Notes the keys of a line: those in the send buffer from `keys_at` on.
+    /// Copies a line's keys, from offset `keys_at` of the send buffer, into the request's note.
     pub(crate) fn note_keys(&mut self, keys_at: usize) {
         self.flight.note().extend_from_slice(&self.out[keys_at..]);
     }
 
-    /// Queues the request just written.
+    /// Registers the request that was just written to the send buffer as in flight, and connects if
+    /// necessary.
     #[inline]
     pub(crate) fn commit(&mut self, asked: PendingRequest, now: Micros) {
         self.has_watchers |= asked.watcher != Watcher::NOBODY;
@@ -255,12 +263,12 @@ impl ServerConnection {
         }
     }
 
-    /// Whether something is queued that could be sent now.
+    /// Whether the connection is open and its send buffer has unsent bytes.
     pub(crate) fn unsent(&self) -> bool {
         self.sent < self.out.len() && matches!(self.link, ConnectionState::Open(_))
     }
 
-    /// Opens the connection before anybody asks for it.
+    /// Opens the connection ahead of the first request.
     pub(crate) fn preconnect(&mut self, now: Micros) {
         if matches!(self.link, ConnectionState::Idle) {
             self.connect(now);
@@ -269,18 +277,19 @@ impl ServerConnection {
 
     pub(super) fn connect(&mut self, now: Micros) {
         let (destination, tls) = (Arc::clone(&self.destination), self.tls.clone());
-        // A server that is gone is looked for often: a lost packet must not cost the second in which it is to be back.
+        // Probes use a short connect timeout, so that one lost packet does not delay a server's recovery by a
+        // second.
         let patience = match self.health.tko() {
             Some(_) => self.destination.connect_timeout.min(PROBE_CONNECT_MAX),
             None => self.destination.connect_timeout,
         };
         let by = now.after(patience);
         self.link = ConnectionState::Connecting(Box::pin(open(destination, tls)), by);
-        // The first poll starts it; it happens in this very turn.
+        // Queue a poll in this loop iteration, because the connect starts only when it is first polled.
         self.ready.queue();
     }
 
-    /// Sends what is queued, as far as the socket takes it.
+    /// Writes as much of the send buffer as the socket accepts.
     pub(crate) fn flush(&mut self, now: Micros) {
         let ConnectionState::Open(socket) = &mut self.link else {
             return;
@@ -337,12 +346,13 @@ impl ServerConnection {
         }
     }
 
-    /// The other side closed.
+    /// Handles the server closing the connection.
     pub(super) fn closed(&mut self, now: Micros) {
         if matches!(self.link, ConnectionState::Probing(..)) {
             self.connect_failed(now);
         } else if self.flight.is_empty() {
-            // Servers restart, and close idle connections. The next request connects anew.
+            // A closed idle connection is no error: servers restart, and they close idle connections. The
+            // next request reconnects.
             debug!(server = %self.destination.name, "idle connection closed by the server");
             self.reset(ConnectionState::Idle);
             self.counters.state.set(ServerState::Closed as u64);
@@ -360,19 +370,20 @@ impl ServerConnection {
         self.broke(UpstreamError::Protocol, now);
     }
 
-    /// Something went wrong on our side, perhaps in the middle of a line: nothing more is sent on this connection.
+    /// Abandons the connection after an internal error, which may have left a partial line in the send
+    /// buffer.
     pub(crate) fn give_up_connection(&mut self, now: Micros) {
         self.broke(UpstreamError::Protocol, now);
     }
 
-    /// The connection is of no more use; everything under way on it failed.
+    /// Drops a broken connection and fails all its in-flight requests.
     fn broke(&mut self, error: UpstreamError, now: Micros) {
         self.counters.failures.add(1);
         let change = self.health.on(Outcome::Broken);
         self.reset(ConnectionState::Idle);
         self.counters.state.set(ServerState::Closed as u64);
         self.changed(change, now);
-        // A probe has failed: there will be another.
+        // If the server is TKO, schedule the next probe.
         self.pause(now);
         self.abandon(error);
     }
@@ -441,7 +452,7 @@ impl ServerConnection {
         if let Some(socket) = self.parting.take() {
             match error {
                 UpstreamError::Timeout if loses_writes => closing::see_out(socket, begun, counters),
-                // What the server has not taken yet it is not to get later: it would come behind newer writes.
+                // Reset the connection, so that buffered requests cannot reach the server after newer writes.
                 _ => socket.abort(),
             }
         }
@@ -451,12 +462,12 @@ impl ServerConnection {
         }
     }
 
-    /// Whether it was found not to answer since this was last asked.
+    /// Whether the server was found unresponsive since the last call.
     pub(crate) fn take_found_dead(&mut self) -> bool {
         std::mem::take(&mut self.found_dead)
     }
 
-    /// Another connection to the server found that it does not answer.
+    /// Marks the server TKO because another connection found it unresponsive.
     pub(crate) fn mark_down(&mut self, now: Micros) {
         let change = self.health.fail();
         if matches!(change, Change::Down(_)) {
@@ -466,7 +477,7 @@ impl ServerConnection {
         }
     }
 
-    /// Does what an operator wants.
+    /// Applies an operator's command.
     pub(crate) fn order(&mut self, order: AdminState, now: Micros) {
         match order {
             AdminState::Drain => self.drain(true),
@@ -478,7 +489,7 @@ impl ServerConnection {
                 if self.health.tko().is_none() {
                     return;
                 }
-                // Nothing waits for a server that is TKO but its probe.
+                // A TKO server has no in-flight request except its probe, so it is safe to reset.
                 self.reset(ConnectionState::Idle);
                 self.abandon(UpstreamError::Closed);
                 self.health.discard();
@@ -487,17 +498,17 @@ impl ServerConnection {
         }
     }
 
-    /// When the oldest request was queued that somebody waits for the reply to.
+    /// When the oldest request that still awaits its reply was queued.
     pub(crate) fn oldest(&self) -> Option<Micros> {
         self.flight.oldest()
     }
 
-    /// Whether somebody waits for a reply of it.
+    /// Whether any request still awaits a reply on this connection.
     pub(crate) fn awaits_replies(&self) -> bool {
         self.flight.oldest().is_some()
     }
 
-    /// Lets go of it because the configuration did; true once nothing waits for it any more.
+    /// Marks the server as removed from the configuration. Returns true once no request awaits a reply.
     pub(crate) fn retire(&mut self) -> bool {
         self.retired = true;
         self.drain(self.drained);
@@ -505,21 +516,21 @@ impl ServerConnection {
     }
 }
 
-/// What an operator may want of a server.
+/// An operator's command for a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AdminState {
-    /// Ask it nothing any more.
+    /// Send the server no new requests.
     Drain,
     Undrain,
-    /// Ask it again although no probe was answered: ends a TKO, as far as the server bears it out.
+    /// End a TKO without waiting for a probe. The server becomes TKO again if it still fails.
     Up,
 }
 
-/// Bounds that hold for every server.
+/// Limits and settings that apply to every server.
 #[derive(Debug, Clone)]
 pub(crate) struct UpstreamConfig {
     pub timeouts_until_tko: u32,
     pub max_inflight: usize,
-    /// How servers are spoken to that want it.
+    /// The TLS state for servers that use TLS.
     pub tls: Tls,
 }

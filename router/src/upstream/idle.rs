@@ -1,8 +1,9 @@
-//! Connections that a firewall or a NAT has forgotten while they were idle: what is sent over them is dropped without a word, and the
-//! server knows nothing of it.
+//! Handles idle connections that a firewall or NAT has silently dropped. Data sent on them never reaches the
+//! server.
 //!
-//! Such a connection looks like a server that is slow. What tells them apart is another connection. So reads that get no answer on a
-//! connection that was idle before are soon sent over a new one, and writes that get none are no evidence against the server.
+//! Such a connection looks like a slow server, and only a new connection shows the difference. After an idle
+//! period, unanswered reads are therefore retried early on a new connection. Unanswered writes do not count
+//! against the server's health.
 
 use std::time::Duration;
 
@@ -11,15 +12,15 @@ use tracing::debug;
 
 use super::connection::{ConnectionState, ServerConnection};
 
-/// A connection over which nothing came for so long may have been forgotten.
+/// Idle time after which a firewall may have dropped a connection.
 const IDLE_MIN: Duration = Duration::from_secs(1);
-/// The part of a server's time after which reads are sent over a new connection.
+/// Reads are retried on a new connection after the server timeout divided by this number.
 const SUSPECTED_AFTER: u32 = 4;
-/// Bytes of requests that are kept to be sent again. Beyond that they are not.
+/// Maximum bytes of sent requests that are kept for a retry.
 const KEPT_MAX_BYTES: usize = 64 * 1024;
 
 impl ServerConnection {
-    /// Whether nothing has come over the connection since long before what is waited for was sent.
+    /// Whether the oldest in-flight request was sent after an idle period and nothing has arrived since.
     pub(super) fn may_be_forgotten(&self) -> bool {
         let last = self.last_received.max(self.connected_at);
         let is_open = matches!(self.link, ConnectionState::Open(_));
@@ -30,7 +31,7 @@ impl ServerConnection {
                 .is_some_and(|sent| last.after(IDLE_MIN) <= sent)
     }
 
-    /// When reads are to be sent over a new connection, if nothing comes.
+    /// When to retry unanswered reads on a new connection.
     pub(super) fn next_suspicion(&self) -> Option<Micros> {
         let can_be_repeated = !self.unanswered.is_empty();
         let sent = self
@@ -40,7 +41,7 @@ impl ServerConnection {
         Some(sent.after(self.destination.server_timeout / SUSPECTED_AFTER))
     }
 
-    /// Keeps what was just sent, if it may have to be sent again.
+    /// Keeps a copy of the bytes just sent if the connection was idle, so that they can be resent.
     #[inline]
     pub(super) fn keep_sent(&mut self, now: Micros) {
         let last = self.last_received.max(self.connected_at);
@@ -49,8 +50,8 @@ impl ServerConnection {
         }
     }
 
-    /// Sends what was sent once more, over a new connection. False if that cannot be done: there are writes among it, which the server
-    /// may have carried out.
+    /// Resends the in-flight requests on a new connection. Returns false if some were not kept or if any is a
+    /// write, which the server may have executed.
     pub(super) fn reconnect_and_repeat(&mut self, now: Micros) -> bool {
         let mut all = std::mem::take(&mut self.unanswered);
         all.extend_from_slice(&self.out);

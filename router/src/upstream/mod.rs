@@ -1,4 +1,4 @@
-//! Servers: the connection to each, what is under way on it, and what became of it.
+//! Connections to servers, with their in-flight requests and health.
 
 mod closing;
 pub(crate) mod connection;
@@ -16,17 +16,17 @@ use servers::clock::Micros;
 use crate::wire::ids::{ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};
 
-/// What has to be known of a request when its reply comes.
+/// The state of a sent request that is needed to handle its reply.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PendingRequest {
     pub to: ReplyTo,
     pub op: Op,
     pub expect: ReplyFormat,
-    /// Hides the ordinary answer from the client.
+    /// Whether the normal reply is suppressed (`noreply` or the meta flag `q`).
     pub quiet: bool,
-    /// Who wants to know of misses.
+    /// The handle to notify of misses.
     pub watcher: Watcher,
-    /// The keys that one line asks for.
+    /// Number of keys in the request line.
     pub keys: u16,
 }
 
@@ -36,5 +36,5 @@ impl Tag for PendingRequest {
     }
 }
 
-/// A request under way.
+/// An in-flight request.
 pub(crate) type Entry = client::Entry<PendingRequest, Micros>;

@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 
 use crate::net::socket::Socket;
 
-/// A connection to `destination`, hands shaken.
+/// Connects to `destination` and completes the TLS handshake, if any.
 pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {
     Ok(match &destination.address {
         Address::Tcp(_) => {

@@ -1,4 +1,4 @@
-//! What a server sends: read, and matched with what was asked.
+//! Reads a server's replies and matches them to requests.
 
 use std::task::{Context, Poll};
 
@@ -17,41 +17,43 @@ use crate::wire::ids::{ReplyTo, Watcher};
 use crate::wire::reply::Kind;
 use crate::wire::request::{Op, ReplyFormat};
 
-/// Room made for the rest of a reply: at least, and at most at a time.
+/// Minimum and maximum bytes reserved at a time for the rest of an incomplete reply.
 const PARTIAL_MIN_BYTES: usize = 4096;
 const PARTIAL_STEP_BYTES: usize = 16 * 1024 * 1024;
 
-/// What memcached says to a connection that is one too many (`-c`).
+/// memcached's reply to a connection above its limit (`-c`).
 const TOO_MANY: &[u8] = b"ERROR Too many open connections";
 
-/// How a server begins the reply to what it cannot do now.
+/// The prefix of a server error reply.
 const SERVER_ERROR: &[u8] = b"SERVER_ERROR";
 
-/// Errors of memcached after which it has no old value: it drops the item that it cannot replace.
+/// Errors after which memcached holds no old value, because it drops an item that it fails to replace.
 const LEAVES_NOTHING: [&[u8]; 3] = [
     b"SERVER_ERROR out of memory",
     b"SERVER_ERROR Out of memory",
     b"SERVER_ERROR object too large",
 ];
 
-/// Whether a server that answers a request with this error may have an old value. A proxy answers so when its server fails.
+/// Whether the server may still hold an old value after this error. A proxy returns such errors when its own
+/// server fails.
 fn may_leave_old(op: Op, error: &[u8]) -> bool {
     op == Op::Delete || op.leaves_old(true) && !LEAVES_NOTHING.iter().any(|text| error.starts_with(text))
 }
 
-/// What came of looking at a socket.
+/// The result of polling a server's socket.
 pub(crate) enum Received {
     Nothing,
-    /// It is connected: there may be more.
+    /// The connection has just opened, so poll again.
     Connected,
-    /// So many bytes in the room given for them; and whether there may be more.
+    /// The number of bytes read into the scratch buffer, and whether more may be available.
     Scratch(usize, bool),
-    /// The same with room of their own, behind the beginning of a reply.
+    /// The connection's own buffer, with new bytes appended to an incomplete reply, and whether more may be
+    /// available.
     Own(BytesMut, bool),
 }
 
 impl ServerConnection {
-    /// The socket, the connecting or the list of things to do has something for us.
+    /// Polls the connection after a wakeup: completes a connect or reads from the socket.
     pub(crate) fn receive(&mut self, scratch: &mut [u8], now: Micros) -> Received {
         let mut cx = Context::from_waker(&self.waker);
         let socket = match &mut self.link {
@@ -99,14 +101,14 @@ impl ServerConnection {
         }
     }
 
-    /// Keeps the beginning of a reply that lacks `additional` bytes at least.
+    /// Saves the start of an incomplete reply that needs at least `additional` more bytes.
     pub(crate) fn keep(&mut self, rest: &[u8], additional: usize) {
         let room = rest.len() + additional.clamp(PARTIAL_MIN_BYTES, PARTIAL_STEP_BYTES);
         self.partial.reserve(room);
         self.partial.extend_from_slice(rest);
     }
 
-    /// The same where it has room of its own already, behind `used` bytes that are done with.
+    /// Like `keep`, for a reply that is already in its own buffer. The first `used` bytes are discarded.
     pub(crate) fn keep_own(&mut self, mut partial: BytesMut, used: usize, additional: usize) {
         if used < partial.len() {
             partial.advance(used);
@@ -115,18 +117,19 @@ impl ServerConnection {
         }
     }
 
-    /// The next reply in `input`, counted. An entry that was given up, and a probe, are nobody's business.
+    /// Parses the next reply in `input` and updates the counters. Replies to probes and abandoned requests
+    /// are left out of the reply statistics.
     pub(crate) fn next_reply<'a>(
         &mut self,
         input: &'a [u8],
         now: Micros,
     ) -> ParsedReply<'a, PendingRequest, Micros> {
         if input.starts_with(b"ERROR T") && input.starts_with(TOO_MANY) {
-            // Said before it has read anything, and then it closes.
+            // memcached sends this before reading any request, and then closes the connection.
             return ParsedReply::Broken(FULL);
         }
         if input.starts_with(SERVER_ERROR) {
-            // The note is gone once the reply has been matched.
+            // Save the key now, because matching the reply discards the request's note.
             self.refused_key.clear();
             if let Some((asked, key)) = self.flight.head()
                 && may_leave_old(asked.op, input)
@@ -161,18 +164,19 @@ impl ServerConnection {
             if *kind == Kind::UnknownCommand
                 && matches!(entry.tag.expect, ReplyFormat::Store | ReplyFormat::MetaSet)
             {
-                // The server reads the data block as commands: whose its next replies are nobody knows.
+                // The server will parse the data block as commands, so later replies cannot be matched to
+                // requests.
                 self.lost_count = true;
             }
         }
         matched
     }
 
-    /// Notes the keys of the reply at hand, if somebody watches them and some may be missing.
+    /// Saves the keys of the current reply if a handle watches them and some may have missed.
     #[inline]
     fn note_watched(&mut self, input: &[u8]) {
         self.watched_keys.clear();
-        // A hit of a single key needs no second look.
+        // A single-key hit has no misses to report.
         let may_lack = |asked: &PendingRequest| {
             let is_single = asked.keys == 1 && !matches!(asked.to, ReplyTo::Line { .. });
             asked.watcher != Watcher::NOBODY && !(is_single && input.first() == Some(&b'V'))
@@ -189,48 +193,49 @@ impl ServerConnection {
         !self.watched_keys.is_empty()
     }
 
-    /// The keys that the reply just returned was asked for, if somebody watches them and some may be missing.
+    /// Takes the requested keys of the last reply, if a handle watches them and some may have missed.
     pub(crate) fn take_watched(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.watched_keys)
     }
 
-    /// Gives back the room that [`ServerConnection::take_watched`] took.
+    /// Returns the buffer from [`ServerConnection::take_watched`] for reuse.
     pub(crate) fn return_watched(&mut self, keys: Vec<u8>) {
         self.watched_keys = keys;
     }
 
-    /// The key of the write that the reply just returned refuses, if the server may still have an old value.
+    /// Returns the key if the last reply rejected a write and the server may still hold an old value.
     #[inline]
     pub(crate) fn refused_write(&self, entry: &Entry, kind: Kind) -> Option<&[u8]> {
         let is_refused = kind == Kind::ServerError && !entry.tag.op.is_get() && !self.refused_key.is_empty();
         is_refused.then_some(&self.refused_key)
     }
 
-    /// Takes the delete that the reply just returned refuses for one that got no reply.
+    /// Treats the delete that the last reply rejected as a failed request without a reply.
     pub(crate) fn fail_refused(&mut self, entry: Entry) {
         self.failures
             .push(entry, &self.refused_key, UpstreamError::Refused);
     }
 
-    /// The VALUE blocks of the reply just returned, to be given back by [`ServerConnection::reply_done`].
+    /// Takes the VALUE blocks of the last reply. Return the buffer with [`ServerConnection::reply_done`].
     pub(crate) fn take_values(&mut self) -> Vec<ValueAt> {
         self.flight.take_values()
     }
 
-    /// The reply just returned has been dealt with. Why the connection is of no more use, if that is so.
+    /// Finishes the last reply. Returns the reason if the connection must be closed.
     pub(crate) fn reply_done(&mut self, values: Vec<ValueAt>) -> Result<(), &'static str> {
         self.flight.reply_done(values);
         self.still_agrees()
     }
 
-    /// The same where nobody asks which blocks there were: how many.
+    /// Like `reply_done`, for callers that need only the number of VALUE blocks.
     #[inline]
     pub(crate) fn one_reply_done(&mut self) -> (usize, Result<(), &'static str>) {
         let hits = self.flight.clear_values();
         (hits, self.still_agrees())
     }
 
-    /// The reply just returned as it may be shown, if that is not how it came: without [placeholders](client::PLACEHOLDER_FLAGS).
+    /// Returns the last reply with its [placeholders](client::PLACEHOLDER_FLAGS) removed, or `None` if it has
+    /// none.
     #[inline]
     pub(crate) fn shown(&self, expect: ReplyFormat, body: &[u8]) -> Option<(Kind, BytesMut)> {
         self.flight
@@ -254,7 +259,7 @@ impl ServerConnection {
             return;
         }
         if kind == Kind::ServerError {
-            // It lives, and cannot serve.
+            // The server is alive but cannot serve requests, so the probe fails.
             self.lost_count = true;
             return;
         }

@@ -1,5 +1,5 @@
-//! Time running out: for connecting, for probes, and for requests. A request whose time is up before it was sent is taken
-//! back: what nobody waits for any more, a server that is late already does not have to do.
+//! Timeouts for connects, probes and requests. A request that times out before it is sent is removed from the
+//! send buffer, which spares an already slow server useless work.
 
 use std::ops::Range;
 
@@ -12,7 +12,8 @@ use tracing::debug;
 use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
 use crate::wire::failure::UpstreamError;
 
-/// Whether requests ran out of time: those that ran out together are one sign of a server's health, not many.
+/// Whether any request timed out. Requests that time out together count as one failure for the server's
+/// health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TimeoutOutcome {
     None,
@@ -25,7 +26,7 @@ impl ServerConnection {
         Some(queued.after(self.destination.server_timeout))
     }
 
-    /// When [`ServerConnection::on_time`] has something to do, if nothing else happens.
+    /// The next time at which [`ServerConnection::on_time`] must be called.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
         match &self.link {
@@ -39,7 +40,7 @@ impl ServerConnection {
         }
     }
 
-    /// Time has passed.
+    /// Handles the timeouts that are due at `now`.
     pub(crate) fn on_time(&mut self, now: Micros) {
         match &self.link {
             ConnectionState::Idle => {}
@@ -48,7 +49,8 @@ impl ServerConnection {
                     debug!(server = %self.destination.name, "connect timed out");
                     self.connect_failed(now);
                 } else {
-                    // The connect has its own timeout to be judged by.
+                    // Expire queued requests without counting a failure, because the connect has its own
+                    // timeout.
                     self.expire(now);
                 }
             }
@@ -77,7 +79,8 @@ impl ServerConnection {
                 let may_be_forgotten = self.may_be_forgotten();
                 if self.expire(now) == TimeoutOutcome::Some {
                     if may_be_forgotten {
-                        // The next request finds out over a new connection.
+                        // A firewall may have dropped the idle connection. Do not count a failure, and let
+                        // the next request reconnect.
                         self.reset(ConnectionState::Idle);
                         self.abandon(UpstreamError::Timeout);
                         return;
@@ -100,7 +103,7 @@ impl ServerConnection {
         }
     }
 
-    /// Gives up requests whose time is up, and takes back those of them that have not left.
+    /// Fails the requests that have timed out, and removes the unsent ones from the send buffer.
     fn expire(&mut self, now: Micros) -> TimeoutOutcome {
         if self.next_late().is_none_or(|late| late > now) {
             return TimeoutOutcome::None;
@@ -108,7 +111,7 @@ impl ServerConnection {
         let timeout = u64::try_from(self.destination.server_timeout.as_micros()).unwrap_or(u64::MAX);
         let before = Micros(now.0.saturating_sub(timeout));
         let unsent = unsent(&self.out, self.sent);
-        // All that is in the queue and not in the buffer has left.
+        // Queued requests that are no longer in the send buffer have been sent.
         let first_unsent = match &unsent {
             Some(unsent) if !unsent.is_empty() => self.flight.len().saturating_sub(unsent.len()),
             _ => usize::MAX,
@@ -130,7 +133,7 @@ impl ServerConnection {
         TimeoutOutcome::Some
     }
 
-    /// Takes requests that have not left out of the send buffer.
+    /// Removes a range of unsent requests from the send buffer.
     fn cut(&mut self, range: Range<usize>) {
         let rest = self.out.split_off(range.end);
         self.out.truncate(range.start);
@@ -141,7 +144,8 @@ impl ServerConnection {
         }
     }
 
-    /// Empties the send buffer. What is left of a request of which the server has a part; `None` if there is no telling.
+    /// Empties the send buffer and returns the rest of a partly sent request. Returns `None` if the buffer
+    /// cannot be parsed.
     pub(super) fn take_begun(&mut self) -> Option<BytesMut> {
         let first_unsent =
             unsent(&self.out, self.sent).map(|unsent| unsent.first().map(|request| request.start));
@@ -153,7 +157,7 @@ impl ServerConnection {
         Some(out)
     }
 
-    /// Makes room: lets go of the requests at the front of the send buffer that have left as a whole.
+    /// Drops the fully sent requests from the front of the send buffer.
     pub(super) fn drop_sent(&mut self) {
         let whole = requests(&self.out)
             .map_while(|request| request.ok().filter(|request| request.end <= self.sent))
@@ -165,7 +169,8 @@ impl ServerConnection {
     }
 }
 
-/// Where in `out` the requests are of which not a byte is among the first `sent`; `None` if there is no telling.
+/// The byte ranges of the requests in `out` that start at or after `sent`. Returns `None` if the buffer
+/// cannot be parsed.
 fn unsent(out: &[u8], sent: usize) -> Option<Vec<Range<usize>>> {
     if sent == out.len() {
         return Some(Vec::new());
@@ -176,12 +181,12 @@ fn unsent(out: &[u8], sent: usize) -> Option<Vec<Range<usize>>> {
     Some(all)
 }
 
-/// How many requests there are in `out`; `None` if there is no telling.
+/// The number of requests in `out`, or `None` if the buffer cannot be parsed.
 pub(super) fn count(out: &[u8]) -> Option<usize> {
     requests(out).try_fold(0, |count, request| request.ok().map(|_| count + 1))
 }
 
-/// The requests in a send buffer, which begins with one. An error: these bytes are none of ours.
+/// Yields the byte range of each request in a send buffer, or an error if the bytes are not a valid request.
 fn requests(out: &[u8]) -> impl Iterator<Item = Result<Range<usize>, ()>> {
     let mut decoder = RequestDecoder::new(RequestLimits {
         value_len_bytes: REPLY_LEN_BYTES,

@@ -1,8 +1,9 @@
-//! Things by number. A number carries a generation, so that a name kept too long finds nothing instead of a stranger.
+//! A generational arena. Each ID carries a generation, so a stale ID finds nothing instead of the slot's new
+//! value.
 
 use std::marker::PhantomData;
 
-/// The name of something in its [`Arena`]; `T` keeps names of different things apart.
+/// The ID of a value in an [`Arena`]. `T` keeps IDs of different kinds apart.
 pub(crate) struct Id<T> {
     index: u32,
     generation: u32,
@@ -10,14 +11,14 @@ pub(crate) struct Id<T> {
 }
 
 impl<T> Id<T> {
-    /// Its place; unique among the living.
+    /// The slot index, which is unique among live values.
     pub(crate) const fn index(self) -> u32 {
         self.index
     }
 }
 
 impl<T> Id<T> {
-    /// A name that nobody has.
+    /// An ID that refers to no value.
     pub(crate) const fn nobody() -> Self {
         Self {
             index: u32::MAX,
@@ -50,7 +51,7 @@ impl<T> std::fmt::Debug for Id<T> {
     }
 }
 
-/// A growing table whose free places are used again. Its things are named by `Id<N>`.
+/// A growable table that reuses free slots. Values are addressed by `Id<N>`.
 #[derive(Debug)]
 pub(crate) struct Arena<T, N = T> {
     places: Vec<Place<T>>,
@@ -73,7 +74,7 @@ impl<T, N> Arena<T, N> {
         }
     }
 
-    /// Stores what `make` makes of its own name.
+    /// Inserts the value that `make` builds from its future ID.
     pub(crate) fn insert_with(&mut self, make: impl FnOnce(Id<N>) -> T) -> Id<N> {
         let index = self.free.pop().unwrap_or_else(|| {
             self.places.push(Place {
@@ -119,7 +120,7 @@ impl<T, N> Arena<T, N> {
         }
     }
 
-    /// Whoever lives at `index`, and the full name.
+    /// The ID and value in slot `index`, if it is occupied.
     pub(crate) fn at_mut(&mut self, index: u32) -> Option<(Id<N>, &mut T)> {
         let place = self.places.get_mut(index as usize)?;
         let id = Id {
@@ -130,7 +131,7 @@ impl<T, N> Arena<T, N> {
         Some((id, place.value.as_mut()?))
     }
 
-    /// The full name of whoever lives at `index`.
+    /// The ID of the value in slot `index`, if it is occupied.
     pub(crate) fn id_at(&self, index: u32) -> Option<Id<N>> {
         let place = self.places.get(index as usize)?;
         place.value.as_ref().map(|_| Id {
@@ -166,7 +167,7 @@ mod tests {
     use super::Arena;
 
     #[test]
-    fn an_old_name_finds_nothing_after_its_place_is_taken_again() {
+    fn a_stale_id_finds_nothing_after_its_slot_is_reused() {
         let mut arena: Arena<&str> = Arena::new();
         let first = arena.insert_with(|_| "first");
         assert_eq!(arena.remove(first), Some("first"));

@@ -1,36 +1,37 @@
-//! Why a server gave no reply: whom to blame, and whether the request may have been carried out.
+//! The reasons why a request got no reply from a server, and whether it may have been executed.
 
-/// No reply came from a server.
+/// Why a request to a server failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpstreamError {
-    /// The server is TKO: nothing was sent.
+    /// The request was not sent, because the server is marked down (TKO).
     Tko,
-    /// No connection: nothing was sent.
+    /// The request was not sent, because connecting to the server failed.
     Connect,
-    /// An operator has taken the server out of use: nothing was sent.
+    /// An operator has drained the server. Nothing was sent.
     Drained,
-    /// Too much waits for this server already: nothing was sent.
+    /// Too many requests or bytes are queued for the server. Nothing was sent.
     Busy,
-    /// Its time was up before the server took it: nothing was sent, and nothing will be.
+    /// The request timed out in the send buffer. It was not sent and never will be.
     Late,
-    /// The server left the configuration before the request could be sent.
+    /// The server was removed from the configuration before the request could be sent.
     Removed,
-    /// The server has to carry out first what it missed: it is not read, and nothing was sent.
+    /// The server is not read until its pending deletes are applied. Nothing was sent.
     Enqueued,
-    /// A server missed it, and that could not be written down, or told to other routers: it may have been carried out on others.
+    /// A server missed the write, and the pending delete could not be saved or announced to other routers.
+    /// Other servers may have executed the write.
     NotSpooled,
-    /// Sent, perhaps carried out; no reply in time.
+    /// The reply timed out. The request may have been executed.
     Timeout,
-    /// Sent, perhaps carried out; the connection closed before the reply.
+    /// The connection closed before the reply. The request may have been executed.
     Closed,
-    /// Sent, perhaps carried out; what came back was no reply to it.
+    /// The server sent an invalid reply. The request may have been executed.
     Protocol,
-    /// A delete that the server answered with `SERVER_ERROR`: it may still have the item.
+    /// The server replied to a delete with `SERVER_ERROR`, so it may still have the item.
     Refused,
 }
 
 impl UpstreamError {
-    /// Every one, for tables of counters.
+    /// All variants, for tables of counters.
     pub(crate) const ALL: [Self; 12] = [
         Self::Tko,
         Self::Connect,
@@ -46,7 +47,7 @@ impl UpstreamError {
         Self::Refused,
     ];
 
-    /// Whether the server may have carried the request out, or may yet.
+    /// Whether the server may have executed the failed request, or may still execute it.
     pub(crate) const fn may_have_been_done(self) -> bool {
         match self {
             Self::Tko
@@ -60,7 +61,7 @@ impl UpstreamError {
         }
     }
 
-    /// Whether a server has failed, for which the delete that it missed is pending then.
+    /// Whether a delete that fails with this error leaves a pending delete for the server.
     pub(crate) const fn leaves_pending(self) -> bool {
         match self {
             Self::Tko
@@ -71,17 +72,17 @@ impl UpstreamError {
             | Self::Closed
             | Self::Protocol
             | Self::Refused => true,
-            // Of these some never came to a server.
+            // These errors can occur without the request being assigned to any server.
             Self::Busy | Self::Removed | Self::Enqueued | Self::NotSpooled => false,
         }
     }
 
-    /// Its place in [`UpstreamError::ALL`].
+    /// Returns this error's index in [`UpstreamError::ALL`].
     pub(crate) const fn index(self) -> usize {
         self as usize
     }
 
-    /// Its label in metrics.
+    /// Returns this error's label in metrics.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Tko => "tko",
@@ -99,7 +100,8 @@ impl UpstreamError {
         }
     }
 
-    /// The reply a client gets, in mcrouter's words as far as it has any: who looks for one of its errors finds ours.
+    /// The error line for the client. It uses mcrouter's wording where possible, so that searches for
+    /// mcrouter's errors also match.
     pub(crate) const fn line(self) -> &'static [u8] {
         match self {
             Self::Tko => b"SERVER_ERROR Server unavailable. Reason: tko\r\n",

@@ -1,4 +1,5 @@
-//! The names of what a worker has. Who holds a name can give it back to the worker, and needs to know nothing of the thing.
+//! Typed ids of a worker's clients, connections and requests. Code can hold an id without depending on the
+//! object's type.
 
 use super::arena::Id;
 
@@ -9,52 +10,52 @@ pub(crate) enum TaskTag {}
 pub(crate) enum CallTag {}
 pub(crate) enum ServerTag {}
 
-/// A client.
+/// The id of a client connection.
 pub(crate) type ClientId = Id<ClientTag>;
-/// A retrieval of several keys.
+/// The id of a multiget.
 pub(crate) type MultigetId = Id<MultigetTag>;
-/// A reply that a client of the binary protocol waits for.
+/// The id of a reply that a binary protocol client waits for.
 pub(crate) type FrameId = Id<FrameTag>;
-/// A future that a route has left a request to.
+/// The id of a request that runs as a future.
 pub(crate) type TaskId = Id<TaskTag>;
-/// Handles that wait for a reply.
+/// The id of a suspended request, whose handles wait for a reply.
 pub(crate) type CallId = Id<CallTag>;
-/// A connection to a server.
+/// The id of a connection to a server.
 pub(crate) type ServerId = Id<ServerTag>;
 
-/// Whom a reply is for.
+/// The recipient of a reply.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReplyTo {
-    /// A place in a client's queue.
+    /// A slot in a text protocol client's reply queue.
     Client {
         id: ClientId,
         seq: u32,
     },
-    /// The same for a client of the binary protocol.
+    /// A reply slot of a binary protocol client.
     Frame(FrameId),
-    /// A retrieval of several keys: all that one line asked for.
+    /// The part of a multiget that was sent to one server as one line.
     Line {
         id: MultigetId,
         part: u32,
     },
-    /// The same: one of its keys.
+    /// One key of a multiget.
     Key {
         id: MultigetId,
         key: u32,
     },
-    /// A task that asked for it.
+    /// A task's subrequest.
     Task {
         id: TaskId,
         place: u32,
     },
-    /// Handles that wait for it.
+    /// A suspended request, whose handles wait for the reply.
     Call(CallId),
     Nobody,
-    /// The probe.
+    /// The health probe of a TKO server.
     Probe,
 }
 
-/// A route handle that wants to know of misses.
+/// The id of a route handle that is notified of misses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Watcher(pub u8);
 

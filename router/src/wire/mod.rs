@@ -1,5 +1,4 @@
-//! Requests and replies as the router sees them, why there may be no reply, and the names of whoever waits for one.
-//! Everything above speaks in these words.
+//! The router's basic types: requests, replies, upstream errors, and the ids of reply recipients.
 
 pub(crate) mod arena;
 pub(crate) mod failure;

@@ -1,4 +1,5 @@
-//! Has clients wait while servers take less than they send, and lets them go on. [`crowding`](super::crowding) counts for it.
+//! Backpressure: pauses clients that send faster than the servers accept, and resumes them.
+//! [`crowding`](super::crowding) keeps the counts.
 
 use super::core::Core;
 use super::crowding::{SILENT_PART, UNSENT_MAX_BYTES};
@@ -6,7 +7,7 @@ use crate::route::engine::walk::TASKS_MAX;
 use crate::wire::ids::ClientId;
 
 impl Core {
-    /// Has a client wait until servers have taken more.
+    /// Pauses a client until the servers have caught up.
     #[cold]
     pub(crate) fn hold_up(&mut self, id: ClientId) {
         if let Some(client) = self.sessions.clients.get_mut(id)
@@ -17,13 +18,13 @@ impl Core {
         }
     }
 
-    /// Whether too many requests without replies are on their way for a client to send more of them.
+    /// Whether so many requests are in flight that clients must pause their `noreply` requests.
     pub(crate) fn has_much_silent(&self) -> bool {
         let most = self.settings.upstream.max_inflight / SILENT_PART;
         self.crowding.silent > most || self.calls.under_way() > most.min(TASKS_MAX / 2)
     }
 
-    /// Has the clients go on that waited, when servers have taken half of it.
+    /// Resumes paused clients once every send buffer is down to half its limit.
     pub(super) fn end_crowding(&mut self) {
         if !self.crowding.is_full && self.crowding.waiting.is_empty() {
             return;

@@ -1,44 +1,46 @@
-//! When a busy worker waits between two turns, so that more is there when it looks again: requests of more clients
-//! leave in one write to a server, all parts of a retrieval are back before it is answered, and a sleeping thread is
-//! woken once instead of for each of them. What network cards do with interrupts.
+//! Batch delay: a busy worker sleeps briefly between turns, like interrupt coalescing in a network card. More
+//! requests then share one write to a server, all parts of a multiget arrive together, and the thread wakes
+//! less often.
 //!
-//! The price is time, so it is bounded: by `--batch_delay`; by a quarter of what the servers take to answer; and a worker that
-//! has time to spare, that finds plenty anyhow, or that has too few clients for any to come meanwhile, does not wait.
+//! The delay adds latency, so it is limited to `--batch_delay` and to a quarter of the servers' response
+//! time. A worker does not wait if it is lightly loaded, already has large batches, or has too few clients to
+//! gain anything.
 
 use std::time::Duration;
 
 use servers::clock::Micros;
 
-/// Over so long a time it is judged whether the worker is busy.
+/// Length of the window over which the worker's load is measured.
 const WINDOW_US: u64 = 10_000;
-/// Turns of which one is timed, and stands for all.
+/// One turn in this many is timed, as a sample for all.
 const TIMED: u64 = 8;
-/// A wait adds at most this part of a server's answering time.
+/// The delay is at most the servers' response time divided by this number.
 const PART_OF_ROUND_TRIP: u64 = 4;
-/// Below this a wait costs as much as it saves.
+/// Shorter delays cost as much as they save and are skipped.
 const WORTH_WAITING_US: u64 = 20;
-/// Sockets in one turn that make waiting for more idle.
+/// Number of ready sockets in one turn at which the batch is large enough without a delay.
 const PLENTY: usize = 24;
-/// Clients that sent something in a window. Fewer, who all wait for their replies, send nothing while we wait.
+/// Minimum active clients per window for a delay. Fewer clients are all waiting for replies, so nothing would
+/// arrive during it.
 const CLIENTS_MIN: u32 = 32;
-/// The newest answer counts for one in so many.
+/// The newest response time has a weight of one over this number in the moving average.
 const SMOOTHING: u64 = 16;
 
-/// What one worker knows about its pace.
+/// One worker's load measurements, from which it decides on a batch delay.
 #[derive(Debug)]
 pub(super) struct BatchDelay {
-    /// The longest wait.
+    /// The maximum delay.
     limit_us: u64,
-    /// How long servers take to answer, smoothed; in [`SMOOTHING`] parts of a microsecond.
+    /// The moving average of the servers' response time, in microseconds times [`SMOOTHING`].
     round_trip: u64,
     turns: u64,
     window_began: Micros,
-    /// Time spent in turns of this window, as those that were timed have it.
+    /// Estimated busy time in this window, extrapolated from the timed turns.
     worked_us: u64,
-    /// The number of this window, and how many clients sent something in it.
+    /// The sequence number of the current measurement window, and how many clients sent requests in it.
     window: u32,
     clients: u32,
-    /// What the last window showed: that waiting pays.
+    /// Whether the last window showed that a delay is worthwhile.
     pays: bool,
 }
 
@@ -56,12 +58,12 @@ impl BatchDelay {
         }
     }
 
-    /// A server has answered.
+    /// Records a server's response time.
     pub(super) fn answered(&mut self, round_trip_us: u64) {
         self.round_trip = self.round_trip - self.round_trip / SMOOTHING + round_trip_us;
     }
 
-    /// A client sends something; `seen` is the window in which it did so last.
+    /// Counts a client as active in this window. `seen` is the last window in which it was counted.
     pub(super) fn sent(&mut self, seen: &mut u32) {
         if *seen != self.window {
             *seen = self.window;
@@ -69,14 +71,14 @@ impl BatchDelay {
         }
     }
 
-    /// Whether this turn's end is to be told.
+    /// Counts a turn and returns whether this turn should be timed.
     pub(super) fn looks_at_the_clock(&mut self) -> bool {
         self.turns += 1;
         self.turns.is_multiple_of(TIMED)
     }
 
-    /// At the end of a turn that dealt with so many sockets: how long to wait before the next, if at all. `ended`: if
-    /// [`Self::looks_at_the_clock`].
+    /// Returns the delay, if any, after a turn that handled `sockets` sockets. `ended` is the turn's end
+    /// time, given only if [`Self::looks_at_the_clock`] returned true.
     pub(super) fn after_turn(
         &mut self,
         sockets: usize,
@@ -103,7 +105,7 @@ impl BatchDelay {
         if window_us < WINDOW_US {
             return;
         }
-        // Waiting makes a worker less busy: it goes on until there is little left to save.
+        // Hysteresis: the delay itself lowers the load, so it stays on down to a lower threshold.
         let enough_us = if self.pays { window_us / 3 } else { window_us / 2 };
         self.pays = self.worked_us > enough_us && self.clients >= CLIENTS_MIN;
         self.window_began = ended;
@@ -121,8 +123,7 @@ mod tests {
 
     const MANY: usize = 50;
 
-    /// A worker whose turns take `work_us`, with `idle_us` between them, for so many clients, in front of servers that
-    /// take `round_trip_us`.
+    /// A simulated worker with given busy and idle times per turn, client count and server response time.
     struct Bench {
         batch_delay: BatchDelay,
         now: Micros,
@@ -163,28 +164,28 @@ mod tests {
     }
 
     #[test]
-    fn never_longer_than_it_may() {
+    fn the_delay_never_exceeds_its_limit() {
         assert_eq!(Bench::new(100).settled((30, 10), MANY, 20_000).next(1), Some(100));
         assert_eq!(Bench::new(0).settled((30, 10), MANY, 20_000).next(1), None);
     }
 
     #[test]
-    fn not_when_it_has_time_to_spare() {
+    fn no_delay_when_lightly_loaded() {
         assert_eq!(Bench::new(100).settled((10, 30), MANY, 400).next(1), None);
     }
 
     #[test]
-    fn not_when_servers_answer_at_once() {
+    fn no_delay_when_servers_reply_quickly() {
         assert_eq!(Bench::new(100).settled((30, 10), MANY, 60).next(1), None);
     }
 
     #[test]
-    fn not_for_a_few_clients() {
+    fn no_delay_with_few_clients() {
         assert_eq!(Bench::new(100).settled((30, 10), 16, 400).next(1), None);
     }
 
     #[test]
-    fn not_when_it_finds_plenty_or_nothing() {
+    fn no_delay_with_many_or_no_ready_sockets() {
         let mut bench = Bench::new(100).settled((30, 10), MANY, 400);
         assert_eq!(bench.next(PLENTY), None);
         assert_eq!(bench.next(0), None);
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_waits_goes_on_at_less_than_half_of_its_time() {
+    fn the_delay_stays_on_until_the_load_falls_below_a_third() {
         let mut bench = Bench::new(100)
             .settled((30, 10), MANY, 400)
             .settled((20, 30), MANY, 400);

@@ -1,4 +1,4 @@
-//! A worker's clients: taken up, read, answered, parted with.
+//! Accepts, reads, flushes and disconnects a worker's clients.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,19 +21,19 @@ use crate::worker::sessions::dispatch::ReadOutcome;
 use crate::worker::sessions::session::ClientProtocol;
 use crate::worker::sessions::{Client, multiget_send};
 
-/// A client that takes less memory is not suspected of taking it from others.
+/// Memory use from which a client's holding time counts when choosing a client to disconnect.
 const HOLDS_MUCH_BYTES: usize = 64 * 1024;
-/// Reads of one client in one turn before others get theirs.
+/// Maximum reads from one client per turn, for fairness.
 const READS_PER_TURN: usize = 4;
 
 impl Core {
-    /// A new client.
+    /// Registers a new client, or rejects it at the connection limit.
     pub(super) fn accept_client(&mut self, socket: Socket, peer: Option<IpAddr>) {
         let counters = &self.sessions.counters;
         if self.shared.clients.load(Ordering::Relaxed) >= self.settings.conn_limit {
             counters.connections_rejected.add(1);
             if let Socket::Tcp(stream) = &socket {
-                // A courtesy: nobody waits for it to arrive.
+                // Best effort: the connection closes whether or not the message is sent.
                 let _ = stream.try_write(protocol::encode::response::TOO_MANY_CONNECTIONS);
             }
             return;
@@ -41,7 +41,7 @@ impl Core {
         self.admit(socket, peer);
     }
 
-    /// The router's own connection. It needs no login, and counts for no limit.
+    /// Registers the router's own internal connection. It needs no login and bypasses the connection limit.
     pub(super) fn accept_own(&mut self, stream: StdUnixStream) {
         let Ok(stream) = UnixStream::from_std(stream) else {
             return;
@@ -68,7 +68,7 @@ impl Core {
         }
         id
     }
-    /// Reads a client, and sends its requests on their ways.
+    /// Reads from a client and dispatches its requests.
     pub(super) fn client_ready(&mut self, index: u32, scratch: &mut [u8]) {
         let Some((id, client)) = self.sessions.clients.at_mut(index) else {
             return;
@@ -87,7 +87,7 @@ impl Core {
                 return;
             };
             if client.closing || client.paused {
-                // Nothing is read, so nobody else goes on with what a session holds back.
+                // No read will happen, so schedule a flush for any data that the TLS session has buffered.
                 if client.socket.holds_back() {
                     self.sessions.mark(id);
                 }
@@ -129,8 +129,8 @@ impl Core {
             client.ready.queue();
         }
     }
-    /// A client that gets an answer without bound is read only to see whether it is still there. Its next requests wait for
-    /// the end of that answer.
+    /// Handles a client that is receiving a streamed reply. The client is read only to detect a disconnect,
+    /// and its next requests wait until the stream ends.
     fn relay_ready(&mut self, id: ClientId, scratch: &mut [u8]) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -139,7 +139,8 @@ impl Core {
         if !client.closing && client.input.len() < SCRATCH_BYTES {
             match read(client, scratch) {
                 Ok((Read::Pending, _)) => {}
-                // Who has sent all its requests still gets the answer to the last, unless that has no end.
+                // A client that has closed its sending side still gets the rest of the reply, unless the
+                // stream is endless.
                 Ok((Read::Eof, _)) if !is_endless => client.closing = true,
                 Ok((Read::Eof, _)) | Err(_) => return self.disconnect(id),
                 Ok((Read::Full(length) | Read::Drained(length), owner)) => {
@@ -157,7 +158,8 @@ impl Core {
         self.go_on_relaying(id);
     }
 
-    /// Requests that were read into the worker's own room: what is left over moves to the client's.
+    /// Dispatches requests from the worker's shared read buffer, and copies any remainder to the client's own
+    /// buffer.
     #[inline]
     fn take_scratch(&mut self, id: ClientId, bytes: &[u8]) {
         let consumed = self.requests(id, bytes);
@@ -185,7 +187,7 @@ impl Core {
         }
     }
 
-    /// Requests that lie in the client's own room.
+    /// Dispatches requests from the client's own input buffer.
     fn take_input(&mut self, id: ClientId) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -225,8 +227,8 @@ impl Core {
             self.sessions.mark(id);
         }
     }
-    /// Sends clients what they have been answered, and has those go on that waited for that. They may have more to do
-    /// afterwards: see [`Core::has_work`].
+    /// Sends clients their replies and resumes paused clients that can continue. This may create more work:
+    /// see [`Core::has_work`].
     pub(super) fn flush_clients(&mut self) {
         let mut dirty = std::mem::take(&mut self.sessions.dirty);
         let mut next = 0;
@@ -263,7 +265,7 @@ impl Core {
         if client.relay.is_some() && client.out.is_empty() && written > 0 {
             client.ready.queue();
         }
-        // What a paused client had asked before the drain is still to be looked at.
+        // Do not close a paused client yet, because it may have buffered requests from before the drain.
         if client.closing && client.is_settled() && !client.paused {
             self.disconnect(id);
         } else if client.paused && client.may_go_on() {
@@ -274,7 +276,7 @@ impl Core {
         }
     }
 
-    /// Looks at what a paused client has asked, and reads it again.
+    /// Resumes a paused client: dispatches its buffered requests and reads it again.
     pub(crate) fn go_on_reading(&mut self, id: ClientId) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -288,8 +290,9 @@ impl Core {
         }
     }
 
-    /// Counts the memory that a client takes. Where all of them take more than they may, those who take most, and have for the
-    /// longest time, are closed: they ask for more than they read, or send what they do not finish.
+    /// Updates a client's memory count. While the total is over the limit, closes the client that has held
+    /// the most memory for the longest time. Such clients do not read their replies or do not finish their
+    /// requests.
     fn enforce_client_memory(&mut self, id: ClientId) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -332,11 +335,11 @@ impl Core {
         }
     }
 
-    /// Reads no client any more: each closes when it has its replies.
+    /// Stops reading from all clients. Each is closed once it has its replies.
     pub(super) fn close_gently(&mut self, scratch: &mut [u8]) {
         let all: Vec<_> = self.sessions.clients.iter().map(|(id, _)| id).collect();
         for id in all {
-            // What it has asked already is still answered.
+            // Read once more, so that requests already sent still get replies.
             self.client_ready(id.index(), scratch);
             if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.closing = true;
@@ -349,13 +352,14 @@ impl Core {
     }
 }
 
-/// How much a client is at fault when memory is short. Who reads its replies takes much for a moment only.
+/// Scores a client for disconnection when memory is short: bytes held times duration. A client that reads its
+/// replies holds memory only briefly.
 fn greed(holds: usize, since: Option<Micros>, now: Micros) -> u128 {
     let held_us = since.map_or(0, |since| now.0.saturating_sub(since.0));
     holds as u128 * u128::from(held_us + 1)
 }
 
-/// Whose room a read went to.
+/// Which buffer a read went into.
 enum BufferOwner {
     Scratch,
     Input,

@@ -1,20 +1,20 @@
-//! Where workers wait for each other, so that all of them go by another configuration from the same moment on: no request
-//! is answered by the old one after another was by the new one.
+//! A barrier at which all workers switch to a new configuration together. No request uses the old
+//! configuration after another has used the new one.
 //!
-//! It takes as long as the slowest worker's turn. Whoever has waited too long calls it off for all.
+//! The wait lasts as long as the slowest worker's turn. A worker that times out cancels the switch for all.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// How long a worker holds up its clients for the others. Turns take microseconds; a machine with too much to do may leave
-/// a thread without time for longer.
+/// How long a worker blocks its clients at the barrier. Turns take microseconds, but an overloaded machine
+/// can leave a thread unscheduled for much longer.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// So many have not come yet.
+    /// The number of workers that have not arrived yet.
     Awaits(usize),
     Met,
     CalledOff,
@@ -26,11 +26,12 @@ struct Barrier {
     changed: Condvar,
 }
 
-/// A worker's place at a meeting. One that is dropped is not waited for: its worker is gone.
+/// One worker's slot in the barrier. A dropped slot counts as arrived, so that a dead worker does not block
+/// the others.
 #[derive(Debug)]
 pub(crate) struct BarrierSlot(Arc<Barrier>);
 
-/// The seats of a meeting of `count`.
+/// Creates a barrier for `count` workers and returns their slots.
 pub(crate) fn slots(count: usize) -> Vec<BarrierSlot> {
     let barrier = Arc::new(Barrier {
         state: Mutex::new(State::Awaits(count)),
@@ -40,7 +41,7 @@ pub(crate) fn slots(count: usize) -> Vec<BarrierSlot> {
 }
 
 impl BarrierSlot {
-    /// Waits for the others; false if it was called off, and so for everybody.
+    /// Waits for the other workers. Returns false, in every worker, if the barrier was cancelled.
     pub(crate) fn meet(self) -> bool {
         let barrier = Arc::clone(&self.0);
         drop(self);

@@ -1,5 +1,5 @@
-//! What a worker works with: its clients, its servers, the route between them; and the end of each turn, when what was
-//! said is sent.
+//! A worker's state: its clients, server connections and route tree. Also the end of each turn, when queued
+//! data is sent.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::wire::ids::{ClientId, ServerId, ServerTag};
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::multiget_keys::Batch;
 
-/// What requests and replies are handled with.
+/// The state with which a worker handles requests and replies.
 pub(crate) struct Core {
     pub sessions: Sessions,
     pub servers: Arena<ServerConnection, ServerTag>,
@@ -35,30 +35,30 @@ pub(crate) struct Core {
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
     pub shared: Arc<Shared>,
-    /// The time, as of the beginning of the turn.
+    /// The time at the start of the current event loop iteration.
     pub now: Micros,
     pub calls: RequestTable,
-    /// The retrieval of several keys that is being sent on its way, and the servers whose lines of it stand open.
+    /// The multiget that is being routed, and the servers that have an unfinished request line for it.
     pub batch: Option<Batch>,
     pub lines: Vec<ServerId>,
-    /// Whether servers take what clients send.
+    /// Backpressure state for servers that cannot keep up.
     pub(crate) crowding: Crowding,
-    /// The server whose next request is being written.
+    /// The server connection into whose send buffer a request is currently being written.
     pub(super) writing: Option<ServerId>,
-    /// The client whose request without a reply is being sent on its way.
+    /// The client whose `noreply` request is being routed.
     pub serving: Option<ClientId>,
-    /// Whose the writes are that go on as tasks, and their keys; by the places of the tasks.
+    /// The client and key of each write that runs as a task, by task index.
     pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes)>,
     pub(super) batch_delay: BatchDelay,
-    /// Servers with something to be sent.
+    /// The server connections that have unsent requests.
     pub(super) dirty_servers: Vec<ServerId>,
-    /// The nearest deadline of the servers that were touched in this turn.
+    /// The earliest deadline of the server connections that were used in this event loop iteration.
     pub(super) nearest: Option<Micros>,
     pub(super) ready: Arc<Readiness>,
-    /// Where it is said that a pending delete is saved.
+    /// Receives acknowledgements that pending deletes were saved.
     pub(super) ack_queue: Arc<AckQueue>,
     pub(super) inbox_waker: Arc<SocketWaker>,
-    /// Conversations with servers whose answers have no bound.
+    /// The tasks that stream unbounded replies, such as key dumps, from servers.
     pub(crate) relays: JoinSet<()>,
     number: usize,
 }
@@ -108,13 +108,13 @@ impl Core {
         core
     }
 
-    /// The time at the beginning of a turn.
+    /// Sets the worker's clock at the start of a turn.
     pub(super) fn set_time(&mut self, now: Micros) {
         self.now = now;
         self.calls.worker.now.set(now);
     }
 
-    /// Takes another configuration into use. Connections to servers that stay are kept.
+    /// Switches the worker to a new configuration. Connections to servers that remain in it are kept.
     pub(crate) fn configure(&mut self, config: Arc<Config>) {
         let mut kept = ahash::AHashSet::new();
         let worker = Rc::clone(&self.calls.worker);
@@ -163,7 +163,7 @@ impl Core {
             named: ahash::AHashMap::new(),
         };
         let root = builder.once(&config.root);
-        // Servers of pools that no route mentions are not connected to, but those mentioned in a pool's list are.
+        // Only servers of pools that a route uses are connected.
         let Builder { named, .. } = builder;
         self.root = root;
         self.trees.replaced(named.values());
@@ -179,7 +179,7 @@ impl Core {
         }
     }
 
-    /// Whether all requests have ended that were begun before the configuration in use.
+    /// Whether all requests that started under earlier configurations have ended.
     pub(super) fn retired_routes_are_idle(&mut self) -> bool {
         let oldest = self
             .servers
@@ -189,7 +189,7 @@ impl Core {
         self.trees.are_left(self.now, oldest)
     }
 
-    /// Does with a server what an operator wants.
+    /// Applies an operator's command to the server called `name`.
     pub(super) fn order(&mut self, name: &str, order: AdminState) {
         self.for_servers(|upstream, now| {
             if upstream.destination.name == name {
@@ -198,7 +198,7 @@ impl Core {
         });
     }
 
-    /// Lets go of a server, at once or when its last reply has come.
+    /// Removes a server connection, immediately or after its last reply.
     fn retire(&mut self, id: ServerId) {
         if self.servers.get_mut(id).is_some_and(ServerConnection::retire)
             && let Some(upstream) = self.servers.remove(id)
@@ -207,7 +207,7 @@ impl Core {
             self.shared.registry.forget(whose, &upstream.destination);
         }
     }
-    /// Reads a socket. A bug that this meets costs the client its connection, or the server the one connection.
+    /// Handles a ready socket. A panic closes only that client or server connection.
     pub(super) fn serve(&mut self, token: Token, scratch: &mut [u8]) {
         let served = self.contain(|core| match token {
             Token::Client(index) => core.client_ready(index, scratch),
@@ -253,7 +253,7 @@ impl Core {
         }
     }
 
-    /// Has what is queued for a server sent at the end of the turn.
+    /// Schedules a server's send buffer to be flushed at the end of the turn.
     pub(crate) fn mark_server(&mut self, id: ServerId) {
         if let Some(upstream) = self.servers.get_mut(id)
             && !upstream.dirty
@@ -262,10 +262,10 @@ impl Core {
             self.dirty_servers.push(id);
         }
     }
-    /// The end of a turn: tasks go on, servers are sent to, then clients.
+    /// Ends a turn: polls tasks, then flushes servers, then flushes clients.
     pub(super) fn end_turn(&mut self) {
         self.take_turns();
-        // Failures while sending give tasks more to do: so often, and the rest next turn.
+        // Send failures can wake tasks again. Repeat a few times and leave the rest to the next turn.
         for _ in 0..4 {
             walk::run_tasks(self);
             if self.dirty_servers.is_empty() {
@@ -277,7 +277,8 @@ impl Core {
             .counters
             .suspended_requests
             .set(self.calls.tasks() as u64);
-        // After the tasks: the last of them may have ended, and nothing else would wake the worker.
+        // Check backpressure after the tasks have run. The last task may have just ended, and nothing else
+        // would wake the worker.
         self.end_crowding();
         self.flush_clients();
         self.nearest = nearer(self.nearest, self.calls.worker.next_timer());
@@ -286,8 +287,8 @@ impl Core {
         }
     }
 
-    /// Whether something can go on without an event: tasks, what is queued for servers, and clients. A worker never sleeps
-    /// while that is so. Whatever keeps a list of what is to be done belongs here.
+    /// Whether work remains that needs no new event: woken tasks, or data queued for servers or clients. The
+    /// worker must not sleep while this is true. Add every new work queue here.
     fn has_work(&self) -> bool {
         !self.calls.is_idle()
             || !self.dirty_servers.is_empty()
@@ -329,7 +330,7 @@ impl Core {
         self.share(&dead);
     }
 
-    /// A server that does not answer over one connection is not asked over the others either.
+    /// Marks all connections to the `dead` servers as down, after one connection found them unresponsive.
     fn share(&mut self, dead: &[Arc<servers::server::Server>]) {
         if dead.is_empty() {
             return;
@@ -341,7 +342,7 @@ impl Core {
         });
     }
 
-    /// Does something to every server, and tells of what failed by it.
+    /// Applies `change` to every server connection and reports the requests that fail as a result.
     fn for_servers(&mut self, change: impl Fn(&mut ServerConnection, Micros)) {
         let all: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
         for id in all {
@@ -352,12 +353,12 @@ impl Core {
         }
     }
 
-    /// Whether a server owes a reply.
+    /// Whether any server has outstanding requests.
     pub(super) fn awaits_replies(&self) -> bool {
         self.servers.iter().any(|(_, upstream)| upstream.awaits_replies())
     }
 
-    /// The nearest timer, of a server or of a task.
+    /// Returns the earliest deadline of any server connection or task.
     pub(super) fn deadline(&self) -> Option<Micros> {
         let servers = self
             .servers

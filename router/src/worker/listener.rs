@@ -1,5 +1,5 @@
-//! Listening sockets: one per worker on the same port, so that the system spreads clients over workers; and a unix
-//! socket that all workers accept from.
+//! The listening sockets. Each worker has its own TCP socket on the same port, so that the kernel spreads
+//! clients over the workers. All workers share one Unix socket.
 
 use std::fs::Permissions;
 use std::io;
@@ -10,24 +10,24 @@ use std::path::Path;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Connections that may wait to be taken up; the system cuts it to its own limit.
+/// The listen backlog. The kernel caps it at its own limit.
 const BACKLOG: i32 = 4096;
 
-/// Bytes that the system takes for a client beyond those on their way to it. What a client does not read waits in the router, where
-/// it is counted.
+/// `TCP_NOTSENT_LOWAT` for client sockets. Replies that a client does not read then stay in the router, where
+/// their memory is counted.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 128 * 1024;
 
-/// Who may listen at a place already.
+/// Whether another process may already be listening on the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// Nobody: two routers on one port by mistake would each get half of the clients.
+    /// The address must be free. Two routers on one port by mistake would each get half of the clients.
     Free,
-    /// The router that this one takes over from.
+    /// The router that this one replaces may still be listening.
     Predecessors,
 }
 
-/// What one worker accepts clients from.
+/// The listening sockets of one worker.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     pub tcp: std::net::TcpListener,
@@ -35,13 +35,14 @@ pub(crate) struct Listeners {
     pub unix: Option<UnixListener>,
 }
 
-/// Opens `count` listeners on `addr`. With port 0 the first finds a free one and the others join it.
+/// Opens `count` listening sockets on `addr`. With port 0, the first gets a free port and the others use the
+/// same port.
 pub(crate) fn listeners(
     addr: SocketAddr,
     count: usize,
     place: Place,
 ) -> io::Result<Vec<std::net::TcpListener>> {
-    // Without SO_REUSEPORT first.
+    // Bind once without `SO_REUSEPORT` to check that the port is free.
     if addr.port() != 0 && place == Place::Free {
         drop(open(addr, false)?);
     }
@@ -65,7 +66,7 @@ fn open(addr: SocketAddr, shared: bool) -> io::Result<std::net::TcpListener> {
         socket.set_reuse_port(true)?;
     }
     socket.set_nonblocking(true)?;
-    // Clients' sockets inherit it.
+    // Accepted sockets inherit this option.
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
     socket.bind(&addr.into())?;
@@ -75,7 +76,7 @@ fn open(addr: SocketAddr, shared: bool) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Opens a unix socket with permission bits `mode`. What a router that was killed left there is replaced.
+/// Opens a unix socket with permission bits `mode`. It replaces a stale socket left by a killed router.
 pub(crate) fn unix(path: &Path, mode: u32, place: Place) -> io::Result<UnixListener> {
     if let Ok(found) = std::fs::symlink_metadata(path) {
         if !found.file_type().is_socket() {

@@ -1,8 +1,9 @@
-//! One worker: a thread, a runtime, a listener, clients, and a connection of its own to every server. Workers share
-//! nothing but counters, which each writes for itself.
+//! A worker is one thread with its own runtime, listener, clients and connections to every server. Workers
+//! share little besides counters, and each writes only its own.
 //!
-//! A worker is one task. Each turn it takes the sockets that became ready, reads requests and replies, lets tasks
-//! go on, and then sends: first to servers, then to clients. So what arrived together leaves together.
+//! A worker is a single task that runs an event loop. In each iteration, called a turn, it reads the ready
+//! sockets, polls its tasks, and then writes to servers and to clients. Requests that arrive together are
+//! therefore sent together.
 
 mod acks;
 mod backpressure;
@@ -45,35 +46,36 @@ use core::nearer;
 
 use listener::Listeners;
 
-/// Room for one read.
+/// Size of the worker's shared read buffer.
 const SCRATCH_BYTES: usize = 64 * 1024;
-/// Connections taken up in one turn.
+/// Maximum connections accepted per turn.
 const ACCEPTS_PER_TURN: usize = 64;
-/// How long the listener rests when the system has no more file descriptors.
+/// Pause before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
-/// Turns in a row that may panic before a worker gives up.
+/// Number of consecutive panicking turns after which a worker stops.
 const PANICS_MAX: u32 = 100;
-/// Timers are not finer than this.
+/// Shortest delay for which the worker's timer is set.
 const TICK_MIN: Duration = Duration::from_millis(2);
 
-/// Word from the main thread.
+/// A message from the main thread to a worker.
 pub(crate) enum Control {
-    /// Another configuration, to be used once all workers have met; they tell whether it is.
+    /// Switch to a new configuration once all workers reach the barrier. The worker reports whether it
+    /// switched.
     Configure(Arc<Config>, BarrierSlot, mpsc::Sender<bool>),
-    /// Whether all has ended that was begun by earlier configurations.
+    /// Report whether all requests that started under earlier configurations have ended.
     AreLeft(mpsc::Sender<bool>),
-    /// What an operator wants of the server of that name.
+    /// Apply an operator's command to the named server.
     Server(String, AdminState),
-    /// The names of the servers that a request may reach, first choice first.
+    /// Asks the worker for the names of the servers that a request may reach, in order of preference.
     Route(Op, Vec<u8>, mpsc::Sender<Vec<String>>),
-    /// The other end of a connection over which the router itself sends requests.
+    /// Serve this socket as a client. The router sends its own requests over it.
     Client(StdUnixStream),
-    /// No new clients; end when those there are have been answered.
+    /// Stop accepting clients, and exit once the existing ones have their replies.
     Drain,
-    /// End.
+    /// Exit immediately.
     Stop,
 }
-/// A worker; as a future it ends when it is told to.
+/// A worker. As a future, it runs the event loop until it is stopped or drained.
 pub(crate) struct Worker {
     core: Core,
     started: Instant,
@@ -82,26 +84,26 @@ pub(crate) struct Worker {
     tls: Option<TcpListener>,
     listener_waker: (Arc<SocketWaker>, Waker),
     accept_again: Option<Micros>,
-    /// Clients cannot be accepted, and the log says so.
+    /// Whether accepting is failing. The error is already logged.
     accept_fails: bool,
     control: mpsc::Receiver<Control>,
     control_waker: Arc<SocketWaker>,
-    /// Rings for the nearest of its servers' deadlines.
+    /// Fires at the nearest deadline of a server or task.
     timer: Timer,
     timer_waker: Arc<SocketWaker>,
     timer_at: Option<Micros>,
-    /// When there was last something to do.
+    /// When a socket was last ready.
     worked_at: Micros,
-    /// What became ready and has not been looked at; the first `looked_at` of them have.
+    /// The ready events of this turn. The first `looked_at` of them have been handled.
     tokens: Vec<Token>,
     looked_at: usize,
-    /// Turns in a row that ended in a panic.
+    /// The number of consecutive event loop iterations that ended in a panic.
     panics: u32,
     scratch: Vec<u8>,
     draining: bool,
 }
 
-/// A worker from outside.
+/// Lets other threads send control messages to a worker.
 #[derive(Debug, Clone)]
 pub(crate) struct WorkerHandle {
     sender: mpsc::Sender<Control>,
@@ -110,12 +112,12 @@ pub(crate) struct WorkerHandle {
 
 impl WorkerHandle {
     pub(crate) fn send(&self, control: Control) {
-        // A worker that is gone needs no telling.
+        // Ignore the error if the worker has already exited.
         let _ = self.sender.send(control);
         self.waker.wake_by_ref();
     }
 
-    /// A connection to the worker, as a client has it. It ends at once if the worker takes no clients any more.
+    /// Opens an internal client connection to the worker. It closes immediately if the worker is draining.
     pub(crate) fn connect(&self) -> io::Result<StdUnixStream> {
         let (ours, theirs) = StdUnixStream::pair()?;
         theirs.set_nonblocking(true)?;
@@ -125,7 +127,8 @@ impl WorkerHandle {
 }
 
 impl Worker {
-    /// A worker on `listeners`; must be made inside its runtime.
+    /// Creates a worker that accepts clients on `listeners`. It must be called inside the worker's Tokio
+    /// runtime.
     pub(crate) fn new(
         number: usize,
         listeners: Listeners,
@@ -173,8 +176,8 @@ impl Worker {
         Ok((worker, worker_handle))
     }
 
-    /// A turn that goes on in the next if it panics: a bug outside of any client's request costs nobody anything. A worker that
-    /// gets nowhere any more ends with the panic, and the router with it.
+    /// Runs one turn and catches a panic, so that the remaining work continues in the next turn. After too
+    /// many consecutive panics, the worker panics and the router exits.
     fn contained_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match catch_unwind(AssertUnwindSafe(|| self.turn(cx))) {
             Ok(polled) => {
@@ -237,7 +240,7 @@ impl Worker {
         Micros(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()))
     }
 
-    /// At the end of a turn: waits for more to do, if that saves work.
+    /// Sleeps briefly at the end of a turn if that is likely to improve batching.
     #[expect(
         clippy::disallowed_methods,
         reason = "the thread has nothing else to do, and no runtime's timer is as fine"
@@ -269,7 +272,7 @@ impl Worker {
                 Control::Client(stream) if !self.draining => self.core.accept_own(stream),
                 Control::Client(_) => {}
                 Control::Drain => {
-                    // Whoever is in the queue already would be turned away with the socket.
+                    // Accept the backlog first, because closing the listener would drop those connections.
                     self.accept();
                     self.draining = true;
                     self.listener = None;
@@ -280,7 +283,7 @@ impl Worker {
                 Control::Server(name, order) => self.core.order(&name, order),
                 Control::Route(op, key, tell) => {
                     let found = admin_gets::destinations(&self.core, op, &key);
-                    // Whoever asked may have given up.
+                    // The requester may have timed out.
                     let _ = tell.send(found.iter().map(|server| server.name.clone()).collect());
                 }
                 Control::Stop => return Poll::Ready(()),
@@ -323,7 +326,7 @@ impl Worker {
                 Poll::Ready(Ok((socket, peer))) => core.accept_client(socket, peer),
                 Poll::Ready(Err(error)) if is_the_clients(&error) => {}
                 Poll::Ready(Err(error)) => {
-                    // Once: it is tried ten times a second.
+                    // Log only once, because the accept is retried ten times per second.
                     if !std::mem::replace(accept_fails, true) {
                         warn!(%error, "cannot accept new clients: trying again");
                     }
@@ -335,7 +338,7 @@ impl Worker {
         self.listener_waker.0.queue();
     }
 
-    /// Timers of servers that are due.
+    /// Runs the timers that are due.
     fn on_time(&mut self) {
         if self.timer_at.is_none_or(|at| at > self.core.now) {
             return;
@@ -348,7 +351,7 @@ impl Worker {
         self.core.on_time();
     }
 
-    /// Whether to look again rather than to sleep: replies are to come, and it is not long since something came.
+    /// Whether to busy-poll instead of sleeping: replies are outstanding, and a socket was ready recently.
     fn spins(&mut self, sockets: usize) -> bool {
         if sockets > 0 {
             self.worked_at = self.core.now;
@@ -357,7 +360,8 @@ impl Worker {
         !busy_poll.is_zero() && self.core.now < self.worked_at.after(busy_poll) && self.core.awaits_replies()
     }
 
-    /// Sets the timer to the nearest deadline, and asks to be polled `again`, or because sockets are left over.
+    /// Sets the timer to the nearest deadline. Schedules another poll if `again` is set or sockets are still
+    /// ready.
     fn arm(&mut self, again: bool, cx: &mut Context<'_>) {
         let touched = self.core.nearest.take();
         let nearest = if self.timer_at.is_none() {
@@ -375,21 +379,21 @@ impl Worker {
                 .ring_at(self.started + Duration::from_micros(nearest.0));
         }
         if again || !self.core.ready.is_empty() {
-            // Left over on purpose: the runtime looks for other events first.
+            // Yield, so that the runtime checks for new I/O events before the next turn.
             let again = std::pin::pin!(tokio::task::yield_now());
             let _ = again.poll(cx);
         }
     }
 }
 
-/// A client that has just come.
+/// A newly accepted client connection.
 enum Accepted {
     Plain(Socket),
-    /// Hands are not shaken yet.
+    /// A TLS connection before its handshake.
     Tls(TcpStream),
 }
 
-/// The next client of any listener, and where it comes from.
+/// Accepts the next client from any listener, with its IP address.
 fn next_client(
     tcp: &TcpListener,
     unix: Option<&UnixListener>,
@@ -411,7 +415,7 @@ fn next_client(
     })
 }
 
-/// Errors of `accept` that concern one client that is gone already.
+/// Whether an `accept` error affects only one connection and can be ignored.
 fn is_the_clients(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -423,7 +427,7 @@ impl Future for Worker {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // Everything in a worker is its own, and it bounds its turns itself.
+        // Disable tokio's cooperative budget. The worker has the thread to itself and limits its own turns.
         let worker = self.get_mut();
         let turn = std::pin::pin!(tokio::task::coop::unconstrained(std::future::poll_fn(|cx| {
             worker.contained_turn(cx)

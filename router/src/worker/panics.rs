@@ -1,8 +1,8 @@
-//! What a panic costs: the connection of the client whose request it met, and nobody else anything.
+//! Contains panics, so that a panic closes only the connection of the client whose request caused it.
 //!
-//! Most panics are caught where a request is carried out, in `route::walk`, which then fails that request. The rest is caught
-//! here. A panic can leave half done: the walk through the route tree, the retrieval whose keys are being sent on their ways,
-//! and a request that was being written to a server.
+//! `route::walk` catches most panics and fails the request. This module catches the rest. A panic can
+//! interrupt a walk through the route tree, the routing of a multiget, or the writing of a request to a
+//! server.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -13,16 +13,16 @@ use crate::route::engine::walk::RequestSink as _;
 use crate::wire::ids::{ClientId, MultigetId, ServerId};
 use crate::worker::sessions::multiget_send;
 
-/// A piece of work has panicked. What it left half done has been put in order.
+/// The error for work that panicked. Its partial state has been cleaned up.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Panicked;
 
 impl Core {
-    /// Does a piece of work that may hit a bug.
+    /// Runs `work`, and cleans up if it panics.
     pub(super) fn contain<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Result<T, Panicked> {
         match catch_unwind(AssertUnwindSafe(|| work(self))) {
             Ok(done) => Ok(done),
-            // The panic hook has logged its message.
+            // The panic hook has already logged the panic's message.
             Err(_) => {
                 self.put_in_order();
                 Err(Panicked)
@@ -30,7 +30,7 @@ impl Core {
         }
     }
 
-    /// Ends what a panic has left half done.
+    /// Cleans up the work that a panic interrupted.
     #[cold]
     pub(super) fn put_in_order(&mut self) {
         self.serving = None;
@@ -43,7 +43,8 @@ impl Core {
         }
     }
 
-    /// The same after a panic that nothing contained: the lists of what is to be sent may be lost, too.
+    /// Cleans up after a panic that escaped to the event loop. It also rebuilds the lists of connections to
+    /// flush, which may have been lost.
     #[cold]
     pub(super) fn recover(&mut self) {
         self.put_in_order();
@@ -57,7 +58,7 @@ impl Core {
             .collect();
     }
 
-    /// Closes a connection to a server on which nothing more can be sent. Its other requests fail.
+    /// Closes a server connection that can no longer be written to, and fails its other requests.
     pub(super) fn give_up_connection(&mut self, id: ServerId) {
         if let Some(upstream) = self.servers.get_mut(id) {
             upstream.give_up_connection(self.now);
@@ -76,7 +77,7 @@ impl Core {
         }
     }
 
-    /// A retrieval that will never be complete.
+    /// Abandons a multiget that cannot complete after a panic, and closes its client.
     pub(crate) fn abandon_retrieval(&mut self, id: MultigetId) {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;

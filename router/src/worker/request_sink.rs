@@ -1,4 +1,4 @@
-//! How a worker carries requests out: queues them on servers, and gives what comes back to whom it is for.
+//! The worker's side of request routing: queues requests on server connections and delivers the replies.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// Reads of one server in one turn before other sockets get theirs.
+/// Maximum reads from one server per turn, for fairness.
 const READS_PER_TURN: usize = 16;
 
 impl RequestSink for Core {
@@ -146,7 +146,8 @@ impl RequestSink for Core {
     }
 
     fn task_began(&mut self, id: TaskId, to: ReplyTo, request: &Rc<OwnedRequest>) {
-        // A meta read may wait until its server's version is known. A delete behind it must not overtake it.
+        // Only classic gets go untracked. A meta read may wait for the server's version, and a later delete
+        // must not overtake it.
         if request.op.is_get() && request.expect == ReplyFormat::Retrieval {
             return;
         }
@@ -174,7 +175,7 @@ impl RequestSink for Core {
     }
 }
 
-/// Whether a server takes a request now.
+/// Checks whether a server accepts a request now.
 #[inline]
 fn takes(
     upstream: &ServerConnection,
@@ -187,7 +188,8 @@ fn takes(
     }
 }
 
-/// What a server refuses is counted, and what it misses by that is kept for it.
+/// Counts a rejected request, and queues a pending delete if the server thereby misses a write. A server with
+/// pending deletes still accepts requests that those deletes do not affect.
 #[cold]
 fn refused(
     upstream: &ServerConnection,
@@ -213,7 +215,7 @@ fn refused(
 }
 
 impl Core {
-    /// Reads a server, and deals out its replies.
+    /// Reads from a server and delivers its replies.
     pub(super) fn read_server(&mut self, id: ServerId, scratch: &mut [u8]) {
         for _ in 0..READS_PER_TURN {
             let Some(upstream) = self.servers.get_mut(id) else {
@@ -250,8 +252,8 @@ impl Core {
         }
     }
 
-    /// Gives the replies in `input` to whom they are for: how many bytes they were, and how many are missing of the next.
-    /// `None`: the connection was of no more use. A bug that one reply meets costs whom it is for; the others get theirs.
+    /// Delivers the replies in `input`. Returns the bytes consumed and the bytes still needed for the next
+    /// reply, or `None` if the connection was closed. A panic affects only the recipient of that reply.
     fn deal_out(&mut self, id: ServerId, input: &[u8]) -> Option<(usize, usize)> {
         let (mut used, mut to) = (0, ReplyTo::Nobody);
         loop {
@@ -267,7 +269,8 @@ impl Core {
         }
     }
 
-    /// The same from `used` on; `to` is whom the reply at hand is for.
+    /// Delivers replies from offset `used` on. `to` is kept set to the current reply's recipient, for the
+    /// panic handler.
     fn deal_out_from(
         &mut self,
         id: ServerId,
@@ -290,7 +293,7 @@ impl Core {
                         is_missed =
                             entry.tag.op == Op::Delete && self.shared.invalidations.stand_for_deletes();
                         if !is_missed {
-                            // A delete of the key is pending as well, but the client gets the server's own words.
+                            // Queue a pending delete too, but return the server's own error to the client.
                             self.shared.invalidations.miss(&upstream.destination, key);
                         }
                     }
@@ -342,11 +345,11 @@ impl Core {
         Some((*used, 0))
     }
 
-    /// `hits` are the values in the reply.
+    /// Delivers one reply. `hits` is the number of values in it.
     #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
         if hits > 1 {
-            // All keys of a retrieval lived on one server.
+            // This is a multiget whose keys all went to one server.
             self.sessions.counters.get_hits.add(hits as u64 - 1);
             self.sessions.usual_value.learn(body.len() / hits);
         }
@@ -354,7 +357,8 @@ impl Core {
         walk::deliver(self, &target(entry, &[]), reply);
     }
 
-    /// The same of keys that a handle watches: it hears of those that are missing, and may have the client wait.
+    /// Delivers a reply for watched keys. The watching handle is notified of the misses and may make the
+    /// client wait.
     fn watched_replied(
         &mut self,
         entry: &Entry,
@@ -378,8 +382,8 @@ impl Core {
         self.replied(entry, (kind, body), values.len());
     }
 
-    /// Tells the handle that watches these keys that they are missing. Whether the client has to wait: then `to` is answered later,
-    /// as if it had asked for the first of them.
+    /// Notifies the watching handle of the missing keys. Returns true if the client must wait. `to` then gets
+    /// its reply later, from a task for the first missing key.
     fn is_held_back(&mut self, missing: &[&[u8]], asked: PendingRequest, to: ReplyTo) -> bool {
         let (Some(handle), Some(first)) = (self.calls.worker.watching(asked.watcher), missing.first()) else {
             return false;
@@ -398,7 +402,8 @@ impl Core {
         true
     }
 
-    /// All keys of a retrieval have been answered. If some are missing that a handle watches, the client may have to wait.
+    /// Notifies the watching handle of a multiget's misses once all keys have replies. The client may then
+    /// have to wait.
     fn end_gather(&mut self, id: MultigetId) {
         let retrieval = self.sessions.multigets.get_mut(id);
         let Some((missing, retrieval)) =
@@ -415,7 +420,7 @@ impl Core {
             keys: 0,
         };
         let Some(key) = missing.first() else { return };
-        // Before the task begins: it may answer at once.
+        // Do this before starting the task, which may reply immediately.
         retrieval.wait_again();
         let keys: Vec<&[u8]> = missing.keys().collect();
         if !self.is_held_back(&keys, asked, ReplyTo::Key { id, key })
@@ -425,7 +430,8 @@ impl Core {
         }
     }
 
-    /// A server has answered one line of a retrieval; `keys` are those on the line, if a handle watches them.
+    /// Handles a server's reply to one line of a multiget. `keys` holds the line's keys if a handle watches
+    /// them.
     fn line_replied(
         &mut self,
         (id, part): (MultigetId, u32),
@@ -443,7 +449,7 @@ impl Core {
             }
             retrieval.answered(part, values, body);
         } else {
-            // An error: its keys, as its pool has it.
+            // On an error, the pool's `get_errors` decides between misses and failing the multiget.
             if gets == FailureReply::Error {
                 retrieval.fail_with_line(body);
             } else {
@@ -484,7 +490,7 @@ impl Core {
         self.sessions.finish_multiget(id);
     }
 
-    /// Tells whoever waits for them of the requests that a server failed.
+    /// Delivers a failure reply for each of a server's failed requests.
     #[inline]
     pub(super) fn report_failures(&mut self, id: ServerId) {
         if self
@@ -532,7 +538,8 @@ impl Core {
         }
     }
 
-    /// A server did not answer one line of a retrieval: misses, or an error, and other ways for keys that have them.
+    /// Handles a failed line of a multiget. Keys with waiting handles go back to those handles. The others
+    /// become misses or fail the multiget.
     fn line_failed(&mut self, (id, part): (MultigetId, u32), (error, gets): (UpstreamError, FailureReply)) {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
@@ -557,7 +564,7 @@ impl Core {
         self.sessions.finish_multiget(id);
     }
 
-    /// Invalidations have been kept, or not: whoever waits for that goes on.
+    /// Resumes the tasks and clients whose pending deletes were saved or failed to be saved.
     pub(super) fn invalidations_kept(&mut self) {
         self.inbox_waker.taken();
         for (waiter, settled) in self.ack_queue.take() {

@@ -1,5 +1,6 @@
-//! Whether requests still go by a route tree that is not in use any more. Nobody counts requests for it: handles that wait,
-//! and tasks, keep their part of the tree alive, and what they sent last is known to be under way.
+//! Detects whether requests still use a replaced route tree, without counting requests. Waiting handles and
+//! tasks keep their part of the tree alive, and requests that were already sent are recognized by their send
+//! time.
 
 use std::rc::{Rc, Weak};
 
@@ -9,15 +10,15 @@ use crate::route::engine::{Handle, Route};
 
 #[derive(Default)]
 pub(super) struct RetiredRoutes {
-    /// The handles in use, and those of earlier trees that requests may wait in.
+    /// The handles of the current tree, and those of earlier trees that requests may still hold.
     current: Vec<Weak<dyn Route>>,
     earlier: Vec<Weak<dyn Route>>,
-    /// When it was found that nobody waits in an earlier one.
+    /// When all handles of earlier trees were first found to be dropped.
     left_at: Option<Micros>,
 }
 
 impl RetiredRoutes {
-    /// Another tree, made of these, has taken the place of the one in use.
+    /// Records that a tree with these handles has replaced the current one.
     pub(super) fn replaced<'h>(&mut self, handles: impl Iterator<Item = &'h Handle>) {
         let before = std::mem::replace(&mut self.current, handles.map(Rc::downgrade).collect());
         self.earlier.extend(before);
@@ -25,8 +26,8 @@ impl RetiredRoutes {
         self.left_at = None;
     }
 
-    /// Whether all requests have ended that began by an earlier tree; `oldest` is when the oldest was sent of those that wait
-    /// for a server.
+    /// Whether all requests that started in an earlier tree have ended. `oldest` is the send time of the
+    /// oldest request that awaits a server's reply.
     pub(super) fn are_left(&mut self, now: Micros, oldest: Option<Micros>) -> bool {
         self.earlier.retain(|handle| handle.strong_count() > 0);
         if !self.earlier.is_empty() {

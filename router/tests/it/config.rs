@@ -1,4 +1,4 @@
-//! Configurations that change while requests are under way.
+//! Tests of configuration changes while requests are in flight.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -43,7 +43,8 @@ fn a_change_of_servers_under_load_loses_no_request_and_no_connection() {
     for round in 0..9 {
         let some = &servers[..2 + round % 3];
         let wanted = format!("{{\"servers\": [{}], \"force\": true}}", some.join(","));
-        // 202: the change before it has not ended yet, and this one comes after it. The request is repeated for its epoch.
+        // Status 202 means that this change is queued behind the previous one. Repeat the request until the
+        // reply gives the new epoch.
         let said = eventually("the servers are in use", || {
             match http(admin, "POST", "/topology", &wanted) {
                 (200, said) => Ok(said),
@@ -53,7 +54,7 @@ fn a_change_of_servers_under_load_loses_no_request_and_no_connection() {
                 }
             }
         });
-        // A change has several phases, each with an epoch of its own.
+        // A change of servers has several phases, and each phase has its own epoch.
         let epoch = said
             .split("\"epoch\": ")
             .nth(1)
@@ -120,7 +121,8 @@ fn a_file_swapped_by_its_link_is_taken_up_and_a_bad_one_is_not() {
     let list = nodes.list();
     let all: Vec<&str> = list.split(',').collect();
     let folder = tempfile::tempdir().expect("a folder");
-    // As Kubernetes does it: the file is a link into a folder that is itself a link, and that one is swapped.
+    // Mimic a Kubernetes ConfigMap update: the file is a symlink into a folder that is itself a symlink, and
+    // the folder's symlink is swapped.
     for (version, servers) in [("v1", &all[..2]), ("v2", &all[..3])] {
         let inside = folder.path().join(version);
         std::fs::create_dir(&inside).expect("a folder");

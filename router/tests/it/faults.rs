@@ -1,4 +1,5 @@
-//! Servers that are slow, lie, or die under load: never a wrong value, never a hang, errors counted.
+//! Tests with servers that are slow, send invalid replies or die under load. The router must never return a
+//! wrong value or hang, and must count the errors.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -8,7 +9,8 @@ use std::time::Duration;
 
 use crate::support::{Client, Nodes, eventually, fake_server, metric, node, router, slowly};
 
-/// Answers each `get KEY` with the value `KEY`, each `version`, and waits before a key that says so.
+/// A fake server that replies to `get KEY` with the value `KEY`, and to anything else with its version. It
+/// delays the reply for keys that start with `slow`.
 fn echo(stream: TcpStream) {
     let mut writer = stream.try_clone().expect("another handle");
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
@@ -28,7 +30,7 @@ fn echo(stream: TcpStream) {
 }
 
 #[test]
-fn a_late_reply_goes_to_nobody_and_the_next_one_to_its_own_request() {
+fn a_late_reply_is_discarded_and_later_replies_match_their_requests() {
     let server = fake_server(|stream| {
         std::thread::spawn(move || echo(stream));
     });
@@ -37,7 +39,8 @@ fn a_late_reply_goes_to_nobody_and_the_next_one_to_its_own_request() {
     assert_eq!(client.get("a").as_deref(), Some(b"a".as_slice()));
     assert_eq!(client.get("slow").as_deref(), None, "its time was up: a miss");
     for key in ["b", "c", "d"] {
-        // Behind the slow reply on the same connection: late as well, or right, never another's.
+        // These replies queue behind the slow one. Each may time out or be correct, but must never be another
+        // key's value.
         let value = client.get(key);
         assert!(
             value.is_none() || value.as_deref() == Some(key.as_bytes()),

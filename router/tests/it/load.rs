@@ -1,4 +1,4 @@
-//! Many requests at once: long pipelines, large values, clients that do not read, noise.
+//! Load tests: long pipelines, large values, clients that do not read their replies, and random garbage.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use crate::support::{Client, Nodes, eventually, metric, router};
 
 #[test]
-fn ten_thousand_requests_in_one_breath_are_answered_in_order() {
+fn ten_thousand_pipelined_requests_are_answered_in_order() {
     let nodes = Nodes::start(4);
     let router = router(&["--sharded", &nodes.list()]);
     let mut client = Client::of(router.addr());
@@ -89,7 +89,7 @@ fn a_client_that_does_not_read_is_not_read_and_disturbs_nobody() {
             Err(format!("{pauses} pauses"))
         }
     });
-    // Others go on.
+    // Other clients are still served.
     for number in 0..100 {
         assert_eq!(client.set(&format!("k{number}"), b"x"), "STORED");
     }
@@ -98,13 +98,13 @@ fn a_client_that_does_not_read_is_not_read_and_disturbs_nobody() {
         resident < 600e6,
         "{resident} bytes for a client that was owed 200 MB, in a process with its servers"
     );
-    // And in the end it gets all it asked for.
+    // The slow client still gets all its replies in the end.
     for _ in 0..asked {
         assert_eq!(lazy.values().expect("a retrieval")[0].1.len(), value.len());
     }
 }
 
-/// A little generator of noise (xorshift), seeded.
+/// A small seeded random generator (xorshift) for garbage input.
 struct Noise(u64);
 
 impl Noise {
@@ -160,7 +160,8 @@ fn noise_on_a_socket_hurts_only_that_socket() {
                 for _ in 0..200 {
                     let mut stream = TcpStream::connect(addr).expect("the router takes clients");
                     stream.set_nonblocking(false).expect("blocking");
-                    // The router may close on us in the middle of it.
+                    // The write may fail, because the router may close the connection before all the garbage
+                    // is sent.
                     let _ = stream.write_all(&noise.garbage());
                     if noise.next().is_multiple_of(2) {
                         let _ = stream.shutdown(std::net::Shutdown::Write);

@@ -1,5 +1,5 @@
-//! The router's promises, kept through real sockets: embedded routers before embedded nodes, before stock memcached,
-//! and before servers that misbehave on purpose.
+//! Integration tests over real sockets: embedded routers in front of embedded nodes, stock memcached, and
+//! deliberately faulty servers.
 
 mod config;
 mod faults;

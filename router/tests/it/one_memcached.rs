@@ -1,8 +1,8 @@
-//! What memcached's tools see: one memcached.
+//! Tests that memcached's tools see the router and its servers as a single memcached.
 
 use crate::support::{Client, Nodes, router};
 
-/// The lines of an answer up to its `end`.
+/// Sends a request and returns the lines of its reply up to the line `end`.
 fn list(client: &mut Client, request: &str, end: &str) -> Vec<String> {
     client.send(format!("{request}\r\n").as_bytes());
     let lines = std::iter::repeat_with(|| client.line());
@@ -70,13 +70,13 @@ fn a_dump_has_the_keys_of_all_servers_and_the_connection_goes_on_behind_it() {
 }
 
 #[test]
-fn who_watches_sees_what_happens_on_every_server() {
+fn a_watcher_sees_the_events_of_every_server() {
     let nodes = Nodes::start(3);
     let router = router(&["--sharded", &nodes.list()]);
     let mut watcher = Client::of(router.addr());
     assert_eq!(watcher.ask("watch mutations"), "OK");
     let mut seen = std::collections::BTreeSet::new();
-    // A watcher that has just come may miss the first.
+    // A new watcher may miss the first events, so repeat the writes.
     while seen.len() < 30 {
         let mut client = Client::of(router.addr());
         for key in 0..30 {

@@ -1,4 +1,4 @@
-//! The live page, in a real browser (headless Chromium, where there is one).
+//! Tests of the status page in a real browser: headless Chromium, if it is installed.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use crate::support::{Client, Nodes, http, router};
 
 const CHROMIUM: &str = "/usr/bin/chromium";
 
-/// The page at `url` as the browser has it after its scripts ran, without a complaint on the console.
+/// Returns the page's DOM after its scripts have run, and checks that the browser's console shows no errors.
 fn rendered(url: &str) -> String {
     let profile = tempfile::tempdir().expect("a folder");
     let output = Command::new(CHROMIUM)
@@ -39,7 +39,7 @@ fn rendered(url: &str) -> String {
 #[test]
 fn the_page_shows_servers_shares_health_and_the_last_error() {
     let nodes = Nodes::start(3);
-    // A server that nobody starts, and a name that would be markup if it were not put in as text.
+    // Add an unreachable server whose name would become HTML markup if the page did not escape it.
     let list = format!("{},<b>gone</b>=127.0.0.1:1", nodes.list());
     let router = router(&["--sharded", &list]);
     let admin = router.admin_addr().expect("an admin side");

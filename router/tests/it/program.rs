@@ -1,4 +1,4 @@
-//! The program: its flags, what it prints, how it ends.
+//! Tests of the `router` program: its flags, its output and how it exits.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_router"))
 }
 
-/// Exit code, first line on stdout, all of stderr.
+/// Runs the router program. Returns its exit code, stdout and stderr.
 fn run(args: &[&str]) -> (Option<i32>, String, String) {
     let output = program().args(args).output().expect("the program runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
@@ -19,7 +19,7 @@ fn run(args: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn it_says_what_it_is() {
+fn version_and_help_are_printed() {
     let (code, said, _) = run(&["--version"]);
     assert_eq!(code, Some(0));
     assert!(said.starts_with("router "), "{said}");
@@ -81,7 +81,7 @@ fn what_cannot_be_served_is_one_line_and_exit_code_2() {
         let (code, _, said) = run(args);
         assert_eq!(code, Some(2), "{args:?}: {said}");
         assert!(said.contains(complaint), "{args:?}: {said}");
-        // The log may say before it that the system allows few open files.
+        // Ignore a possible warning about the open file limit.
         let told = said.lines().filter(|line| !line.contains(" WARN "));
         assert_eq!(told.count(), 1, "{args:?}: {said}");
     }
@@ -130,7 +130,7 @@ fn a_command_line_of_mcrouters_is_understood() {
 
 #[test]
 fn clients_come_in_by_a_socket_that_was_open_before_the_program_began() {
-    // As systemd passes it on, and by its number.
+    // Pass the socket once as systemd does, and once by descriptor number.
     let systemds = r#"exec 3<&0; LISTEN_PID=$$ LISTEN_FDS=1 exec "$0" "$@""#;
     for (by, flags) in [
         (&["sh", "-c", systemds][..], &[][..]),
@@ -138,7 +138,7 @@ fn clients_come_in_by_a_socket_that_was_open_before_the_program_began() {
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let addr = listener.local_addr().expect("bound");
-        // Who connects too early waits.
+        // A client that connects before the router starts waits in the accept queue.
         let mut client = Client::of(addr);
         let mut child = Command::new(by[0])
             .args(&by[1..])
@@ -250,7 +250,7 @@ fn a_file_of_twemproxys_becomes_a_configuration_that_starts() {
     std::fs::write(&ours, &output.stdout).expect("written");
     let ours = ours.display().to_string();
     assert_eq!(run(&["--check-config", "-c", &ours]).1, "config ok");
-    // As an editor on Windows saves it.
+    // Save the configuration as UTF-16 with a byte-order mark, as editors on Windows do.
     let utf16: Vec<u8> = [0xFEFF]
         .into_iter()
         .chain(String::from_utf8(output.stdout).expect("JSON").encode_utf16())

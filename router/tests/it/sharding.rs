@@ -1,4 +1,4 @@
-//! Keys on the servers that placement names, retrievals of many keys, replicas.
+//! Tests of key placement on servers, multi-gets and replicated pools.
 
 use cluster::{HashKind, Placement, Server, Topology};
 
@@ -39,7 +39,8 @@ fn clients_that_look_for_servers_are_told_all_of_them_and_the_version_of_the_lis
     let router = router(&["--sharded", &nodes.list()]);
     let admin = router.admin_addr().expect("an admin side");
     let mut client = Client::of(router.addr());
-    // As ElastiCache has it: a line with the version, a line with HOST|IP|PORT of each, an empty one.
+    // The reply has ElastiCache's format: a line with the version, a line with `HOST|IP|PORT` for each
+    // server, and an empty line.
     let mut told = || {
         let head = client.ask("config get cluster");
         let (version, servers) = (client.line(), client.line());
@@ -134,7 +135,7 @@ fn a_retrieval_over_all_servers_comes_back_in_the_order_asked() {
         assert_eq!(client.set(key, format!("value of {key}").as_bytes()), "STORED");
     }
     for verb in ["get", "gets", "gat 100", "gats 100"] {
-        // Twice the first key: asked twice, answered twice.
+        // The first key is requested twice, and must be returned twice.
         client.send(format!("{verb} {} {}\r\n", keys[0], keys.join(" ")).as_bytes());
         let values = client.values().expect("a retrieval");
         let found: Vec<&str> = values.iter().map(|(key, _)| key.as_str()).collect();
@@ -252,7 +253,8 @@ fn every_command_works_through_the_router_as_it_does_without() {
             }
             said.pop();
             let said = said.join("|");
-            // A node may shorten a number or pad it with blanks; clients take either.
+            // When a decrement shortens a number, a node may shorten the value or pad it with spaces. Clients
+            // accept both.
             let alike = said == answers || said == answers.replace("a 5 3|0  ", "a 5 1|0");
             assert!(alike, "{request:?}: {said}");
         }
@@ -287,7 +289,7 @@ fn a_cas_after_gets_speaks_of_the_same_item_and_reaches_every_replica() {
 }
 
 #[test]
-fn writes_sent_in_one_breath_reach_every_replica_in_their_order() {
+fn pipelined_writes_reach_every_replica_in_order() {
     let nodes = Nodes::start(3);
     let router = router(&["--replicated", &nodes.list()]);
     let mut client = Client::of(router.addr());

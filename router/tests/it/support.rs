@@ -1,4 +1,4 @@
-//! Nodes, routers and a client that speaks bytes.
+//! Test helpers: embedded nodes, routers and a raw protocol client.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use router::Options;
 use router::embedded::Handle;
 
-/// How long anything may take before a test fails: far more than it takes on a slow machine.
+/// The timeout for every wait in these tests. It is far longer than a slow machine needs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Waits for `found` to find something, and says what it saw last if it does not.
+/// Polls `found` until it succeeds. On timeout, panics with its last error.
 pub(crate) fn eventually<T>(what: &str, mut found: impl FnMut() -> Result<T, String>) -> T {
     let deadline = now() + PATIENCE;
     loop {
@@ -32,7 +32,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// A node on `port`; 0 takes any.
+/// Starts an embedded cache node on `port`, or on any free port if it is 0.
 pub(crate) fn node(port: u16) -> cache_node::embedded::Handle {
     let config = cache_node::embedded::Config {
         listen: vec![SocketAddr::from(([127, 0, 0, 1], port)).into()],
@@ -40,13 +40,13 @@ pub(crate) fn node(port: u16) -> cache_node::embedded::Handle {
         connections_max: 10_000,
         ..cache_node::embedded::Config::embedded()
     };
-    // A port that was just left may take a moment to be free again.
+    // Retry, because a port that was just closed may take a moment to become free.
     eventually("start a node", || {
         cache_node::embedded::start(config.clone()).map_err(|error| error.to_string())
     })
 }
 
-/// Nodes and their names `n0`, `n1`, …
+/// A group of embedded cache nodes, named `n0`, `n1` and so on.
 pub(crate) struct Nodes {
     pub nodes: Vec<cache_node::embedded::Handle>,
 }
@@ -58,7 +58,7 @@ impl Nodes {
         }
     }
 
-    /// As `--sharded` and `--replicated` want them.
+    /// The server list in the format of `--sharded` and `--replicated`.
     pub(crate) fn list(&self) -> String {
         let servers: Vec<String> = self
             .nodes
@@ -70,14 +70,14 @@ impl Nodes {
     }
 }
 
-/// A router on any port, with an admin side.
+/// Starts a router on a free port, with the admin HTTP server enabled.
 pub(crate) fn router(args: &[&str]) -> Handle {
     let always = ["router", "-p", "0", "--admin", "127.0.0.1:0", "-t", "2"];
     let options = Options::read(always.iter().chain(args)).expect("flags as the router takes them");
     router::embedded::start(options).expect("the router starts")
 }
 
-/// A client that speaks bytes.
+/// A raw text protocol client.
 pub(crate) struct Client {
     reader: BufReader<TcpStream>,
 }
@@ -101,7 +101,7 @@ impl Client {
         self.reader.get_mut().write_all(bytes).expect("send");
     }
 
-    /// One line, without its end.
+    /// Reads one reply line, without its line ending.
     pub(crate) fn line(&mut self) -> String {
         let mut line = Vec::new();
         let read = self.reader.read_until(b'\n', &mut line).expect("a line in time");
@@ -111,7 +111,7 @@ impl Client {
             .to_owned()
     }
 
-    /// What one line of request is answered by, for requests answered by one line.
+    /// Sends a one-line request and returns the one-line reply.
     pub(crate) fn ask(&mut self, request: &str) -> String {
         self.send(request.as_bytes());
         self.send(b"\r\n");
@@ -125,7 +125,7 @@ impl Client {
         self.line()
     }
 
-    /// The values of a retrieval that has been sent, key by key.
+    /// Reads the reply to a get that was already sent, as pairs of key and value.
     pub(crate) fn values(&mut self) -> Result<Vec<(String, Vec<u8>)>, String> {
         let mut values = Vec::new();
         loop {
@@ -156,7 +156,7 @@ impl Client {
     }
 }
 
-/// An HTTP request to the admin side: status and body.
+/// Sends an HTTP request to the router's admin address. Returns the status and the body.
 pub(crate) fn http(addr: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(addr).expect("connect to the admin side");
     stream.set_read_timeout(Some(PATIENCE)).expect("timeout");
@@ -180,7 +180,7 @@ pub(crate) fn http(addr: SocketAddr, method: &str, path: &str, body: &str) -> (u
     (status, body)
 }
 
-/// A number of /metrics, over all labels.
+/// The sum of a metric in /metrics over all its labels.
 pub(crate) fn metric(addr: SocketAddr, name: &str) -> f64 {
     let (_, page) = http(addr, "GET", "/metrics", "");
     page.lines()
@@ -189,7 +189,7 @@ pub(crate) fn metric(addr: SocketAddr, name: &str) -> f64 {
         .sum()
 }
 
-/// A server that does as `serve` says with each connection, one after the other.
+/// Starts a fake server that handles its connections one at a time with `serve`.
 pub(crate) fn fake_server(mut serve: impl FnMut(TcpStream) + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let addr = listener.local_addr().expect("bound");
@@ -201,13 +201,13 @@ pub(crate) fn fake_server(mut serve: impl FnMut(TcpStream) + Send + 'static) -> 
     addr
 }
 
-/// A pause that a test cannot do without, because a server is to be slow.
+/// Sleeps, to simulate a slow server.
 pub(crate) fn slowly(pause: Duration) {
     let (_never, wait) = mpsc::channel::<()>();
     let _ = wait.recv_timeout(pause);
 }
 
-/// Debian's memcached, if it is installed; ends with the test.
+/// A real memcached process, if memcached is installed. It is stopped when the test ends.
 pub(crate) struct Memcached {
     child: Child,
     pub addr: SocketAddr,

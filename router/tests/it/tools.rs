@@ -1,4 +1,4 @@
-//! `--explain`, `--diff`, `--schema`: what the program tells without serving.
+//! Tests of `--explain`, `--diff` and `--schema`, which print and exit.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -29,7 +29,7 @@ fn file(folder: &TempDir, name: &str, servers: &[&str]) -> PathBuf {
 }
 
 #[test]
-fn a_requests_way_is_told_with_its_reasons() {
+fn explain_prints_a_requests_route_with_reasons() {
     let folder = TempDir::new().expect("a folder");
     let path = file(&folder, "a.json", &["n1=h:1", "n2=h:2"]);
     let told = told(&[
@@ -51,7 +51,7 @@ fn a_requests_way_is_told_with_its_reasons() {
 }
 
 #[test]
-fn a_change_is_told_by_pool_and_server_before_it_is_made() {
+fn diff_prints_the_moved_keys_by_pool_and_server() {
     let folder = TempDir::new().expect("a folder");
     let old = file(&folder, "old.json", &["n1=h:1", "n2=h:2", "n3=h:3"]);
     let new = file(&folder, "new.json", &["n1=h:1", "n3=h:3"]);

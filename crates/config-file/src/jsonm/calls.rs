@@ -1,11 +1,11 @@
-//! From a call of a built-in, short or long, to its arguments by position.
+//! Turns a built-in call, in string or object form, into positional arguments.
 
 use serde_json::{Map, Value};
 
 use super::builtins::{self, Arguments, BUILTINS, LAZY};
 use super::{Expanded, Expander, Failed, Scope};
 
-/// Built-ins of mcrouter's whose result cannot be had elsewhere: refused by name.
+/// mcrouter built-ins whose results we cannot reproduce, each with the reason for refusing it.
 const FOREIGN: [(&str, &str); 4] = [
     ("hash", "its hash is mcrouter's own"),
     ("weightedHash", "its hash is mcrouter's own"),
@@ -14,7 +14,7 @@ const FOREIGN: [(&str, &str); 4] = [
 ];
 
 impl Expander<'_, '_> {
-    /// `@name(arguments)`, if that is a built-in.
+    /// Expands `@name(arguments)`. Returns `None` if `name` is not a built-in macro.
     pub(super) fn builtin_string(
         &mut self,
         name: &str,
@@ -31,7 +31,7 @@ impl Expander<'_, '_> {
         Some(self.builtin(name, given, scope))
     }
 
-    /// `{"type": name, …}`, likewise.
+    /// Expands `{"type": name, …}`, if that is a built-in.
     pub(super) fn builtin_object(
         &mut self,
         name: &str,
@@ -67,7 +67,7 @@ impl Expander<'_, '_> {
     }
 }
 
-/// A built-in's parameters, in order.
+/// Returns the parameter names of a built-in macro, in order.
 fn names(name: &str) -> Option<&'static [&'static str]> {
     const FOREIGN_PARAMS: &[&str] = &["value", "key", "dictionary", "seed"];
     if let Some((_, params, _)) = LAZY.iter().find(|(lazy, ..)| *lazy == name) {

@@ -1,7 +1,8 @@
-//! JSONM, the macros of mcrouter's configuration files: `macros` with `macroDef` and `constDef`, `@name(arguments)`,
-//! `%parameter%`, `vars`, and the built-ins in common use. What comes out is plain JSON.
+//! Expands JSONM, the macro language of mcrouter's configuration files, into plain JSON. It supports `macros`
+//! with `macroDef` and `constDef`, `@name(arguments)`, `%parameter%`, `vars`, and the common built-ins.
 //!
-//! Nothing here knows what a configuration means. Depth and size of the result are bounded, whatever a file asks for.
+//! This module does not interpret the configuration. The depth and size of the result are limited for any
+//! input.
 
 mod builtins;
 mod calls;
@@ -14,20 +15,21 @@ use serde_json::{Map, Value};
 
 use super::error::ConfigError;
 
-/// How deep macros may call each other, and values nest.
+/// Maximum depth of nested macro calls and nested values.
 const DEPTH_MAX: usize = 100;
-/// The types of what `macros` holds.
+/// The valid `type` values of entries in `macros`.
 const DEFINITIONS: [&str; 2] = ["macroDef", "constDef"];
-/// Values that may be made of one file.
+/// Maximum number of values that one file may expand to.
 const VALUES_MAX: usize = 2_000_000;
 
-/// What parameters may add to one file, in bytes: a parameter that stands for ten others grows tenfold with each of them.
+/// Maximum bytes that parameter substitution may add to one file. Nested parameters can grow exponentially.
 const PARAMETERS_MAX_BYTES: usize = 64 * 1024 * 1024;
 
-/// Reads another file for `import`: its text.
+/// A callback that returns the text of another file for the `import` macro.
 pub(crate) type Import<'i> = dyn FnMut(&str) -> Result<String, String> + 'i;
 
-/// Expands a file. `params` are those that every file may use: `hostid`, `default-route`, ….
+/// Expands the macros of a configuration. `params` holds the parameters that every file may use, such as
+/// `hostid` and `default-route`.
 pub(crate) fn expand(
     source: Value,
     params: &BTreeMap<String, Value>,
@@ -52,7 +54,7 @@ pub(crate) fn expand(
     run(&mut expander).map_err(Failed::into_error)
 }
 
-/// Why an expansion failed, and where: the innermost place last.
+/// Why an expansion failed, and the path to the failure, innermost first.
 struct Failed {
     path: Vec<String>,
     message: String,
@@ -92,7 +94,7 @@ impl Failed {
 
 type Expanded = Result<Value, Failed>;
 
-/// Parameters in sight, the nearest first.
+/// The parameters in scope. Inner ones shadow outer ones.
 #[derive(Default, Clone, Copy)]
 struct Scope<'s> {
     own: Option<&'s BTreeMap<String, Value>>,
@@ -132,16 +134,16 @@ struct Expander<'e, 'i> {
     consts: BTreeMap<String, Value>,
     depth: usize,
     values: usize,
-    /// Bytes that parameters have added.
+    /// The number of bytes that substituting macro parameters has added so far.
     put_in: Cell<usize>,
     import: &'e mut Import<'i>,
     imported: BTreeMap<String, Value>,
 }
 
 impl Expander<'_, '_> {
-    /// Reads `macros`: an object, or a list of them.
+    /// Registers the definitions in the `macros` section, which is an object or a list of objects.
     fn define(&mut self, macros: Value) -> Result<(), Failed> {
-        // What macros are there may itself depend on parameters: `@if`, `@import`.
+        // The set of macros may itself come from `@if` or `@import`, so expand it first.
         let macros = match macros {
             Value::Object(named) if named.values().all(Value::is_object) && !named.contains_key("type") => {
                 Value::Object(named)
@@ -206,7 +208,7 @@ impl Expander<'_, '_> {
             .ok_or_else(|| Failed::new(format!("unknown parameter %{name}%")))
     }
 
-    /// Counts what a parameter adds.
+    /// Counts a substituted value against `PARAMETERS_MAX_BYTES`.
     fn put_in(&self, value: &Value) -> Result<(), Failed> {
         self.put_in.set(self.put_in.get().saturating_add(weight(value)));
         match self.put_in.get() > PARAMETERS_MAX_BYTES {
@@ -255,7 +257,7 @@ impl Expander<'_, '_> {
             if let Some(result) = self.builtin_object(&kind, &mut fields, scope) {
                 return result.map_err(|error| error.under(&kind));
             }
-            // What defines is looked into where it is used.
+            // Definitions are expanded where they are used, not here.
             if DEFINITIONS.contains(&kind.as_str()) {
                 return Ok(Value::Object(fields));
             }
@@ -279,7 +281,7 @@ impl Expander<'_, '_> {
         Ok(Value::Object(expanded))
     }
 
-    /// Variables, which may use each other in any order.
+    /// Expands the variables of a `vars` block, which may refer to each other in any order.
     fn vars(
         &mut self,
         vars: Map<String, Value>,
@@ -353,7 +355,7 @@ fn weight(value: &Value) -> usize {
     inside + size_of::<Value>()
 }
 
-/// Whether a parameter may stand behind those `before` it.
+/// Checks that `param` is not a duplicate, and that a required parameter does not follow an optional one.
 fn follows(param: &Param, before: &[Param]) -> Result<(), Failed> {
     let name = &param.name;
     let needed = |param: &Param| param.default.is_none() && !param.optional;

@@ -1,4 +1,4 @@
-//! Files with macros, and what comes out of them.
+//! Tests of macro expansion in configuration files.
 
 use std::collections::BTreeMap;
 
@@ -187,7 +187,7 @@ fn blanks_names_and_definitions_are_what_they_are_written_to_be() {
         "macros": [
             {"same": {"type": "macroDef", "params": ["a"], "result": "<%a%>"},
              "\\@": {"type": "macroDef", "result": "at"}},
-            // Put together first; what a definition holds is looked at where it is used.
+            // The merge runs first. Each definition's body is expanded where it is used.
             [{"type": "merge", "params": [{"late": {"type": "macroDef", "result": "%early%!"}},
                                           {"early": {"type": "constDef", "result": "later"}}]}]
         ],

@@ -1,4 +1,4 @@
-//! Strings: `%parameter%` and `@macro(argument, …)`; a backslash before any character takes its meaning away.
+//! Expands `%parameter%` and `@macro(argument, …)` in strings. A backslash escapes the next character.
 
 use serde_json::Value;
 
@@ -42,7 +42,8 @@ impl Expander<'_, '_> {
         self.call(&name, &called, given, scope)
     }
 
-    /// The text with its parameters put in; a parameter that is all of it may be of any type.
+    /// Substitutes parameters in `text`. If the text is a single parameter, the result may have any JSON
+    /// type.
     fn substituted(&self, text: &str, scope: &Scope<'_>) -> Expanded {
         let mut out = String::new();
         let mut rest = text;
@@ -71,7 +72,7 @@ impl Expander<'_, '_> {
     }
 }
 
-/// The first `wanted` that no backslash stands before.
+/// The position of the first unescaped `wanted`.
 fn find(text: &str, wanted: u8) -> Option<usize> {
     let mut escaped = false;
     for (at, byte) in text.bytes().enumerate() {
@@ -86,7 +87,7 @@ fn find(text: &str, wanted: u8) -> Option<usize> {
     None
 }
 
-/// The name that is spelled so.
+/// Removes the backslash escapes from a name.
 pub(super) fn unescaped(text: &str) -> String {
     let mut out = String::new();
     unescape(text, &mut out);
@@ -105,7 +106,7 @@ fn unescape(text: &str, out: &mut String) {
     }
 }
 
-/// The arguments between a call's brackets; commas in inner brackets part nothing.
+/// Splits a call's arguments at commas outside nested brackets.
 fn arguments(text: &str) -> Result<Vec<&str>, Failed> {
     let mut found = Vec::new();
     let (mut start, mut depth, mut escaped) = (0, 0_usize, false);
@@ -135,7 +136,7 @@ fn arguments(text: &str) -> Result<Vec<&str>, Failed> {
     Ok(found)
 }
 
-/// Without blanks on both sides; one that a backslash stands before stays.
+/// Trims whitespace on both sides, but keeps a space that is escaped with a backslash.
 fn trimmed(text: &str) -> &str {
     let text = text.trim_start();
     let kept = text.trim_end();

@@ -1,5 +1,5 @@
-//! The file that a store is kept in: replaced as a whole, so that whatever ends the router leaves the old one or the new
-//! one; and a checksum in its first line, in case the disk thinks otherwise.
+//! The file of a router's own store. It is replaced atomically, so a crash leaves the old or the new version.
+//! A checksum in the first line detects corruption.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::table::Table;
 
-/// The first line: this, and the CRC-32 of what follows.
+/// The start of the store file's first line. The CRC-32 of the rest of the file follows it.
 const HEAD: &str = "hearth coordination store 1 ";
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl File {
         &self.0
     }
 
-    /// None if there is no file, or none that can be believed.
+    /// Loads the table. `None` if the file is missing or corrupt.
     pub(super) fn read(&self) -> Option<Table> {
         let read = || -> io::Result<Table> {
             let text = fs::read_to_string(&self.0)?;

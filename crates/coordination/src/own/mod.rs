@@ -1,4 +1,5 @@
-//! A store of this router's own: in memory, and in a file if it is to outlive the router.
+//! The router's built-in coordination store. It is kept in memory, and also in a file if it must survive a
+//! restart.
 
 mod file;
 pub mod served;
@@ -25,11 +26,12 @@ pub struct Own {
 }
 
 impl Own {
-    /// The store that is kept in `folder`, if there is one.
+    /// Opens the built-in coordination store. If `folder` is given, the store is loaded from and saved to
+    /// that folder.
     pub fn open(folder: Option<&Path>) -> Self {
         let file = folder.map(File::in_folder);
         let table = file.as_ref().and_then(File::read).unwrap_or_else(|| {
-            // Above all that an earlier store may have had: nobody takes its revisions for this one's.
+            // Start above any revision of an earlier store, so that routers do not confuse the two.
             let first = u64::try_from(clock::unix().as_micros()).unwrap_or_default();
             Table::new(first)
         });
@@ -40,7 +42,7 @@ impl Own {
         }
     }
 
-    /// Does `work` with the records as they are now, and keeps what came of it.
+    /// Runs `work` on the current records, and saves the result.
     fn with<T>(&self, work: impl FnOnce(&mut Table) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let mut table = self.table.lock();
         let mut changed = table.clone();
@@ -49,7 +51,8 @@ impl Own {
         if changed.revision() != table.revision()
             && let Some(file) = &self.file
         {
-            // What cannot be kept is not done. Others wait meanwhile: there are a few changes an hour.
+            // A change that cannot be saved is not applied. Holding the lock is fine at a few changes per
+            // hour.
             let kept = file.write(&changed);
             kept.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;
         }
@@ -69,7 +72,7 @@ impl Store for Own {
         self.with(|table| table.swap(swap))
     }
 
-    /// Whatever has changed: there is not much else in it.
+    /// Ignores the prefix and wakes on any change, because the store holds little else.
     async fn watch(&self, _prefix: &str, since: Revision) -> Result<(), StoreError> {
         let changed = async {
             let mut revision = self.revision.subscribe();
@@ -77,7 +80,7 @@ impl Store for Own {
                 let next_end = self.with(|table| Ok(table.next_end()))?;
                 let rest = next_end.map_or(WATCH_MAX, |end| end.saturating_duration_since(clock::now()));
                 tokio::select! {
-                    // An error: the sender is ours, and here.
+                    // This cannot fail, because we own the sender.
                     _ = revision.wait_for(|revision| *revision > since) => return Ok(()),
                     () = sleep(rest) => {}
                 }

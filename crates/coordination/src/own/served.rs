@@ -1,4 +1,5 @@
-//! This router's store, served to others on the admin port: `http://HOST:PORT` of their `--coordinator`.
+//! Serves this router's coordination store on the admin port, for other routers that use
+//! `--coordinator http://HOST:PORT`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ struct WatchQuery {
     after: Revision,
 }
 
-/// The answer to a change that was made.
+/// The reply to a successful write to the store, with the new revision.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Written {
     pub revision: Revision,
@@ -42,7 +43,7 @@ pub(crate) struct OpenSession {
 
 type Answer<T> = Result<Json<T>, StoreError>;
 
-/// The paths, for one admin port: it lets nobody change anything who may not.
+/// The store's HTTP routes. They rely on the admin port's access control.
 pub fn routes(store: Arc<Own>) -> Router {
     Router::new()
         .route("/store", get(read))

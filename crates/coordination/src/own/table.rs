@@ -1,4 +1,4 @@
-//! The records and sessions of a store, and what may be done with them. It knows no file and no clock.
+//! The records and sessions of a store, and the operations on them. It uses no files or clocks.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::{Record, Revision, SessionId, Snapshot, StoreError, Swap, Swapped};
 
-/// A session may last so long.
+/// Maximum TTL of a session.
 const TTL_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,13 +23,13 @@ pub struct Table {
     records: BTreeMap<String, Kept>,
     /// How long each session lasts after it was renewed.
     sessions: BTreeMap<SessionId, Duration>,
-    /// When each of them ends, if nobody renews it. One that was open when the store ended starts anew with the store.
+    /// When each session expires unless it is renewed. After a restart, saved sessions get a full TTL.
     #[serde(skip)]
     ends: BTreeMap<SessionId, Instant>,
 }
 
 impl Table {
-    /// An empty table whose revisions are above all of an earlier one, provided that `first` is.
+    /// An empty table that starts at revision `first`, which should exceed all revisions of earlier tables.
     pub fn new(first: Revision) -> Self {
         Self {
             revision: first,
@@ -41,7 +41,7 @@ impl Table {
         self.revision
     }
 
-    /// Ends the sessions whose time is over, and their records; whether any record went.
+    /// Removes expired sessions and their records. Returns whether any record was removed.
     pub fn expire(&mut self, now: Instant) -> bool {
         let before = self.records.len();
         for (session, ttl) in &self.sessions {
@@ -56,7 +56,7 @@ impl Table {
         expired
     }
 
-    /// When [`Self::expire`] has something to do next.
+    /// Returns when the next session expires, which is when [`Self::expire`] must be called.
     pub(crate) fn next_end(&self) -> Option<Instant> {
         self.ends.values().min().copied()
     }

@@ -17,30 +17,30 @@ use tokio::net::UnixStream;
 use crate::connect::tcp;
 use crate::url::{DatabaseUrl, Encryption};
 
-/// How long the server may take to accept a connection.
+/// Timeout for connecting and logging in to MySQL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A packet of this length continues in the next one.
+/// The maximum length of a MySQL packet. A payload of this length continues in the next packet.
 const PACKET_MAX_BYTES: usize = 0xFF_FFFF;
-/// Largest event, in bytes: the highest `max_allowed_packet`.
+/// Maximum size of a binlog event, in bytes. It is the highest `max_allowed_packet`.
 const EVENT_MAX_BYTES: usize = 1 << 30;
 
-/// What this client can do: `CLIENT_LONG_PASSWORD`, `CLIENT_LONG_FLAG`, `CLIENT_PROTOCOL_41`, `CLIENT_TRANSACTIONS`,
-/// `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
+/// The MySQL capability flags of this client: `CLIENT_LONG_PASSWORD`, `CLIENT_LONG_FLAG`,
+/// `CLIENT_PROTOCOL_41`, `CLIENT_TRANSACTIONS`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x1 | 0x4 | 0x200 | 0x2000 | 0x8000 | 0x8_0000;
 const CONNECT_WITH_DB: u32 = 0x8;
 const SSL: u32 = 0x800;
-/// `utf8mb4_general_ci`: texts come in UTF-8.
+/// The ID of the collation `utf8mb4_general_ci`, which makes MySQL send text as UTF-8.
 const UTF8: u8 = 45;
 
 const QUERY: u8 = 3;
 const BINLOG_DUMP: u8 = 0x12;
 const BINLOG_DUMP_GTID: u8 = 0x1E;
-/// The list of transactions is used, not the file.
+/// Flag that selects the start by GTID set instead of by file.
 const BINLOG_THROUGH_GTID: u16 = 4;
-/// The first event of each file, behind a mark of four bytes.
+/// Offset of the first event in each binlog file, after the four magic bytes.
 const FIRST_EVENT: u32 = 4;
 
-/// An error of the server.
+/// An error that the MySQL server returned.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 struct ServerError {
@@ -48,7 +48,7 @@ struct ServerError {
     message: String,
 }
 
-/// The code of a server's error, if it is one.
+/// Returns MySQL's error code if the error came from the database server.
 pub(super) fn code(error: &io::Error) -> Option<u16> {
     Some(error.get_ref()?.downcast_ref::<ServerError>()?.code)
 }
@@ -56,10 +56,10 @@ pub(super) fn code(error: &io::Error) -> Option<u16> {
 pub(super) struct Connection {
     stream: Box<dyn Stream>,
     input: BytesMut,
-    /// The beginning of a packet that continues.
+    /// The part received so far of a payload that spans several packets.
     begun: BytesMut,
     sequence: u8,
-    /// Nobody else can read what is sent.
+    /// The connection uses TLS or a Unix socket, so a plain password is safe to send.
     is_private: bool,
 }
 
@@ -70,7 +70,7 @@ fn invalid(what: &str) -> io::Error {
     )
 }
 
-/// The text up to the next zero byte, or to the end.
+/// Reads a string up to the next zero byte, or to the end of the packet.
 fn text(body: &mut Bytes) -> Bytes {
     let end = body.iter().position(|byte| *byte == 0);
     let text = body.split_to(end.unwrap_or(body.len()));
@@ -80,7 +80,7 @@ fn text(body: &mut Bytes) -> Bytes {
     text
 }
 
-/// A length-encoded number. `None` is NULL.
+/// Reads a length-encoded integer of the MySQL protocol. `None` means NULL.
 fn length(body: &mut Bytes) -> io::Result<Option<usize>> {
     let short = |_error| invalid("a short packet");
     let count = match body.try_get_u8().map_err(short)? {
@@ -96,7 +96,7 @@ fn length(body: &mut Bytes) -> io::Result<Option<usize>> {
         .map_err(|_large| invalid("a length"))
 }
 
-/// The answer to a login with a password, by the method that the server names.
+/// Computes the authentication response for the server's login method.
 fn proof(method: &[u8], password: &[u8], salt: &[u8]) -> io::Result<Vec<u8>> {
     if password.is_empty() {
         return Ok(Vec::new());
@@ -127,12 +127,12 @@ fn proof(method: &[u8], password: &[u8], salt: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// What the router asks the server to send.
+/// Where the database should start sending its binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Start {
-    /// All from a position on.
+    /// Everything from a file position onwards.
     At { file: String, position: u32 },
-    /// All transactions but these.
+    /// All transactions that are not in this GTID set.
     After(Gtids),
 }
 
@@ -145,7 +145,7 @@ impl fmt::Display for Start {
     }
 }
 
-/// Which protocol a server speaks where MySQL and MariaDB differ.
+/// Whether the database is MySQL or MariaDB, whose replication protocols differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flavor {
     MySql,
@@ -166,7 +166,7 @@ impl Connection {
             return Ok(connection);
         }
         let mut stream = tcp(url).await?;
-        // The greeting is read without more, because TLS begins behind it.
+        // Read exactly the greeting, without buffering, because the TLS handshake follows it.
         let head = stream.read_u32().await?;
         let length = (head >> 8).swap_bytes() >> 8;
         let mut greeting = vec![0; usize::try_from(length).unwrap_or(0).min(1024)];
@@ -226,7 +226,7 @@ impl Connection {
             .get(4..12)
             .ok_or_else(|| invalid("a short greeting"))?
             .to_vec();
-        // Behind it: capabilities, character set, status, and the rest of the salt.
+        // Skip the capabilities, character set and status to reach the rest of the salt.
         let mut more = rest.slice(31.min(rest.len())..);
         salt.extend_from_slice(&text(&mut more));
         let method = match text(&mut more) {
@@ -234,7 +234,8 @@ impl Connection {
             method => method,
         };
         let password = url.password.as_bytes();
-        // For another method, the server asks again.
+        // If we do not know this method, send an empty response. The server then asks again with the user's
+        // method.
         let answer = proof(&method, password, &salt).unwrap_or_default();
         let mut out = BytesMut::new();
         let tls = if self.sequence == 2 { SSL } else { 0 };
@@ -263,9 +264,9 @@ impl Connection {
                     let salt = text(&mut packet);
                     proof(&method, password, &salt)?
                 }
-                // The server has the password in its cache.
+                // Fast authentication succeeded, because MySQL has the password's hash in its cache.
                 Some(1) if packet.get(1) == Some(&3) => continue,
-                // It has not, and needs the password itself.
+                // The server's cache missed, so it needs the plain password.
                 Some(1) if packet.get(1) == Some(&4) && self.is_private => [password, b"\0"].concat(),
                 Some(1) => {
                     let why = "the password would be readable on its way: add ?sslmode=require to the URL";
@@ -277,7 +278,7 @@ impl Connection {
         }
     }
 
-    /// Sends a packet with the next number.
+    /// Sends a packet with the next sequence number.
     async fn send(&mut self, body: &[u8]) -> io::Result<()> {
         let length = u32::try_from(body.len())
             .ok()
@@ -295,7 +296,7 @@ impl Connection {
         self.send(&[&[command], body].concat()).await
     }
 
-    /// The next packet. An error of the server is an error. The call may be cancelled.
+    /// Reads the next packet. An error packet becomes an `Err`. Cancel safe.
     pub(super) async fn packet(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(&[a, b, c, sequence]) = self.input.first_chunk::<4>() {
@@ -325,7 +326,7 @@ impl Connection {
         }
     }
 
-    /// The rows that a query returns.
+    /// Runs an SQL query and returns its rows.
     pub(super) async fn query(&mut self, query: &str) -> io::Result<Vec<Vec<Option<String>>>> {
         self.command(QUERY, query.as_bytes()).await?;
         let mut head = self.packet().await?;
@@ -355,7 +356,7 @@ impl Connection {
         }
     }
 
-    /// Begins to follow the binary log. What comes next are events, each behind a zero byte.
+    /// Starts streaming the binary log. Each following packet is a zero byte and an event.
     pub(super) async fn follow(&mut self, server: u32, flavor: Flavor, start: &Start) -> io::Result<()> {
         let mut body = BytesMut::new();
         let (file, position) = match start {
@@ -392,7 +393,7 @@ fn with_database(url: &DatabaseUrl) -> u32 {
     }
 }
 
-/// The beginning of a login: what this client can do, its largest packet and its character set.
+/// Writes the start of a login packet: the client's capability flags, maximum packet size and character set.
 fn put_capabilities(out: &mut BytesMut, capabilities: u32) {
     out.put_u32_le(capabilities);
     out.put_u32_le(1 << 30);
@@ -400,7 +401,7 @@ fn put_capabilities(out: &mut BytesMut, capabilities: u32) {
     out.put_bytes(0, 23);
 }
 
-/// What the server can do, as its greeting says.
+/// Reads the MySQL server's capability flags from its greeting packet.
 fn capabilities(greeting: &Bytes) -> io::Result<u32> {
     let mut rest = greeting.clone();
     if rest.first() != Some(&10) {
@@ -412,7 +413,7 @@ fn capabilities(greeting: &Bytes) -> io::Result<u32> {
     Ok(u32::from(low[0]) | u32::from(low[1]) << 8)
 }
 
-/// The code, a mark with the SQL state, and the text.
+/// Parses an error packet: the code, an optional `#` with the SQL state, and the message.
 fn server_error(mut body: Bytes) -> io::Error {
     let code = body.try_get_u16_le().unwrap_or(0);
     if body.first() == Some(&b'#') {

@@ -1,7 +1,7 @@
 //! Follows the binary log of MySQL or MariaDB, as a replica does.
 //!
-//! Each router reads the log itself, and keeps its position in the --state folder. Deleting a key twice does no harm.
-//! After a failover, it goes on behind the last transaction that it knows.
+//! Each router reads the log itself and saves its position in the state folder. Deleting a key twice does no
+//! harm. After a failover, the router resumes after the last GTID that it knows.
 
 mod connection;
 mod start;
@@ -34,21 +34,22 @@ use connection::{Connection, Start, code};
 use start::{Saved, Server, backlog};
 use unread::Unread;
 
-/// How often an idle server sends something, and when a silent one counts as gone.
+/// The heartbeat interval of an idle server, and the silence after which the server counts as gone.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// How often the size of the log behind the position is read.
+/// How often the size of the unread log is queried.
 const LOOK_TICK: Duration = Duration::from_secs(10);
-/// The file in the --state folder.
+/// The file in the state folder that holds the saved binlog position.
 const POSITION_FILE: &str = "database-position.json";
-/// Tables whose columns are remembered.
+/// Maximum number of tables whose column definitions are cached.
 const TABLES_MAX: usize = 10_000;
-/// A transaction that began so recently has just been committed, in microseconds.
+/// A transaction logged less than this many microseconds ago counts as committed now.
 const RECENT_US: u64 = 2_000_000;
-/// The server cannot send its log from there on: it has removed it, or never had these transactions.
+/// MySQL's error code when it cannot send the log from the requested position, because it was purged or never
+/// existed there.
 const LOG_MISSING: u16 = 1236;
 
-/// The end of a transaction.
+/// The binlog position at which a transaction ends, and its GTID.
 #[derive(Debug, Clone)]
 struct End {
     file: String,
@@ -56,7 +57,7 @@ struct End {
     gtid: Option<Gtid>,
 }
 
-/// What is known of a transaction while it is read.
+/// The state of the transaction that is currently being read from the binlog.
 #[derive(Debug, Default)]
 struct Transaction {
     batch: Option<Arc<Batch>>,
@@ -75,11 +76,11 @@ pub struct Follower {
     url: DatabaseUrl,
     tls: Tls,
     state: Option<PathBuf>,
-    /// Where to go on, if that is known.
+    /// The position to resume from, if known.
     from: Option<Saved>,
     columns: HashMap<Table, Vec<Column>>,
     unread: Unread,
-    /// Why the database cannot send its log from there on.
+    /// Why the database cannot send its log from the position `from`.
     lost: Option<String>,
 }
 
@@ -100,7 +101,7 @@ impl Follower {
         }
     }
 
-    /// Follows the log until the runtime ends.
+    /// Follows MySQL's binlog until the runtime shuts down, and reconnects after errors.
     pub async fn run(mut self) {
         let mut retries = Retries::default();
         loop {
@@ -131,7 +132,7 @@ impl Follower {
         ] {
             log.query(&setting).await?;
         }
-        // Two clients with one number would end each other's connection.
+        // Use a random server ID, because two replicas with the same ID disconnect each other.
         let number = rand::random::<u32>() | 1 << 31;
         log.follow(number, server.flavor, &start).await?;
         self.database.status().set_role(Role::Reader);
@@ -166,7 +167,7 @@ impl Follower {
         ended
     }
 
-    /// Chooses where to begin. If the log from there on is missing, all keys are deleted.
+    /// Chooses the start position. If that part of the log is missing, all keys are deleted.
     async fn begin(&mut self, server: &Server, queries: &mut Connection) -> io::Result<(Saved, Start)> {
         let missed = match &self.from {
             None => {
@@ -200,7 +201,7 @@ impl Follower {
         Ok((end, start))
     }
 
-    /// Whether the log contains rows.
+    /// Checks that the binary log is on and in row format.
     async fn check(&self, queries: &mut Connection) -> io::Result<()> {
         let rows = queries
             .query("SELECT @@global.log_bin, @@global.binlog_format, @@global.binlog_row_image")
@@ -249,7 +250,7 @@ impl Follower {
             {
                 if let Event::File { name, position } = event {
                     file = name;
-                    // The file before can be removed: the router needs it no more.
+                    // Advance the saved position, so that the previous file can be purged.
                     if let (None, Ok(position)) = (&begun.batch, u32::try_from(position)) {
                         let (file, gtid) = (file.clone(), None);
                         tracker
@@ -271,7 +272,7 @@ impl Follower {
         }
     }
 
-    /// Carries out an event. Whether the transaction goes on.
+    /// Applies an event, and returns whether it ends the transaction.
     async fn event(
         &mut self,
         header: &Header,
@@ -297,7 +298,8 @@ impl Follower {
             }
             Event::Definition => {
                 self.columns.clear();
-                // Inside of a transaction it changes no table that others see.
+                // DDL inside a transaction changes no table that other sessions see, and does not end the
+                // transaction.
                 if begun.batch.is_none() {
                     return Ok(Then::Ends);
                 }
@@ -313,7 +315,7 @@ impl Follower {
         Ok(Then::GoesOn)
     }
 
-    /// The next part of the log. While there is none, the size of the backlog is read.
+    /// Waits for the next log packet, and updates the backlog size meanwhile.
     async fn packet(
         &mut self,
         log: &mut Connection,
@@ -328,7 +330,7 @@ impl Follower {
                 _ = tick.tick() => {
                     self.delete_unread();
                     let files = match queries.query("SHOW BINARY LOGS").await {
-                        // The user may not see them.
+                        // The user may lack the privilege to list the log files.
                         Err(error) if code(&error).is_some() => continue,
                         files => files?,
                     };
@@ -338,14 +340,14 @@ impl Follower {
         }
     }
 
-    /// Deletes all keys that changes may concern which the router cannot read.
+    /// Deletes all keys that unreadable changes may affect.
     fn delete_unread(&mut self) {
         for (table, why) in self.unread.due(clock::now()) {
             self.database.missed_changes(table.as_ref(), &why);
         }
     }
 
-    /// Has the keys of changed rows deleted.
+    /// Queues deletes for the keys of changed rows.
     async fn change(&mut self, rows: &Rows, queries: &mut Connection, batch: &Arc<Batch>) -> io::Result<()> {
         let table = rows.table();
         if self.database.rules().of(table).next().is_none() {
@@ -415,7 +417,7 @@ fn committed(unix_seconds: u32) -> u64 {
     }
 }
 
-/// What an operator can do about an error.
+/// The error text, with advice for the operator.
 fn advice(error: &io::Error) -> String {
     let advice = match code(error) {
         Some(1045) => ". Check the user and the password in the URL",

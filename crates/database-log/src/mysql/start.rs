@@ -1,4 +1,4 @@
-//! Where to begin in the binary log. After a failover, the numbers of transactions say where the new server has what comes next.
+//! Chooses where to start in the binary log. After a failover, GTIDs locate the position on the new server.
 
 use std::io;
 
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use super::connection::{Connection, Flavor, Start, code};
 
-/// Where the router goes on after a restart.
+/// The log position at which the router resumes after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Saved {
-    /// The database server. Another one has another log.
+    /// The name of the database server. A file position is valid only on that server.
     pub server: String,
     pub file: String,
     pub position: u32,
-    /// The last transactions up to there. Empty if the server does not number them.
+    /// The GTIDs up to this position. Empty if the server does not use GTIDs.
     #[serde(default)]
     pub gtids: Gtids,
 }
 
-/// A database server.
+/// The identity and flavor of a MySQL or MariaDB server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Server {
-    /// A name that other servers do not have.
+    /// A name that identifies this database server uniquely.
     pub name: String,
     pub flavor: Flavor,
 }
 
-/// The only text that a query returns.
+/// Runs a query that returns a single value.
 async fn one(queries: &mut Connection, query: &str) -> io::Result<String> {
     let rows = queries.query(query).await?;
     let text = rows.into_iter().flatten().flatten().next();
@@ -44,16 +44,16 @@ impl Server {
         Ok(Self { name, flavor })
     }
 
-    /// The end of its log.
+    /// The current end of the server's log.
     pub(super) async fn end(&self, queries: &mut Connection) -> io::Result<Saved> {
-        // The numbers first: they may be older than the position, but not newer.
+        // Read the GTIDs first: they may be older than the position, but must not be newer.
         let gtids = match self.flavor {
             Flavor::MySql => "SELECT @@global.gtid_executed",
             Flavor::MariaDb => "SELECT @@global.gtid_binlog_pos",
         };
         let gtids = one(queries, gtids).await?;
         let rows = match queries.query("SHOW MASTER STATUS").await {
-            // Its name since MySQL 8.4.
+            // MySQL 8.4 renamed the statement.
             Err(error) if code(&error) == Some(1064) => queries.query("SHOW BINARY LOG STATUS").await?,
             rows => rows?,
         };
@@ -70,7 +70,7 @@ impl Server {
         }
     }
 
-    /// Where the log of this server continues what the router has read. An error says why changes are missing.
+    /// Where to resume this server's log after `from`. The inner error says why changes are missing.
     pub(super) async fn continues(
         &self,
         from: &Saved,
@@ -86,7 +86,7 @@ impl Server {
         if from.gtids.is_empty() {
             return Ok(Err(format!("{servers}, and its transactions have no numbers")));
         }
-        // MariaDB compares them itself.
+        // MariaDB checks the GTIDs itself.
         if self.flavor == Flavor::MySql {
             let query = format!("SELECT GTID_SUBSET('{}', @@global.gtid_executed)", from.gtids);
             if one(queries, &query).await? != "1" {
@@ -97,7 +97,7 @@ impl Server {
     }
 }
 
-/// The size of the log behind a position. `files`: the names and sizes of all files, in order.
+/// Bytes of log after the position `at`. `files` has the names and sizes of all log files, in order.
 pub(super) fn backlog(files: &[Vec<Option<String>>], at: &Saved) -> u64 {
     let size = |row: &Vec<Option<String>>| row.get(1)?.as_deref()?.parse::<u64>().ok();
     let is_current = |row: &Vec<Option<String>>| row.first().and_then(Option::as_ref) == Some(&at.file);

@@ -1,31 +1,31 @@
-//! Changes in the log that the router cannot read. All keys of their tables are deleted, at most once in a while: if a setting of the
-//! database is the reason, such changes keep coming.
+//! Handles log changes that the router cannot parse by deleting all keys of their tables. This is rate
+//! limited, because a wrong database setting produces such changes continuously.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use changes::Table;
 
-/// How often all keys of a table are deleted for this reason.
+/// Minimum interval between these deletes of whole tables.
 const REPEAT_MIN: Duration = Duration::from_secs(60);
-/// Tables that are told apart.
+/// Maximum number of tables tracked one by one. Above it, all tables are affected.
 const TABLES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Unread {
-    /// A table, or all of them, and the reason.
+    /// The tables whose changes could not be read, each with the reason. `None` stands for all tables.
     waiting: BTreeMap<Option<Vec<String>>, String>,
     last: Option<Instant>,
 }
 
 impl Unread {
-    /// `table`: `None` if any table may have changed.
+    /// Records that a change to `table` could not be read. `None` means that any table may have changed.
     pub(super) fn add(&mut self, table: Option<&Table>, why: String) {
         let table = table.filter(|_| self.waiting.len() < TABLES_MAX);
         self.waiting.insert(table.map(|table| table.parts.clone()), why);
     }
 
-    /// Whose keys are to be deleted now, and why.
+    /// The tables whose keys are due for deletion, each with the reason.
     pub(super) fn due(&mut self, now: Instant) -> Vec<(Option<Table>, String)> {
         if self.waiting.is_empty() || self.last.is_some_and(|last| now < last + REPEAT_MIN) {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! What PostgreSQL knows of its tables: which are parts of others, and which old values the log contains.
+//! Reads PostgreSQL's catalog: which tables are partitions or children of others, and which old column values
+//! the log contains.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -9,7 +10,8 @@ use servers::clock;
 
 use super::connection::Connection;
 
-/// Every column of every table: schema, table, column, whether the log has its old value.
+/// The query that lists every column of every table: schema, table, column, and whether the log contains the
+/// column's old value.
 const COLUMNS: &str = "
 SELECT n.nspname, c.relname, a.attname, c.relreplident = 'f' OR coalesce(a.attnum = ANY (i.indkey), false)
 FROM pg_class c
@@ -20,7 +22,7 @@ LEFT JOIN pg_index i ON i.indrelid = c.oid
 WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND n.nspname NOT IN ('pg_catalog', 'information_schema')
 ORDER BY c.oid, a.attnum";
 
-/// Every table that is a part of others, and each of those: partitioned tables, and tables that others inherit.
+/// Lists each partition or child table with each of its ancestors.
 const PARENTS: &str = "
 WITH RECURSIVE part (child, parent) AS (
   SELECT inhrelid, inhparent FROM pg_inherits
@@ -33,12 +35,12 @@ JOIN pg_namespace cn ON cn.oid = c.relnamespace
 JOIN pg_class p ON p.oid = part.parent
 JOIN pg_namespace pn ON pn.oid = p.relnamespace";
 
-/// Two numbers that change when a table becomes a part of another one, or when one of them gets another name.
+/// Returns two numbers that change when a table is attached to a parent, or when either is renamed.
 const VERSION: &str = "
 SELECT count(*), coalesce(sum(i.xmin::text::bigint + c.xmin::text::bigint + p.xmin::text::bigint), 0)
 FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class p ON p.oid = i.inhparent";
 
-/// A column, and whether the log contains its old value.
+/// A table column, and whether PostgreSQL's log contains its old value.
 #[derive(Debug, PartialEq, Eq)]
 struct Column {
     name: String,
@@ -47,12 +49,12 @@ struct Column {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The tables that it is a part of.
+    /// The table's ancestors by partitioning or inheritance.
     parents: Vec<Table>,
     columns: Vec<Column>,
 }
 
-/// The tables of a database.
+/// A cached description of the database's tables and their columns.
 #[derive(Debug)]
 pub(super) struct Catalog {
     read_at: Instant,
@@ -60,7 +62,7 @@ pub(super) struct Catalog {
     tables: HashMap<Table, Known>,
 }
 
-/// What a query returns.
+/// The rows of a query result. `None` is NULL.
 type Rows = Vec<Vec<Option<String>>>;
 
 fn table(schema: &str, name: &str) -> Table {
@@ -81,13 +83,13 @@ impl Catalog {
     }
 
     pub(super) async fn read(connection: &mut Connection) -> io::Result<Self> {
-        // What changes after this is seen as a change.
+        // Read the version first, so that any later change is detected.
         let version = connection.query(VERSION).await?;
         let columns = connection.query(COLUMNS).await?;
         Ok(Self::of(version, columns, connection.query(PARENTS).await?))
     }
 
-    /// Whether tables are still parts of the same others.
+    /// Whether partitioning and inheritance are unchanged since the catalog was read.
     pub(super) async fn is_current(&self, connection: &mut Connection) -> io::Result<bool> {
         Ok(connection.query(VERSION).await? == self.version)
     }
@@ -125,7 +127,7 @@ impl Catalog {
         self.tables.insert(table, Known::default());
     }
 
-    /// The tables that a table is a part of.
+    /// A table's ancestors by partitioning or inheritance.
     pub(super) fn parents(&self, table: &Table) -> &[Table] {
         self.tables
             .get(table)
@@ -133,7 +135,7 @@ impl Catalog {
             .unwrap_or_default()
     }
 
-    /// What rules need and tables do not have.
+    /// The columns that rules need but that are missing from a table or from the log.
     pub(super) fn problems(&self, rules: &Rules) -> BTreeSet<ColumnProblem> {
         let mut problems = BTreeSet::new();
         for (table, known) in &self.tables {

@@ -17,30 +17,31 @@ use tokio::net::UnixStream;
 use crate::connect::tcp;
 use crate::url::{DatabaseUrl, Encryption};
 
-/// How long the server may take to accept a connection.
+/// Timeout for connecting and logging in to PostgreSQL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest message, in bytes. A row may have a gigabyte, but no key is made of more than a few bytes of it.
+/// Maximum size of a PostgreSQL message, in bytes. A row may be as large as a gigabyte, although a key uses
+/// only a few bytes of it.
 const MESSAGE_MAX_BYTES: usize = 1 << 30;
-/// Buffers above this are given back.
+/// The input buffer is freed after a message larger than this.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// What a connection is for.
+/// Whether a PostgreSQL connection is used for queries or for replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Queries,
     Replication,
 }
 
-/// An error of the server.
+/// An error that the PostgreSQL server returned.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct ServerError {
-    /// SQLSTATE.
+    /// The error's five-character SQLSTATE code.
     pub code: String,
     pub message: String,
 }
 
-/// A message: its type, and what follows the length.
+/// A PostgreSQL protocol message: its type byte and its body.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub tag: u8,
@@ -59,7 +60,7 @@ fn invalid(what: &str) -> io::Error {
     )
 }
 
-/// The text up to the next zero byte.
+/// Reads a string up to the next zero byte.
 fn text(body: &mut Bytes) -> io::Result<String> {
     let end = body
         .iter()
@@ -70,7 +71,7 @@ fn text(body: &mut Bytes) -> io::Result<String> {
     Ok(text)
 }
 
-/// The fields of an error: a letter and a text each.
+/// Parses PostgreSQL's error message, in which each field is a type letter followed by a string.
 fn server_error(mut body: Bytes) -> io::Error {
     let (mut code, mut message, mut hint) = (String::new(), String::new(), String::new());
     while body.first().is_some_and(|field| *field != 0) {
@@ -87,7 +88,7 @@ fn server_error(mut body: Bytes) -> io::Error {
     io::Error::other(ServerError { code, message })
 }
 
-/// The code of a server's error, if it is one.
+/// Returns the SQLSTATE code if the error came from the database server.
 pub(super) fn code(error: &io::Error) -> Option<&str> {
     let inner = error.get_ref()?.downcast_ref::<ServerError>()?;
     Some(&inner.code)
@@ -126,7 +127,8 @@ impl Connection {
             match tag {
                 b'R' if body.len() >= 4 => {}
                 b'Z' => return Ok(()),
-                // Parameters, the key for cancelling, notices.
+                // Ignore parameter status, the cancellation key, notices and protocol negotiation during
+                // login.
                 b'S' | b'K' | b'N' | b'v' => continue,
                 _ => return Err(invalid("while logging in")),
             }
@@ -167,7 +169,7 @@ impl Connection {
         self.stream.flush().await
     }
 
-    /// The next message. An error of the server is an error. The call may be cancelled.
+    /// Reads the next message. An error message from the server becomes an `Err`. Cancel safe.
     pub(super) async fn frame(&mut self) -> io::Result<Frame> {
         loop {
             if let Some(head) = self.input.get(..5) {
@@ -194,7 +196,7 @@ impl Connection {
         }
     }
 
-    /// The rows that a query returns. After an error of the server, the connection can be used again.
+    /// Runs an SQL query and returns its rows. The connection stays usable if the server returns an error.
     pub(super) async fn query(&mut self, query: &str) -> io::Result<Vec<Vec<Option<String>>>> {
         let mut out = BytesMut::new();
         frontend::query(query, &mut out)?;
@@ -211,7 +213,8 @@ impl Connection {
         }
     }
 
-    /// Begins to follow a slot. What comes next are messages with the tag `d`.
+    /// Starts streaming from a replication slot. The server then sends `CopyData` messages, which have the
+    /// tag `d`.
     pub(super) async fn start_replication(&mut self, slot: &str) -> io::Result<()> {
         let command = format!(
             "START_REPLICATION SLOT \"{slot}\" LOGICAL 0/0 (\"include-xids\" '0', \"include-timestamp\" '1', \"skip-empty-xacts\" '1')"
@@ -234,7 +237,7 @@ impl Connection {
         }
     }
 
-    /// Tells the server how far the log has been read, and asks for an answer: see "Standby status update".
+    /// Sends a "Standby status update" with our log positions, and requests a reply.
     pub(super) async fn confirm(&mut self, received: u64, finished: u64, applied: u64) -> io::Result<()> {
         let mut out = BytesMut::with_capacity(64);
         out.put_u8(b'd');
@@ -243,7 +246,7 @@ impl Connection {
         out.put_u64(received);
         out.put_u64(finished);
         out.put_u64(applied);
-        // The time of the client, which the server only shows.
+        // The client's clock, which the server only displays.
         out.put_u64(0);
         out.put_u8(1);
         self.send(&out).await
@@ -282,7 +285,7 @@ async fn stream(url: &DatabaseUrl, tls: &Tls) -> io::Result<Box<dyn Stream>> {
     Ok(Box::new(tls.stream(&how, &url.host, stream).await?))
 }
 
-/// The columns of a row, each with its length. -1 is NULL.
+/// Parses a result row, in which each column is prefixed with its length. A length of -1 means NULL.
 fn row(mut body: Bytes) -> io::Result<Vec<Option<String>>> {
     let short = || invalid("a short row");
     let columns = body.try_get_u16().map_err(|_short| short())?;

@@ -1,7 +1,8 @@
 //! Follows the log of PostgreSQL through a logical replication slot.
 //!
-//! A slot has one reader at a time, so it chooses one of several routers. The others look whether it is free. The server keeps the log
-//! until the reader confirms that it has finished a transaction, and then sends the rest to whoever reads next.
+//! A slot has one reader at a time, so only one router reads it. The others poll until it is free. The server
+//! retains the log until the reader confirms a transaction, and sends the unconfirmed rest to the next
+//! reader.
 
 mod catalog;
 mod connection;
@@ -36,31 +37,33 @@ use parts::Parts;
 use seen::Seen;
 use synchronous::{Confirmed, Confirmer};
 
-/// What the server calls its clients.
+/// Our `application_name` at the server.
 const APPLICATION: &str = "hearth-router";
-/// The slot, unless the URL names another one.
+/// The default name of the replication slot.
 const SLOT: &str = "hearth";
-/// How often a router that does not read looks whether the slot is free, and how far its reader is.
+/// How often a standby router checks whether the slot is free, and how far its reader is.
 const STANDBY_TICK: Duration = Duration::from_millis(200);
-/// How often the reader tells the server how far it is. The server ends a connection that is silent for `wal_sender_timeout`, 60 s.
+/// How often the reader confirms its position. The server closes a connection that is silent for
+/// `wal_sender_timeout`, 60 s.
 const CONFIRM_TICK: Duration = Duration::from_millis(500);
-/// A server that says nothing for so long is gone.
+/// A server that is silent for this long counts as gone.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How often tables are compared with the rules, and the size of the backlog is read.
+/// How often the tables are checked against the invalidation rules, and the size of the replication backlog
+/// is read.
 const LOOK_TICK: Duration = Duration::from_secs(10);
-/// How often the router looks whether tables have become parts of others.
+/// How often the router checks for new partitions and child tables.
 const PARTS_TICK: Duration = Duration::from_secs(1);
-/// Messages that wait to be carried out.
+/// Maximum number of log messages queued for processing.
 const MESSAGES_MAX: usize = 1000;
-/// A part of the log, in order.
+/// An entry of PostgreSQL's replication stream.
 enum Entry {
-    /// A message of the output plugin, and its position.
+    /// A message of the `test_decoding` plugin, with its log position.
     Data(Lsn, Bytes),
-    /// The log up to here contains nothing more.
+    /// The log has no more messages up to this position.
     UpTo(Lsn),
 }
 
-/// Up to where all transactions are applied, and finished.
+/// The positions up to which all transactions are applied, and finished.
 #[derive(Debug, Clone, Copy, Default)]
 struct Progress {
     applied: Lsn,
@@ -74,7 +77,7 @@ pub struct Follower {
     slot: String,
     state: Option<PathBuf>,
     parts: Parts,
-    /// The server whose log this router has followed before.
+    /// The PostgreSQL server whose log this router followed last, which is kept to detect a failover.
     seen: Arc<watch::Sender<Option<Seen>>>,
 }
 
@@ -93,7 +96,7 @@ impl Follower {
         }
     }
 
-    /// Follows the log until the runtime ends.
+    /// Follows PostgreSQL's log until the runtime shuts down, and reconnects after errors.
     pub async fn run(mut self) {
         let mut retries = Retries::default();
         let saving = saved::keep_saving(self.state.clone(), seen::FILE, self.seen.subscribe());
@@ -132,14 +135,15 @@ impl Follower {
             let mut log = Connection::open(&self.url, &self.tls, Purpose::Replication).await?;
             match log.start_replication(&self.slot).await {
                 Ok(()) => self.read(log, &mut queries).await?,
-                // Another router was faster.
+                // Error 55006 means that another router took the replication slot first.
                 Err(error) if code(&error) == Some("55006") => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Makes the slot if there is none. Whether there was one. `was_read`: this router has followed the log before.
+    /// Creates the slot if needed, and returns whether a usable one existed. `was_read` is whether this
+    /// router has followed the log before.
     async fn prepare(&self, queries: &mut Connection, was_read: bool) -> io::Result<bool> {
         let slot = &self.slot;
         // PostgreSQL 12 and older have no `wal_status`.
@@ -169,7 +173,7 @@ impl Follower {
         }
         let query = "SELECT current_setting('server_version_num')::int >= 170000 AND NOT pg_is_in_recovery()";
         let rows = queries.query(query).await?;
-        // Replicas get a copy of the slot, if they are set up for that.
+        // A failover slot is copied to PostgreSQL's replicas, if they are configured for that.
         let more = match rows.first().map(Vec::as_slice) {
             Some([Some(yes)]) if yes == "t" => ", failover => true",
             _ => "",
@@ -188,14 +192,14 @@ impl Follower {
                 slot,
                 "replication slot created: the router applies all changes from now on"
             ),
-            // Another router was faster, and knows what was missed.
+            // Another router created the slot first, and handles any missed changes.
             Err(error) if code(&error) == Some("42710") => self.database.withdraw_missed_changes(),
             Err(error) => return Err(error),
         }
         Ok(false)
     }
 
-    /// Waits until nobody reads the slot. Meanwhile it follows how far the reader is.
+    /// Waits until the slot is free, and tracks the active reader's progress meanwhile.
     async fn stand_by(&mut self, queries: &mut Connection) -> io::Result<()> {
         let slot = &self.slot;
         let query = format!(
@@ -256,7 +260,7 @@ impl Follower {
     }
 }
 
-/// The log of the server has grown.
+/// Records a new end position of the server's log.
 fn extend(seen: &watch::Sender<Option<Seen>>, end: Option<Lsn>) {
     if let Some(end) = end {
         seen.send_modify(|seen| {
@@ -267,7 +271,7 @@ fn extend(seen: &watch::Sender<Option<Seen>>, end: Option<Lsn>) {
     }
 }
 
-/// Compares the tables with the rules, and reads the size of the backlog.
+/// Checks the tables against the invalidation rules, and reads the size of the replication backlog.
 async fn look(
     database: &dyn ChangeSink,
     parts: &mut Parts,
@@ -286,7 +290,7 @@ async fn look(
     Ok(())
 }
 
-/// Receives the log, and tells the server how far it has been carried out.
+/// Receives the log, and confirms to the server how far it has been applied.
 async fn keep_reading(
     mut log: Connection,
     entries: &mpsc::Sender<Entry>,
@@ -337,7 +341,7 @@ async fn keep_reading(
     }
 }
 
-/// What the server sends: see "XLogData" and "Primary keepalive message". Whether it wants an answer.
+/// Parses an "XLogData" or "Primary keepalive message". Also returns whether the server requests a reply.
 fn entry(tag: u8, mut body: Bytes) -> io::Result<(Option<Entry>, bool)> {
     if tag != b'd' {
         return match tag {
@@ -363,7 +367,7 @@ fn entry(tag: u8, mut body: Bytes) -> io::Result<(Option<Entry>, bool)> {
     }
 }
 
-/// Has the keys of all changes deleted.
+/// Queues deletes for all changes in the log, and tracks their progress.
 async fn carry_out(
     database: &dyn ChangeSink,
     parts: &mut Parts,
@@ -417,7 +421,7 @@ async fn carry_out(
                         }
                     }
                 }
-                // Inside of a transaction, only its end counts.
+                // Ignore position updates inside a transaction, because only its commit position counts.
                 Entry::UpTo(_) if batch.is_some() => continue,
                 Entry::UpTo(lsn) => (lsn, None),
             };
@@ -443,7 +447,7 @@ async fn carry_out(
     }
 }
 
-/// What an operator can do about an error.
+/// The error text, with advice for the operator.
 fn advice(error: &io::Error) -> String {
     let text = error.to_string();
     let advice = match code(error) {

@@ -1,7 +1,8 @@
-//! Applies rules to changed rows. The log names the part of a table that has the row, and rules may name the whole table.
+//! Applies rules to the changed rows of partitions and child tables. The log names the partition, but a rule
+//! may name its parent.
 //!
-//! A table can become a part of another one at any time, and the log does not say so. Therefore the last changes are remembered until
-//! the router has looked again.
+//! A table can be attached to a parent at any time, and the log does not report it. Recent changes are
+//! therefore kept until the router has checked the catalog again.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,15 +16,15 @@ use super::connection::Connection;
 use crate::batch::Batch;
 use crate::sink::ChangeSink;
 
-/// How often all tables are read again. The list of a large database takes the server some work.
+/// How often the whole catalog is read again. This is expensive for a large database.
 const CATALOG_AGE_MAX: Duration = Duration::from_secs(60);
-/// Changes that are remembered.
+/// Number of unchecked changes that triggers a catalog check.
 const UNCHECKED_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     catalog: Catalog,
-    /// Changes since the router has looked at the parts of tables.
+    /// Changes since the last catalog check.
     unchecked: Vec<Change>,
 }
 
@@ -43,7 +44,7 @@ impl Parts {
         })
     }
 
-    /// Has the keys of changed rows deleted.
+    /// Queues deletes for changed rows, by the rules of their tables and of those tables' parents.
     pub(super) async fn carry_out(
         &mut self,
         database: &dyn ChangeSink,
@@ -75,7 +76,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Looks whether tables have become parts of others.
+    /// Checks whether tables have new parents, and reloads the catalog if so.
     pub(super) async fn check(
         &mut self,
         database: &dyn ChangeSink,
@@ -88,7 +89,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Reads all tables, and applies the rules of new parents to the last changes.
+    /// Reloads the table catalog. If a table has a new parent table, applies the parent's rules to the
+    /// table's recent changes.
     async fn read_again(&mut self, database: &dyn ChangeSink, queries: &mut Connection) -> io::Result<()> {
         let before = std::mem::replace(&mut self.catalog, Catalog::read(queries).await?);
         let mut of_parents = Vec::new();
@@ -103,7 +105,7 @@ impl Parts {
         database.carry_out(&of_parents, &Batch::new()).await.map(drop)
     }
 
-    /// What rules need and tables do not have.
+    /// The columns that rules need but that are missing from a table or from the log.
     pub(super) async fn problems(
         &mut self,
         database: &dyn ChangeSink,

@@ -1,4 +1,5 @@
-//! Which server the router has read last, and how far its log was. After a failover, this shows whether changes are missing.
+//! Remembers which server the router read last, and where its log ended. After a failover, this shows whether
+//! changes are missing.
 
 use std::io;
 
@@ -7,32 +8,33 @@ use serde::{Deserialize, Serialize};
 use super::connection::Connection;
 use crate::lsn::Lsn;
 
-/// The file in the --state folder.
+/// The file in the state folder that identifies the PostgreSQL server that was last followed.
 pub(super) const FILE: &str = "database-server.json";
 
 /// A database server, as `IDENTIFY_SYSTEM` names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Seen {
-    /// Servers that replicate each other have the same number.
+    /// The system identifier, which a primary and its replicas share.
     system: String,
-    /// A replica that becomes the primary server begins a new timeline.
+    /// PostgreSQL's timeline ID. A replica that is promoted to primary begins a new timeline.
     timeline: u32,
-    /// The end of its log, when that was last known.
+    /// The last known end of the server's log.
     end: Lsn,
 }
 
-/// What happened between two connections.
+/// Whether the database failed over between two connections, and whether that lost changes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Nothing,
-    /// A replica has taken over, and has all that the former server had.
+    /// A replica was promoted, and it has all changes of the former primary.
     Complete,
-    /// The replica lacks the end of the log. Clients may have cached values that no longer exist.
+    /// The promoted replica lacks the last changes of the former primary. Clients may have cached values that
+    /// no longer exist.
     Incomplete,
 }
 
 impl Seen {
-    /// Asks a server who it is.
+    /// Identifies a server with `IDENTIFY_SYSTEM`.
     pub(super) async fn read(log: &mut Connection) -> io::Result<Self> {
         let rows = log.query("IDENTIFY_SYSTEM").await?;
         let parsed = match rows.first().map(Vec::as_slice) {
@@ -51,12 +53,12 @@ impl Seen {
         parsed.ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// The log has grown.
+    /// Records a new end position of the log.
     pub(super) fn extend(&mut self, end: Lsn) {
         self.end = self.end.max(end);
     }
 
-    /// What has happened since `self` was the server.
+    /// Compares the earlier server `self` with the current one, to detect a failover and lost changes.
     pub(super) async fn until(&self, now: &Self, log: &mut Connection) -> io::Result<Change> {
         if self.system != now.system || self.timeline >= now.timeline {
             return Ok(Change::Nothing);
@@ -71,7 +73,8 @@ impl Seen {
     }
 }
 
-/// Where a timeline ended. Each line of a history has the number of a timeline, its end and a reason.
+/// Returns the log position at which a timeline ended. Each line of PostgreSQL's history file has a timeline
+/// ID, its end and a reason.
 fn end_of(timeline: u32, history: &str) -> Option<Lsn> {
     history.lines().find_map(|line| {
         let mut words = line.split_whitespace();

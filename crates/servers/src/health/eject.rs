@@ -1,36 +1,38 @@
-//! Ejection: a server that keeps failing leaves its pool's ring, and its keys are the others' until it is back. Off unless
-//! a pool asks for it. Sans-io: it is told what is seen of the servers, and the time.
+//! Ejection: a server that keeps failing is removed from its pool's hash ring, and the other servers take its
+//! keys until it returns. It is off unless a pool enables it. This module does no I/O: the caller passes in
+//! server statistics and the time.
 //!
 //! ```text
-//!            so many failures in a row, and TKO
-//!   in the ring ──────────────────────────────────▶ out of it
+//!            `failure_limit` failures in a row, and TKO
+//!   in the ring ──────────────────────────────────▶ ejected
 //!        ▲                                             │
-//!        └──── its rest is over, and a probe was answered
+//!        └──── `rest` has passed, and a probe was answered
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// When a pool ejects its servers.
+/// The settings for ejecting failing servers from a pool's hash ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ejecting {
-    /// Failures in a row: timeouts (those that come together are one), broken connections, failed connects and probes.
+    /// Consecutive failures that eject a server: timeouts, broken connections, and failed connects and
+    /// probes. Simultaneous timeouts count once.
     pub failure_limit: u64,
-    /// How long it stays away at least.
+    /// Minimum time that a server stays ejected.
     pub rest: Duration,
 }
 
-/// What is seen of a server, over all workers since the start.
+/// A server's totals over all workers since the router started.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Seen {
     pub replies: u64,
     pub failures: u64,
-    /// Given up by a worker until it answers a probe.
+    /// At least one worker has marked the server TKO.
     pub is_tko: bool,
 }
 
 impl Seen {
-    /// The same server, as one that has failed often enough.
+    /// Returns these statistics, changed so that the server qualifies for ejection.
     pub fn failing(self, terms: Ejecting) -> Self {
         Self {
             failures: self.failures.saturating_add(terms.failure_limit),
@@ -42,23 +44,23 @@ impl Seen {
 
 #[derive(Debug, Default)]
 struct Watched {
-    /// Replies and failures when the last reply came.
+    /// The server's reply and failure counts at the time of its last reply.
     replies: u64,
     failures_before: u64,
     out_since: Option<Instant>,
 }
 
-/// Servers that are out of the rings of their pools: by pool, then by name.
+/// The names of the servers that are ejected from their pool's hash ring, by pool.
 pub type Ejected = BTreeMap<String, BTreeSet<String>>;
 
-/// Watches servers of pools that eject.
+/// Tracks server failures in pools with `auto_eject_hosts`, and decides which servers are ejected.
 #[derive(Debug, Default)]
 pub struct Ejector {
     watched: BTreeMap<String, BTreeMap<String, Watched>>,
 }
 
 impl Ejector {
-    /// Takes note of how a pool's servers are now.
+    /// Ejects and restores a pool's servers according to their current statistics.
     pub fn look(&mut self, pool: &str, terms: Ejecting, servers: &[(&str, Seen)], now: Instant) {
         let watched = self.watched.entry(pool.to_owned()).or_default();
         watched.retain(|name, _| servers.iter().any(|(known, _)| known == name));
@@ -80,7 +82,7 @@ impl Ejector {
             match known.out_since {
                 None => {
                     let failures = seen.failures.saturating_sub(known.failures_before);
-                    // A ring of nobody would serve nobody: the last one stays.
+                    // Never eject the last server, because an empty ring can serve nothing.
                     if seen.is_tko && failures >= terms.failure_limit && in_ring > 1 {
                         known.out_since = Some(now);
                     }
@@ -95,12 +97,12 @@ impl Ejector {
         }
     }
 
-    /// Forgets pools that are gone, or eject no more.
+    /// Drops the state of pools that were removed or that no longer eject servers.
     pub fn keep(&mut self, pools: &BTreeSet<&str>) {
         self.watched.retain(|pool, _| pools.contains(pool.as_str()));
     }
 
-    /// Who is out.
+    /// The servers that are currently ejected.
     pub fn ejected(&self) -> Ejected {
         self.watched
             .iter()
@@ -133,7 +135,8 @@ mod tests {
         }
     }
 
-    /// The servers that are out after each of `steps`: second, then how `a` and `b` are seen.
+    /// Returns the ejected servers after each step. A step is a time in seconds and the observed health of
+    /// the servers `a` and `b`.
     fn check(steps: &[(u64, Seen, Seen)]) -> Vec<String> {
         let start = clock::now();
         let mut ejector = Ejector::default();
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_yet_stays_away_and_the_last_one_is_never_ejected() {
+    fn a_dead_server_stays_ejected_and_the_last_server_is_never_ejected() {
         let dead = |failures| seen(5, failures, true);
         let after = check(&[
             (0, dead(0), dead(0)),

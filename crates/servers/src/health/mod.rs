@@ -1,9 +1,9 @@
-//! Whether a server is asked at all.
+//! Server health, which decides whether a server gets requests.
 
 pub mod eject;
 pub mod tko;
 
-/// What the state is called in `stats servers`, /topology and metrics.
+/// A server's state, as shown in `stats servers`, /topology and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerState {
     New,

@@ -1,4 +1,5 @@
-//! TKO: a server that does not answer is not asked, until it answers a probe. Sans-io: no socket, clock or timer.
+//! TKO: a server that does not answer gets no requests until it answers a probe. This module uses no sockets,
+//! clocks or timers.
 //!
 //! ```text
 //!            timeouts in a row (soft), or cannot connect (hard)
@@ -6,26 +7,29 @@
 //!         ▲                                                        │  └──┘ up to PAUSE_MAX
 //!         └────────────────── a probe was answered ────────────────┘
 //! ```
-//! A connection that closes while idle says nothing: servers restart and close idle connections. The next connect
-//! tells. Pauses are short and jittered, so that a server is back within a second of answering and a hundred
-//! routers do not knock at once.
+//!
+//! An idle connection that closes is not a failure, because servers restart and close idle connections. The
+//! next connect decides. Pauses are short, so that a server is back in use within a second. They are
+//! jittered, so that many routers do not probe at once.
 
 use std::time::Duration;
 
-/// The pause before the first probe.
+/// The delay before the first probe of a server that is marked down.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The longest pause between probes. With the jitter it stays well under the promised second.
+/// The maximum delay between probes. Even with jitter, a recovered server is noticed well within the promised
+/// second.
 pub const PAUSE_MAX: Duration = Duration::from_millis(400);
 
-/// Connections in a row that close on their requests before one reply: more than a restart does.
+/// A server is TKO after this many connections in a row break with requests in flight and no reply. A restart
+/// breaks only one.
 const BREAKS_UNTIL_TKO: u32 = 2;
 
-/// Why a server is not asked.
+/// Why a server is TKO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It did not answer in time, several times in a row.
+    /// The server timed out several times in a row.
     Soft,
-    /// It cannot be connected to, or dies as soon as it is.
+    /// Connections to the server fail, or break immediately.
     Hard,
 }
 
@@ -38,31 +42,31 @@ impl Kind {
     }
 }
 
-/// What happened to a request or a connection.
+/// A result of a request, a connection attempt or a probe, which affects a server's health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// A reply came, whatever it said.
+    /// The server sent a reply of any kind.
     Answered,
-    /// A reply did not come in time.
+    /// The server did not reply before the timeout.
     Timeout,
-    /// The connection closed on requests that waited for their replies.
+    /// The connection closed while requests were waiting for their replies.
     Broken,
-    /// No connection could be made.
+    /// The attempt to connect to the server failed.
     ConnectFailed,
-    /// The probe was answered.
+    /// The server replied to the health probe.
     ProbeAnswered,
-    /// The probe was not answered, or the connection it went over broke.
+    /// The server did not reply to the health probe, or the probe's connection broke.
     ProbeFailed,
 }
 
-/// What changed.
+/// A change in a server's TKO state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// Nothing.
+    /// The state is unchanged.
     None,
-    /// It is not asked any more.
+    /// The server is now TKO and gets no requests.
     Down(Kind),
-    /// It is asked again.
+    /// The server is up and gets requests again.
     Up,
 }
 
@@ -87,7 +91,7 @@ impl State {
 }
 
 impl Health {
-    /// A server nobody has a complaint about yet.
+    /// A server that is up, with no failures recorded.
     pub const fn new(timeouts_until_tko: u32) -> Self {
         Self {
             state: State::UP,
@@ -95,7 +99,7 @@ impl Health {
         }
     }
 
-    /// Takes note of what happened.
+    /// Records an outcome, and returns the resulting state change.
     pub fn on(&mut self, outcome: Outcome) -> Change {
         match &mut self.state {
             State::Up { timeouts, breaks } => match outcome {
@@ -120,7 +124,7 @@ impl Health {
                 }
                 Outcome::ConnectFailed | Outcome::ProbeFailed => self.fall(Kind::Hard),
             },
-            // Replies and timeouts of what was sent before say nothing new: only a probe ends a TKO.
+            // Ignore the outcomes of earlier requests. Only a probe ends a TKO.
             State::Tko { failed_probes, .. } => match outcome {
                 Outcome::ProbeAnswered => {
                     self.state = State::UP;
@@ -135,7 +139,7 @@ impl Health {
         }
     }
 
-    /// Somebody else found that it does not answer.
+    /// Marks the server soft TKO, because a failure was detected elsewhere.
     pub fn fail(&mut self) -> Change {
         match self.state {
             State::Up { .. } => self.fall(Kind::Soft),
@@ -151,12 +155,12 @@ impl Health {
         Change::Down(kind)
     }
 
-    /// Forgets all complaints, because an operator says so.
+    /// Marks the server up and clears its failures, on an operator's request.
     pub const fn discard(&mut self) {
         self.state = State::UP;
     }
 
-    /// Why it is not asked, if it is not.
+    /// The kind of TKO, or `None` if the server is up.
     pub const fn tko(&self) -> Option<Kind> {
         match self.state {
             State::Up { .. } => None,
@@ -173,7 +177,7 @@ impl Health {
     }
 }
 
-/// How long to wait after so many failures in a row; `jitter` is uniform in 0..1.
+/// The backoff after `failures` consecutive failures. `jitter` is uniform in 0..1.
 pub fn pause_after(failures: u32, jitter: f64) -> Duration {
     let doubled = PAUSE_MIN.saturating_mul(1 << failures.min(10));
     doubled
@@ -186,8 +190,9 @@ mod tests {
     use super::{Change, Health, Kind, Outcome, PAUSE_MAX, PAUSE_MIN};
     use std::time::Duration;
 
-    /// Feeds outcomes (a answered, t timeout, b broke, c connect failed, p probe answered, f probe failed) and tells each
-    /// change: `.` none, `S` soft TKO, `H` hard TKO, `U` up.
+    /// Feeds a string of outcomes to a health tracker: `a` answered, `t` timeout, `b` broken, `c` connect
+    /// failed, `p` probe answered, `f` probe failed. Returns each state change: `.` none, `S` soft TKO, `H`
+    /// hard TKO, `U` up.
     fn run(story: &str) -> String {
         let mut health = Health::new(3);
         story
@@ -213,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn stories() {
+    fn tko_state_follows_the_outcomes() {
         for (story, changes, ack) in [
             ("aaa", "...", "a server that answers stays up"),
             ("ttt", "..S", "the third timeout in a row is a soft tko"),

@@ -1,4 +1,4 @@
-//! Certificates and keys from their files, and what sessions are made with from these.
+//! Loads certificates and keys, and builds the TLS configurations from them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -11,12 +11,13 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TlsError;
 
-/// The files by which servers are known and we to them; each is the command line's, or a pool's own.
+/// CA, certificate and key files for server connections. Each comes from the command line or from a pool's
+/// settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct ServerFiles {
-    /// Who vouches for them.
+    /// CA certificates used to verify servers.
     pub ca: Option<PathBuf>,
-    /// Our certificate chain, shown to those that ask for one.
+    /// Our certificate chain, for servers that request one.
     pub cert: Option<PathBuf>,
     pub key: Option<PathBuf>,
 }
@@ -27,7 +28,7 @@ impl ServerFiles {
     }
 }
 
-/// What the command line says of TLS with clients.
+/// The command-line settings for TLS with clients.
 #[derive(Debug, Clone, Default)]
 pub struct ClientFiles {
     /// Whether the router accepts TLS from clients.
@@ -39,16 +40,16 @@ pub struct ClientFiles {
     pub ca: Option<PathBuf>,
 }
 
-/// Towards servers.
+/// TLS connectors for server connections, one per verification level.
 #[derive(Clone)]
 pub(super) struct UpstreamTls {
-    /// That have to prove who they are; none if nobody is named who could vouch for them.
+    /// Verifies the signature and the name. `None` without a CA file.
     pub(super) verified: Option<TlsConnector>,
-    /// The same, but their certificates may contain any name.
+    /// Verifies only the signature. `None` without a CA file.
     pub(super) signed: Option<TlsConnector>,
-    /// That do not have to.
+    /// Does not verify the server.
     pub(super) unverified: TlsConnector,
-    /// When the certificate that we show them ends.
+    /// Expiry of our client certificate, in Unix seconds.
     own_ends: Option<u64>,
 }
 
@@ -68,17 +69,17 @@ impl UpstreamTls {
     }
 }
 
-/// What sessions are made with.
+/// The TLS connectors for servers and the acceptor for clients.
 #[derive(Clone, Default)]
 pub(super) struct SessionConfigs {
     pub(super) towards: HashMap<ServerFiles, UpstreamTls>,
     pub(super) acceptor: Option<TlsAcceptor>,
-    /// The certificate that clients are shown, and when it ends.
+    /// The file and expiry of the certificate that clients see.
     shown: Option<(PathBuf, u64)>,
 }
 
 impl SessionConfigs {
-    /// For these clients and all these ways to servers.
+    /// Builds the acceptor for `clients`, and connectors for each set of server files.
     pub(super) fn of<'f>(
         clients: &ClientFiles,
         servers: impl IntoIterator<Item = &'f ServerFiles>,
@@ -111,7 +112,7 @@ impl SessionConfigs {
 }
 
 impl SessionConfigs {
-    /// The certificates in use: to whom they are shown, their files, and when they end in seconds of Unix time.
+    /// The certificates in use, as (`clients` or `servers`, file, expiry in Unix seconds).
     pub(super) fn ends(&self) -> BTreeSet<(&'static str, PathBuf, u64)> {
         let shown = self
             .shown
@@ -125,7 +126,7 @@ impl SessionConfigs {
     }
 }
 
-/// What the files hold now, to tell whether they have changed; `None` for one that cannot be read.
+/// The files' current contents, to detect changes. `None` for an unreadable file.
 pub(super) fn texts<'f>(
     clients: &'f ClientFiles,
     servers: impl IntoIterator<Item = &'f ServerFiles>,
@@ -140,7 +141,7 @@ pub(super) fn texts<'f>(
     .collect()
 }
 
-/// Judges servers, and shows our certificate to those that ask for one.
+/// A connector that verifies servers with `judge`, and presents our certificate on request.
 fn connector(
     judge: Arc<dyn ServerCertVerifier>,
     own: Option<&Identity>,

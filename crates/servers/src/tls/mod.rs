@@ -1,6 +1,5 @@
-//! TLS on the way to servers and from clients: what proves who we are and whom we believe, read again while the router
-//! runs. Verified by default: only `--tls-insecure-skip-verify`, or its namesake in a pool, talks to a server whose
-//! certificate nobody vouches for.
+//! TLS for server and client connections. Certificates and CAs are reloaded while the router runs. Servers
+//! are verified unless `--tls-insecure-skip-verify`, or the same setting in a pool, turns that off.
 
 mod files;
 mod session;
@@ -18,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tracing::{error, info, warn};
 
-/// When files are read again: certificates here, the configuration elsewhere.
+/// Whether to reload certificate and configuration files always, or only if they changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReloadMode {
     IfChanged,
@@ -29,7 +28,7 @@ pub use files::{ClientFiles, ServerFiles};
 use files::{SessionConfigs, UpstreamTls, texts};
 pub use session::Session;
 
-/// Why TLS cannot be had.
+/// Why TLS cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error(transparent)]
@@ -44,65 +43,65 @@ pub enum TlsError {
     HalfAnIdentity,
 }
 
-/// How a server is spoken to over TLS.
+/// TLS settings for connections to a server.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct ServerTls {
-    /// The name its certificate has to bear; else the host it is configured by.
+    /// The name that the server's certificate must contain. Defaults to the configured host.
     pub name: Option<String>,
     pub verify: Verification,
     pub files: ServerFiles,
 }
 
-/// What a server has to prove.
+/// How a server's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Verification {
-    /// Who it is.
+    /// Verify the CA signature and the name.
     #[default]
     Identity,
-    /// That an authority has signed its certificate, whatever name that contains.
+    /// Verify only the CA signature, and accept any name.
     Signature,
-    /// Nothing: somebody said so by name.
+    /// Do not verify. This must be configured explicitly.
     Nothing,
 }
 
-/// The TLS of one router.
+/// A router's TLS certificates and settings, for both client and server connections.
 #[derive(Clone, Default)]
 pub struct Tls(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
     clients: ClientFiles,
-    /// What the command line says of servers.
+    /// The files for server connections, from the command line.
     servers: ServerFiles,
     made: ArcSwap<SessionConfigs>,
-    /// What the files held when they were last read; held while what is made of them changes.
+    /// The files' contents when last read. This lock also serialises changes to `made`.
     seen: Mutex<PemFiles>,
     told: ReloadOutcome,
     handshakes: Arc<Handshakes>,
 }
 
-/// What files hold; nothing for one that cannot be read.
+/// File contents by path. `None` for an unreadable file.
 type PemFiles = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
-/// How reading the files again went.
+/// Results of certificate reloads.
 #[derive(Debug, Default)]
 pub struct ReloadOutcome {
     pub reloads: AtomicU64,
     pub failures: AtomicU64,
-    /// Why the files as they are now are not in use, if they are not.
+    /// Why the current files were rejected, if they were.
     pub last_error: Mutex<Option<String>>,
 }
 
-/// How hands were shaken so far.
+/// TLS handshake statistics.
 #[derive(Debug, Default)]
 pub struct Handshakes {
     pub clients: HandshakeCounts,
     pub servers: HandshakeCounts,
-    /// Why the last one with a server failed, if no other has succeeded since, and which server it was.
+    /// The server and error of the last failed server handshake. Cleared by a successful one.
     pub last_error: Mutex<Option<(String, String)>>,
 }
 
-/// Handshakes that were made, and those that were not.
+/// Counts of successful and failed handshakes.
 #[derive(Debug, Default)]
 pub struct HandshakeCounts {
     pub made: AtomicU64,
@@ -123,7 +122,7 @@ impl std::fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Reads certificates and keys.
+    /// Loads the TLS certificates and keys that the options name.
     pub fn new(clients: ClientFiles, servers: ServerFiles) -> Result<Self, TlsError> {
         let seen = texts(&clients, [&servers]);
         let made = SessionConfigs::of(&clients, [&servers])?;
@@ -136,17 +135,17 @@ impl Tls {
         })))
     }
 
-    /// What the command line says of servers.
+    /// The files for server connections, from the command line.
     pub fn server_files(&self) -> ServerFiles {
         self.0.servers.clone()
     }
 
-    /// Whether sessions can be made with these files.
+    /// Checks that these certificate and key files are usable for TLS connections to servers.
     pub fn check(files: &ServerFiles) -> Result<(), TlsError> {
         UpstreamTls::of(files).map(drop)
     }
 
-    /// Makes ready for servers that are known, and we to them, by `files`.
+    /// Loads the TLS configuration for servers that use `files`, unless it is already loaded.
     pub fn prepare(&self, files: &ServerFiles) -> Result<(), TlsError> {
         let inner = &*self.0;
         let mut seen = inner.seen.lock();
@@ -154,7 +153,7 @@ impl Tls {
         if made.towards.contains_key(files) {
             return Ok(());
         }
-        // Before what is made of them: a change in between is seen as one.
+        // Snapshot the files before loading them, so that a change in between triggers a reload.
         let fresh = texts(&ClientFiles::default(), [files]);
         let mut more = SessionConfigs::clone(&made);
         more.towards.insert(files.clone(), UpstreamTls::of(files)?);
@@ -165,7 +164,7 @@ impl Tls {
         Ok(())
     }
 
-    /// Lets go of what no server in `used` needs any more.
+    /// Drops the TLS configurations that no server in `used` needs.
     pub fn keep<'f>(&self, used: impl IntoIterator<Item = &'f ServerFiles>) {
         let inner = &*self.0;
         let used: HashSet<&ServerFiles> = used.into_iter().collect();
@@ -181,8 +180,8 @@ impl Tls {
         }
     }
 
-    /// Reads them again; without `force` only if they have changed. New connections see the new ones, old connections
-    /// keep theirs; if anything is wrong with them, nothing changes and the reason is told.
+    /// Reloads the certificates, always or only if the files changed. Existing connections keep the old ones.
+    /// On an error, nothing changes and the reason is logged and returned.
     pub fn reread(&self, force: ReloadMode) -> Result<(), String> {
         let inner = &*self.0;
         let told = &inner.told;
@@ -210,27 +209,27 @@ impl Tls {
         }
     }
 
-    /// The certificates in use: to whom they are shown, their files, and when they end in seconds of Unix time.
+    /// The certificates in use, as (`clients` or `servers`, file, expiry in Unix seconds).
     pub fn ends(&self) -> BTreeSet<(&'static str, PathBuf, u64)> {
         self.0.made.load().ends()
     }
 
-    /// How reading them again went.
+    /// Results of certificate reloads.
     pub fn last_reload(&self) -> &ReloadOutcome {
         &self.0.told
     }
 
-    /// How hands were shaken.
+    /// TLS handshake statistics.
     pub fn handshakes(&self) -> &Handshakes {
         &self.0.handshakes
     }
 
-    /// A session with a server configured as `host`.
+    /// Performs the TLS handshake with a server whose configured host name is `host`.
     pub async fn connect(&self, how: &ServerTls, host: &str, stream: TcpStream) -> io::Result<Session> {
         Ok(Session::open(self.stream(how, host, stream).await?))
     }
 
-    /// The same, for whoever reads and writes without polling.
+    /// Like `connect`, but returns a stream for async code.
     pub async fn stream(
         &self,
         how: &ServerTls,
@@ -272,7 +271,7 @@ impl Tls {
         connector.connect(name, stream).await
     }
 
-    /// A session with a client that has just come; its handshake is part of the first reads.
+    /// Starts a TLS session with a newly accepted client. The handshake runs during the first reads.
     pub fn accept(&self, stream: TcpStream) -> Option<Session> {
         let accept = self.0.made.load().acceptor.as_ref()?.accept(stream);
         Some(Session::accepting(accept, Arc::clone(&self.0.handshakes)))

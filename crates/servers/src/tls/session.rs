@@ -1,4 +1,4 @@
-//! One TLS session, read and written by polling as a plain socket is.
+//! A TLS session that is read and written by polling, like a plain socket.
 
 use std::future::Future as _;
 use std::io;
@@ -16,7 +16,7 @@ use super::Handshakes;
 /// One TLS session, read and written by polling.
 pub struct Session {
     state: State,
-    /// Something written is still on our side.
+    /// Written data is still buffered in the TLS session.
     unflushed: bool,
 }
 
@@ -47,7 +47,7 @@ impl Session {
         }
     }
 
-    /// The stream once hands are shaken.
+    /// Completes the handshake if needed, and returns the stream.
     fn stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<TcpStream>>> {
         if let State::Accepting(accept, handshakes) = &mut self.state {
             let accepted = std::task::ready!(Pin::new(accept.as_mut()).poll(cx));
@@ -68,19 +68,20 @@ impl Session {
 
     pub fn poll_read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.unflushed {
-            // Its waker is the reader's: whoever is woken to write comes by here. Where nothing can be sent any more, there
-            // may still be something to be read.
+            // Reads and writes share a waker, so a write wakeup arrives here. Ignore a failed flush, because
+            // there may still be data to read.
             let _failed = self.flush(cx);
         }
         let stream = std::task::ready!(self.stream(cx))?;
         match std::task::ready!(Pin::new(stream).poll_read(cx, into)) {
-            // Clients and servers of this protocol close without a word.
+            // memcached clients and servers close without a TLS `close_notify`, so treat this as a normal
+            // EOF.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(read),
         }
     }
 
-    /// The same, behind what `buffer` already holds, into its spare room.
+    /// Like `poll_read`, but appends to `buffer` within its spare capacity.
     pub fn poll_read_buf(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         if self.unflushed {
             let _failed = self.flush(cx);
@@ -97,7 +98,7 @@ impl Session {
         Pin::new(stream).poll_write(cx, bytes)
     }
 
-    /// Sends what is still on our side, as far as the socket takes it.
+    /// Flushes buffered TLS data, as far as the socket accepts it.
     pub fn flush(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let flushed = match self.stream(cx)? {
             Poll::Ready(stream) => Pin::new(stream).poll_flush(cx),
@@ -110,7 +111,7 @@ impl Session {
         }
     }
 
-    /// Whether something written is still on our side.
+    /// Whether written data is still buffered in the TLS session.
     pub const fn holds_back(&self) -> bool {
         self.unflushed
     }

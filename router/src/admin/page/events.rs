@@ -1,41 +1,41 @@
-//! The events on the time axis of the charts: what differs between two looks at the router.
+//! Events for the charts' time axis, derived by comparing two snapshots of the router.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use service::history::Tone;
 
-/// What an operator would notice, at one moment.
+/// A snapshot of the router state that matters to operators.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Look {
-    /// Number of the configuration.
+    /// The version number of the configuration in use.
     pub(super) epoch: u64,
     /// Addresses of servers by pool and name.
     pub(super) pools: Arc<BTreeMap<String, BTreeMap<String, String>>>,
     pub(super) servers: BTreeMap<String, ServerLook>,
-    /// The configuration without the servers of its pools.
+    /// A hash of the configuration without the servers of its pools.
     pub(super) config: u64,
     pub(super) refused_configs: u64,
-    /// Servers that an operator has taken out of use.
+    /// The names of the servers that an operator has drained.
     pub(super) drained: BTreeSet<String>,
     /// Whether keys are being moved to other servers.
     pub(super) is_changing: bool,
-    /// Why a change of servers waits.
+    /// The reasons why a change of servers is delayed.
     pub(super) delays: BTreeSet<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 pub(super) struct ServerLook {
     pub(super) is_down: bool,
-    /// How often it was given up.
+    /// How often the server was marked TKO.
     pub(super) failures: u64,
-    /// When it was started, if it was asked.
+    /// The server's start time in Unix seconds, if known.
     pub(super) started: Option<u64>,
 }
 
-/// A start is calculated from the time that a server has been running. It can differ by so many seconds.
+/// Tolerance in seconds for a server's start time, which is derived from its uptime.
 const START_SLACK: u64 = 5;
-/// More servers than this in one change are counted, not named.
+/// If a change affects more servers than this, its event gives their number instead of their names.
 const NAMED_MAX: usize = 3;
 
 fn listed(names: &[&str]) -> String {
@@ -47,7 +47,7 @@ fn listed(names: &[&str]) -> String {
     }
 }
 
-/// What happened between two looks.
+/// The events between two snapshots.
 pub(super) fn between(before: &Look, now: &Look) -> Vec<(Tone, String)> {
     let mut events = Vec::new();
     let has_new_servers = servers_changed(before, now, &mut events);

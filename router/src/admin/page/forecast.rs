@@ -1,30 +1,30 @@
-//! What more or less memory would change for a pool: the estimates of its servers together.
+//! Forecasts a pool's misses with more or less memory, by combining its servers' estimates.
 
 use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Value, json};
 use service::charts::dashboard;
 
-/// What a server answers to `stats forecast`.
+/// A server's reply to `stats forecast`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Answer {
     Estimate(Estimate),
-    /// A cache-node that has not seen enough traffic.
+    /// The server is a cache node that has not seen enough traffic for an estimate.
     NotYet,
-    /// memcached does not know it.
+    /// The server does not support `stats forecast`, as is the case for memcached.
     Unknown,
 }
 
-/// What more or less memory would change for one server.
+/// One server's estimate of its miss rate with more or less memory.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Estimate {
     gets_per_second: f64,
     misses: Curve,
-    /// Misses of the keys that begin with these texts.
+    /// Miss curves by key prefix.
     prefixes: BTreeMap<String, Curve>,
 }
 
-/// Misses per second by amount of memory. 1 is the present amount.
+/// Misses per second as a function of memory size. The size is a factor: 1 is the current size.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Curve(Vec<(f64, f64)>);
 
@@ -45,7 +45,7 @@ impl Curve {
 }
 
 impl Answer {
-    /// Reads the names and values of `stats forecast`.
+    /// Parses the names and values of a `stats forecast` reply.
     pub(super) fn read(stats: &HashMap<String, String>) -> Self {
         let number = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
         let Some(gets_per_second) = stats.get("gets_per_second").and_then(|value| number(value)) else {
@@ -77,13 +77,14 @@ impl Answer {
 /// How the servers of a pool share the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keys {
-    /// Each server has its part: the memory of all servers counts.
+    /// The pool is sharded, so its capacity is the memory of all servers together.
     Divided,
-    /// Each server has all keys: the memory of one server counts.
+    /// The pool is replicated, so its capacity is the memory of one server.
     Copied,
 }
 
-/// The estimate for a pool, from the memory limit and the answer of each server.
+/// Combines the memory limits and `stats forecast` replies of a pool's servers into one estimate for the
+/// pool.
 pub(super) fn of_pool(servers: &[(u64, Answer)], keys: Keys) -> Value {
     let known: Vec<&Estimate> = servers
         .iter()
@@ -108,7 +109,7 @@ pub(super) fn of_pool(servers: &[(u64, Answer)], keys: Keys) -> Value {
     let gets = sum(&|estimate| estimate.gets_per_second);
     let misses = factors.map(|factor| sum(&|estimate| estimate.misses.at(factor)));
     let prefixes = known[0].prefixes.keys();
-    // A prefix that some server does not know is rare.
+    // A key prefix that some server does not report is rarely used, so leave it out.
     let prefixes = prefixes.filter(|prefix| known.iter().all(|one| one.prefixes.contains_key(*prefix)));
     let mut prefixes: Vec<(&String, [f64; 4])> = prefixes
         .map(|prefix| {
@@ -164,7 +165,8 @@ mod tests {
         let servers = [(2 * GIB, estimate("20", "5")), (2 * GIB, estimate("30", "5"))];
         let told = of_pool(&servers, Keys::Divided);
         assert_eq!(told["limits_bytes"], json!([3 * GIB, 4 * GIB, 5 * GIB, 8 * GIB]));
-        // 20 and 30 with half of the memory, 10 each with all of it: 10 + 5 and 10 + 10 with three quarters.
+        // The servers miss 20 and 30 times per second with half their memory, and 10 each with all of it.
+        // With three quarters, that gives 10 + 5 and 10 + 10.
         assert_eq!(told["misses_per_second"], json!([35.0, 20.0, 17.5, 10.0]));
         assert_eq!(told["hit_rates"][1], json!(0.9));
         assert_eq!(told["prefixes"][0]["prefix"], "user:1:");

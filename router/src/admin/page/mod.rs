@@ -1,4 +1,4 @@
-//! The live page at the admin address: one file without anything from elsewhere, and the numbers it shows, as JSON.
+//! The live status page on the admin port: one self-contained HTML file, and its data as JSON.
 
 mod events;
 mod forecast;
@@ -27,7 +27,7 @@ use crate::stats;
 use crate::wire::request::Op;
 use forecast::Keys;
 
-/// The page itself.
+/// Serves the HTML of the router's status page.
 pub(crate) async fn page() -> Response {
     static HTML: LazyLock<String> = LazyLock::new(|| {
         let body = include_str!("page.html").replace("{{dashboard}}", dashboard::BODY);
@@ -44,12 +44,12 @@ pub(crate) async fn page() -> Response {
     pages::html(&HTML)
 }
 
-/// The figures of the last hour, day or week, and the events.
+/// Returns the chart data and events of the last hour, day or week for the status page.
 pub(crate) async fn history(Extension(recorder): Extension<Arc<Recorder>>, wanted: HistoryQuery) -> Response {
     pages::history(wanted, &recorder.history())
 }
 
-/// What it shows.
+/// The live page's current data.
 pub(crate) async fn status(
     State(admin): State<Admin>,
     Extension(recorder): Extension<Arc<Recorder>>,
@@ -98,7 +98,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
     })
 }
 
-/// The share of the keys that each server of a pool owns; `None` where no hash is applied.
+/// Returns the share of the keys that each server of a pool owns, or `None` if the pool does not hash keys.
 fn shares(view: &PoolView) -> Option<Vec<f64>> {
     let topology = view.topology.as_ref()?;
     let placement = Placement::new(topology).ok()?;
@@ -117,7 +117,7 @@ fn shares(view: &PoolView) -> Option<Vec<f64>> {
     Some(weights.into_iter().map(|weight| weight / sum).collect())
 }
 
-/// What a server lacks, by its label in `router_server_lacks`, and what that costs.
+/// The features that a server lacks, by their labels in `router_server_lacks`, each with its consequence.
 fn lacks(server: &str, limited: &[(String, Lack)]) -> Vec<Value> {
     let known = limited.iter().filter(|(name, _)| name == server);
     known

@@ -27,20 +27,20 @@ use crate::settings::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 
-/// How often the router looks for events.
+/// How often the router checks for events.
 const TICK: Duration = Duration::from_secs(1);
-/// Seconds between two questions to the servers.
+/// Seconds between `stats` requests to the servers.
 const ASK_SECONDS: u64 = 30;
-/// Seconds until a server is asked again that does not know `stats`.
+/// Seconds before retrying a server that does not support `stats`.
 const ASK_AGAIN_SECONDS: u64 = 600;
-/// Servers that are asked at the same time.
+/// Maximum number of servers that are queried for statistics at the same time.
 const ASKED_AT_ONCE: usize = 16;
-/// How long a server has to answer.
+/// Timeout for a server's `stats` reply.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How often the history is saved while the router runs. A crash loses no more than this.
+/// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
 
-/// What a server says of its memory.
+/// A server's memory statistics.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct ServerMemory {
     at: u64,
@@ -52,18 +52,18 @@ pub(super) struct ServerMemory {
     started: u64,
 }
 
-/// Figures of the past, and those that only the servers know.
+/// The chart history, and the latest statistics fetched from the servers.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// The folder of `--state`.
+    /// The state folder (`--state`), where the chart history is saved.
     folder: Option<PathBuf>,
     history: Mutex<History>,
     memory: Mutex<HashMap<String, ServerMemory>>,
-    /// What each server expects of more or less memory.
+    /// Each server's forecast of misses with more or less memory.
     estimates: Mutex<HashMap<String, forecast::Answer>>,
 }
 
-/// The counters of all subjects at the last look.
+/// The counters of all chart subjects at the previous sample.
 #[derive(Default)]
 struct Before {
     at: u64,
@@ -71,7 +71,7 @@ struct Before {
 }
 
 impl Recorder {
-    /// Goes on with the history in the folder of `--state`, and records until the runtime ends.
+    /// Loads the history from the state folder, and records until the runtime stops.
     pub(crate) fn start(shared: &Arc<Shared>) -> Arc<Self> {
         let options = shared.settings.options.iter();
         let mut folder = options.filter(|(name, path)| name == "async_spool" && !path.is_empty());
@@ -102,7 +102,8 @@ impl Recorder {
         self.memory.lock().get(server).copied()
     }
 
-    /// The memory limits and estimates of these servers. A server that has not answered yet has no limit.
+    /// Returns the memory limit and miss forecast of each given server. The limit is 0 for a server that has
+    /// not replied yet.
     pub(super) fn estimates<'s>(
         &self,
         servers: impl Iterator<Item = &'s str>,
@@ -127,7 +128,8 @@ impl Recorder {
     }
 }
 
-/// Saves the history when the runtime drops the task that records: the router still has its folder then.
+/// Saves the history when the runtime drops the recording task. The router still holds its state folder at
+/// that point.
 struct SavedAtEnd(Arc<Recorder>);
 
 impl Drop for SavedAtEnd {
@@ -162,7 +164,7 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     }
 }
 
-/// A hash of the configuration without the servers of its pools, which change on their own.
+/// Hashes the configuration without its pools' server lists, which can change independently.
 fn fingerprint(source: &Value) -> u64 {
     let mut source = source.clone();
     if let Some(pools) = source.get_mut("pools").and_then(Value::as_object_mut) {
@@ -198,7 +200,8 @@ impl Recorder {
             failures: 0,
             started: memory.get(name).map(|memory| memory.started),
         };
-        // Large configurations are not compared every second.
+        // Hash the configuration only when its version changes, because that is too costly to do every second
+        // for a large one.
         let (pools, fingerprint) = match before.filter(|before| before.epoch == config.epoch) {
             Some(before) => (Arc::clone(&before.pools), before.config),
             None => (
@@ -300,7 +303,8 @@ impl Recorder {
         };
     }
 
-    /// The memory and evictions of a server, unless it has not answered for a while.
+    /// Returns a server's memory use and evictions as a chart point. The point is empty if the server has not
+    /// replied recently.
     #[expect(clippy::cast_precision_loss, reason = "a figure for a chart")]
     fn memory_point(&self, server: &str, now: u64) -> Point {
         match self.memory(server) {
@@ -329,12 +333,13 @@ fn counted_at(counted: &[&ConnectionCounters]) -> Counted {
     }
 }
 
-/// Asks all servers for `stats`, again and again. memcached and cache-node know it. A proxy does not, and is asked rarely.
+/// Polls all servers for `stats`. memcached and cache-node report memory. A proxy does not, and is polled
+/// rarely.
 async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
     let mut silent_until: HashMap<String, u64> = HashMap::new();
     let mut tick = interval(Duration::from_secs(ASK_SECONDS / 3));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // A router that was started a moment ago has more important things to do.
+    // Delay the first poll, to keep it out of the router's startup.
     tick.tick().await;
     let mut asked_at = 0;
     loop {
@@ -349,7 +354,7 @@ async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
         recorder.memory.lock().retain(|name, _| is_used(name));
         recorder.estimates.lock().retain(|name, _| is_used(name));
         silent_until.retain(|name, until| servers.contains_key(name.as_str()) && *until > now);
-        // New servers need not wait.
+        // Poll new servers without waiting for the full interval.
         let is_new = |name: &str| !recorder.memory.lock().contains_key(name);
         let all_are_due = now >= asked_at + ASK_SECONDS;
         if all_are_due {
@@ -378,9 +383,9 @@ async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
 
 enum Answer {
     Memory(ServerMemory, forecast::Answer),
-    /// It answers, but not this question.
+    /// The server is reachable but reports no memory statistics.
     Unknown,
-    /// It cannot be reached.
+    /// The server is unreachable.
     Nothing,
 }
 
@@ -408,7 +413,7 @@ async fn ask(server: &Server, shared: &Shared) -> Answer {
             let estimate = estimate.map_or(forecast::Answer::Unknown, |stats| forecast::Answer::read(&stats));
             Answer::Memory(memory, estimate)
         }
-        // Another router.
+        // The server reports no memory limit, so it is probably another router.
         _ => Answer::Unknown,
     }
 }

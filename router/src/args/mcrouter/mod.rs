@@ -11,7 +11,7 @@ use std::iter::Peekable;
 use options::OptionMapping::{As, Millis, Moot, MootSwitch, No, Renamed, RenamedSwitch, Switch, Threads};
 use options::{Meant, OPTIONS, PERHAPS_A_NUMBER, SHORT, meant};
 
-/// A translated command line.
+/// A command line whose mcrouter options have been translated to the router's own.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct McrouterArgs {
     pub args: Vec<String>,
@@ -19,13 +19,13 @@ pub(super) struct McrouterArgs {
     pub notes: Vec<String>,
 }
 
-/// The rest of a command line.
+/// The command-line arguments that have not been translated yet.
 type Rest<'a> = Peekable<&'a mut dyn Iterator<Item = String>>;
 
-/// Translates `args`, which do not contain the program's name.
+/// Translates the mcrouter options in `args`, which does not contain the program's name.
 ///
 /// # Errors
-/// An option that is not supported, with its alternative.
+/// Returns a message that names an unsupported option and its alternative.
 pub(super) fn translate(args: impl IntoIterator<Item = String>) -> Result<McrouterArgs, String> {
     let mut args = args.into_iter();
     let args: &mut dyn Iterator<Item = String> = &mut args;
@@ -76,7 +76,7 @@ pub(super) fn takes_value(arg: &str) -> bool {
     })
 }
 
-/// The letter of `-X`, and what stands behind it in the same word: `-X5`, `-X=5`.
+/// Splits a short option into its letter and attached value, as in `-X5` or `-X=5`.
 fn short(arg: &str) -> Option<(char, Option<String>)> {
     let mut rest = arg.strip_prefix('-')?.chars();
     let letter = rest.next().filter(char::is_ascii_alphabetic)?;
@@ -90,7 +90,7 @@ fn is_number(text: &str) -> bool {
 }
 
 impl McrouterArgs {
-    /// Reads a one-letter option. False if it is ours alone, and has to be read as it is.
+    /// Translates a one-letter option. Returns false if it is the router's own and passes through unchanged.
     fn short(&mut self, letter: char, attached: Option<String>, args: &mut Rest<'_>) -> Result<bool, String> {
         if letter == 'A' {
             return Err(
@@ -133,7 +133,8 @@ impl McrouterArgs {
         self.long(long, attached, args)
     }
 
-    /// Reads `--name` or `--name=inline`. False if it is ours, and has to be read as it is.
+    /// Translates `--name` or `--name=inline`. Returns false if it is the router's own and passes through
+    /// unchanged.
     fn long(&mut self, name: &str, inline: Option<String>, args: &mut Rest<'_>) -> Result<bool, String> {
         if name == "validate-config" {
             self.validate(inline.as_deref())?;
@@ -188,7 +189,7 @@ impl McrouterArgs {
         self.args.extend([format!("--{name}"), value]);
     }
 
-    /// `--validate-config[=exit|run]`: check and end, or start all the same.
+    /// Translates `--validate-config[=exit|run]`: check and exit, or start anyway.
     fn validate(&mut self, how: Option<&str>) -> Result<(), String> {
         match how {
             None | Some("exit") => self.args.push("--check-config".to_owned()),
@@ -210,7 +211,7 @@ impl McrouterArgs {
         Ok(())
     }
 
-    /// 0 and 1 are ways of mcrouter's to say that it should find out itself.
+    /// In mcrouter, `--max-conns` of 0 or 1 means that it picks the limit itself.
     fn conn_limit(&mut self, count: &str) {
         if ["0", "1"].contains(&count) {
             self.notes.push(format!(
@@ -221,7 +222,8 @@ impl McrouterArgs {
         }
     }
 
-    /// `--pem-…` is what servers are shown if `--server-pem-…` is what clients are; alone it is both.
+    /// If `--server-pem-…` sets the certificate for clients, `--pem-…` applies only to connections to
+    /// servers. Otherwise it applies to both.
     fn tell_certificates_apart(&mut self) {
         for (theirs, both, servers) in [
             ("--pem-cert-path", "--tls-cert", "--tls-upstream-cert"),

@@ -2,23 +2,23 @@
 
 /// What the router does with an option of mcrouter.
 pub(super) enum OptionMapping {
-    /// It has the same meaning under this name.
+    /// The option maps to the router's option of this name.
     As(&'static str),
     /// An old name of the router's own option, with its new name.
     Renamed(&'static str),
-    /// The same for an option without a value.
+    /// Like `Renamed`, for an option without a value.
     RenamedSwitch(&'static str),
-    /// It has the same meaning under this name. Its unit is milliseconds.
+    /// The option maps to the router's option of this name. A bare number is in milliseconds.
     Millis(&'static str),
-    /// This number of worker threads, or `auto`.
+    /// The option's value is a number of worker threads, or `auto`.
     Threads,
-    /// An option without a value, and the options that it stands for.
+    /// A flag without a value, which is replaced by these router options.
     Switch(&'static [&'static str]),
-    /// An option without a value that has no effect, for this reason.
+    /// A flag without a value that has no effect in this router. Holds the reason.
     MootSwitch(&'static str),
-    /// An option with a value that has no effect, for this reason.
+    /// An option with a value that has no effect in this router. Holds the reason.
     Moot(&'static str),
-    /// It is an error that names this alternative.
+    /// The option is unsupported. The error names this alternative.
     No(&'static str),
 }
 
@@ -34,9 +34,8 @@ const LAST_GOOD: &str =
     "--state keeps the last valid configuration, and the router starts with it if the file has an error";
 const LIMIT: &str = "--max-inflight limits the requests that wait for a server";
 
-/// Long options that the router does not have under the same name and meaning. Options that are not here are the
-/// router's own (`--port`,
-/// `--config-params`, `--async-dir`, `--timeouts-until-tko`, `--pem-ca-path`, …).
+/// Long options that the router does not have under the same name and meaning. All others are the router's
+/// own (`--port`, `--config-params`, `--async-dir`, `--timeouts-until-tko`, `--pem-ca-path`, …).
 #[rustfmt::skip]
 pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("acl-checker-enable", MootSwitch(FACEBOOK)),
@@ -82,7 +81,7 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("disable-send-to-main-shard-split", MootSwitch(FACEBOOK)),
     ("disable-shard-split-route", No("remove \"shard_splits\" from the configuration")),
     ("disable-spin-wait", MootSwitch("a crash ends the process at once")),
-    // As often as there are numbers: never.
+    // A threshold of `u32::MAX` timeouts is never reached.
     ("disable-tko-tracking", Switch(&["--timeouts-until-tko", "4294967295"])),
     ("dump-preprocessed-config-enabled", MootSwitch("`GET /config` shows the configuration that is in use")),
     ("enable-axonlog", MootSwitch(FACEBOOK)),
@@ -220,7 +219,7 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("xdp-tx-truncate-bytes", Moot(FACEBOOK)),
 ];
 
-/// One-letter options of mcrouter and twemproxy that mean nothing else here, by the name that they have above.
+/// One-letter options of mcrouter and twemproxy that the router does not use itself, each with its long name.
 pub(super) const SHORT: &[(char, &str)] = &[
     ('D', "debug-level"),
     ('K', "keepalive-count"),
@@ -236,27 +235,29 @@ pub(super) const SHORT: &[(char, &str)] = &[
     ('v', "verbosity"),
 ];
 
-/// Options that have a number in some versions only.
+/// One-letter options that take a number in only some versions of mcrouter and twemproxy.
 pub(super) const PERHAPS_A_NUMBER: [char; 3] = ['D', 'm', 'v'];
 
-/// What a one-letter option means. Its value shows whether the command line was written for mcrouter or twemproxy.
+/// The meaning of an ambiguous one-letter option. Its value shows whether the command line was written for
+/// mcrouter or twemproxy.
 pub(super) enum Meant {
-    /// The router's own meaning.
+    /// The option has the router's own meaning.
     Ours(String),
-    /// The long option of this name.
+    /// The option stands for this long option of mcrouter or twemproxy.
     Theirs(&'static str),
-    /// It has no effect, for this reason.
+    /// The option has no effect, for this reason.
     Nothing(&'static str),
-    /// It is an error that names the correct option.
+    /// The option is refused with this message, which names the correct option.
     Otherwise(String),
 }
 
-/// Threads that `-t` starts at most. `--threads` takes more.
+/// Maximum number of threads that `-t` accepts. `--threads` accepts more.
 const SHORT_THREADS_MAX: u64 = 64;
-/// The least size of a value in bytes that memcached's `-I` takes.
+/// The smallest item size limit that memcached's `-I` accepts, in bytes.
 const ITEM_SIZE_MIN: u64 = 1024;
 
-/// What is meant by `-LETTER VALUE`, where the letter is one of ours.
+/// Decides from its value what `-LETTER VALUE` means, for a letter that both this router and mcrouter or
+/// twemproxy use.
 pub(super) fn meant(letter: char, value: &str) -> Meant {
     let number: Option<u64> = value.parse().ok();
     match (letter, number) {
@@ -279,7 +280,7 @@ pub(super) fn meant(letter: char, value: &str) -> Meant {
         ('I', Some(seconds)) if seconds < ITEM_SIZE_MIN => {
             Meant::Nothing("it is mcrouter's keepalive-idle, and the router uses timeouts instead")
         }
-        // memcached's: bytes without a unit.
+        // memcached's `-I` takes bytes without a unit.
         ('I', Some(bytes)) => Meant::Ours(format!("{bytes}B")),
         _ => Meant::Ours(value.to_owned()),
     }

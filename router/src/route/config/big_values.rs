@@ -1,13 +1,13 @@
-//! The sizes by which values are split: from a BigValueRoute, or from the command line.
+//! The settings for splitting large values, from a BigValueRoute or the command line.
 
-/// An index has to be smaller than what it stands for.
+/// Minimum split threshold in bytes. An index must be smaller than the value that it replaces.
 pub(crate) const THRESHOLD_MIN: usize = 64;
 
-/// Which values are split, and how.
+/// The settings for splitting large values: the size threshold, and how many chunks are requested at once.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BigValues {
-    /// Bytes above which a value is split, and of each chunk.
+    /// Size in bytes above which a value is split. It is also the chunk size.
     pub threshold: usize,
-    /// Chunks asked for at a time.
+    /// Number of chunks requested at a time.
     pub batch: usize,
 }

@@ -1,4 +1,4 @@
-//! Checking a configuration from the top: pools first, then the route, handle by handle.
+//! Validates a configuration: first the pools, then each handle of the route tree.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,41 +24,42 @@ use crate::route::engine::Blueprint;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::hash::settings::HashSettings;
 
-/// Checks a configuration from the top: pools first, then the route, handle by handle.
+/// Validates a configuration: first the pools, then each handle of the route tree.
 pub(crate) struct Checker<'v> {
     pub(crate) definition: &'v Definition,
-    /// That of the configuration.
+    /// The epoch of the configuration being validated.
     pub epoch: u64,
-    /// Pools as they are written, for those that inherit from them.
+    /// The raw JSON of the pools, used to resolve `inherit`.
     pub(crate) written_pools: Option<&'v Map<String, Value>>,
     pub(crate) defaults: &'v Defaults,
     handles: &'static HandleTable,
-    /// Where it is: `.route.children[1]`.
+    /// The JSON path being validated, such as `.route.children[1]`.
     pub(crate) path: String,
     pub(crate) pools: BTreeMap<String, Pool>,
-    /// Handles with a name: checked once, when first referred to.
+    /// The named route handles. Each is validated once, at its first reference.
     named: BTreeMap<String, Blueprint>,
-    /// Those that are defined, and where.
+    /// The path and JSON of each entry of `named_handles`.
     definitions: BTreeMap<&'v str, (String, &'v Value)>,
-    /// Where what is being read was defined, against circles.
+    /// The paths of the definitions being read, used to detect cycles.
     open: Vec<String>,
-    /// Pools whose servers hold every key.
+    /// The replicated pools, in which every server holds every key.
     pub replicated: Vec<ReplicatedPool>,
-    /// How each pool is hashed, as far as the route told.
+    /// The hash settings of each pool that a route hashes over.
     pub placed: BTreeMap<String, HashSettings>,
-    /// The rings of each pool: several if it is hashed in several ways.
+    /// The hash rings of each pool. A pool has several if routes hash it in different ways.
     pub rings: BTreeMap<String, Vec<Arc<KeyRing>>>,
-    /// Pools that a route has the servers of, to ask them otherwise than by their hash.
+    /// Pools whose servers a route uses as a plain list, bypassing the pool's hash.
     pub listed: BTreeSet<String>,
-    /// Whether keys are hashed by a part of them that they do not show themselves.
+    /// Whether some handle hashes only a part of the key that is not marked by a hash stop.
     pub hashes_parts: bool,
-    /// What has to be asked about servers.
+    /// The DNS queries needed to resolve the servers.
     pub queries: BTreeSet<Query>,
-    /// What was left out.
+    /// Warnings about ignored settings.
     pub ignored: Vec<String>,
 }
 
-/// Keys of mcrouter's without effect, there for want of a service of Facebook's, here of memcached's: told and left out.
+/// mcrouter settings that have no effect here, because they need a Facebook service or a feature that
+/// memcached lacks. They are ignored with a warning.
 const WITHOUT_EFFECT: [&str; 19] = [
     "asynclog",
     "asynclog_name",
@@ -80,7 +81,7 @@ const WITHOUT_EFFECT: [&str; 19] = [
     "split_shard_fanout",
     "thread_local_failover",
 ];
-/// Keys of mcrouter's that would change what happens, and do nothing here.
+/// mcrouter settings that would change behaviour but are not supported here.
 const UNSUPPORTED: [&str; 12] = [
     "axonlog",
     "distribution_enabled",
@@ -96,7 +97,7 @@ const UNSUPPORTED: [&str; 12] = [
     "weights",
 ];
 
-/// Keys that every handle has.
+/// The JSON keys that are allowed in the settings of every route handle.
 pub(crate) const HANDLE: [&str; 2] = ["type", "name"];
 
 impl<'v> Checker<'v> {
@@ -177,12 +178,12 @@ impl<'v> Checker<'v> {
         &self.defaults.host_id
     }
 
-    /// Where it is in the configuration.
+    /// The JSON path being validated.
     pub(crate) fn path(&self) -> &str {
         &self.path
     }
 
-    /// Does something one step down; a mistake that has no place yet is there.
+    /// Runs `read` with `step` appended to the current path. An error without a path gets that path.
     pub(crate) fn within<T>(
         &mut self,
         step: &str,
@@ -209,7 +210,7 @@ impl<'v> Checker<'v> {
         }
     }
 
-    /// A mistake in one of the settings that are being read.
+    /// Creates an error for the setting `key` under the current path.
     pub(crate) fn error_in(&self, key: &str, message: impl Into<String>) -> ConfigError {
         let path = [&self.path, &*read::step(key)].concat();
         ConfigError {
@@ -218,7 +219,7 @@ impl<'v> Checker<'v> {
         }
     }
 
-    /// Reads what is one step down, or here.
+    /// Deserializes `value` at the current path plus `step`, which may be empty.
     pub(crate) fn read<S: DeserializeOwned>(&mut self, step: &str, value: &Value) -> Result<S, ConfigError> {
         self.within(step, |checker| checker.read_as(value, PhantomData))
     }
@@ -235,7 +236,8 @@ impl<'v> Checker<'v> {
         })
     }
 
-    /// Reads settings from an object that has other keys `elsewhere` read.
+    /// Deserializes settings from an object. The keys in `elsewhere` are read by other code and are not
+    /// reported as unknown.
     pub(crate) fn settings<S: DeserializeOwned>(
         &mut self,
         value: &Value,
@@ -248,12 +250,13 @@ impl<'v> Checker<'v> {
         })
     }
 
-    /// Has the log and `--check-config` say what works otherwise than whoever wrote it may expect.
+    /// Adds a warning, for the log and `--check-config`, about a setting that may not work as its author
+    /// expects.
     pub(crate) fn tell(&mut self, key: &str, what: impl Into<String>) {
         self.ignored.push(self.error_in(key, what).to_string());
     }
 
-    /// What mcrouter would ignore: left out if so told, else an error.
+    /// Handles a mistake that mcrouter would ignore. It is a warning in lenient mode and an error otherwise.
     pub(crate) fn leave_out(&mut self, mistake: ConfigError) -> Result<(), ConfigError> {
         if !self.defaults.lenient {
             return Err(mistake);
@@ -262,7 +265,7 @@ impl<'v> Checker<'v> {
         Ok(())
     }
 
-    /// One handle: an object with a type, a name, or `Type|argument`.
+    /// Reads one route handle, written as an object with a `type`, as a name, or as `Type|argument`.
     pub(crate) fn route(&mut self, value: &Value) -> Result<Blueprint, ConfigError> {
         if let Some(pool) = self.listed_pool(value)? {
             return match pool.blueprints().as_slice() {
@@ -295,7 +298,7 @@ impl<'v> Checker<'v> {
         }
     }
 
-    /// The handle of that name, if one is defined.
+    /// Returns the named route handle `name`, if the configuration defines it.
     fn named(&mut self, name: &str) -> Result<Option<Blueprint>, ConfigError> {
         if let Some(found) = self.named.get(name) {
             return Ok(Some(found.clone()));
@@ -308,7 +311,7 @@ impl<'v> Checker<'v> {
         Ok(Some(blueprint))
     }
 
-    /// Reads what is defined elsewhere.
+    /// Runs `read` on the definition at the path `place`. Fails if the definition refers to itself.
     pub(crate) fn defined<T>(
         &mut self,
         place: &str,
@@ -344,7 +347,8 @@ impl<'v> Checker<'v> {
         })
     }
 
-    /// The children of a handle: lists in lists are one list, a `Pool` is its servers, an empty string is nobody.
+    /// Parses a handle's children. Nested lists are flattened, a `Pool` expands to its servers, and an empty
+    /// string means no children.
     pub(crate) fn children(&mut self, value: &Value) -> Result<Vec<Blueprint>, ConfigError> {
         if let Some(pool) = self.listed_pool(value)? {
             return Ok(pool.blueprints());
@@ -359,7 +363,7 @@ impl<'v> Checker<'v> {
         }
     }
 
-    /// The pool whose servers are meant, if it is `Pool|NAME`, or an object of that type.
+    /// Returns the pool that `value` names, if it is `Pool|NAME` or an object of type `Pool`.
     fn listed_pool(&mut self, value: &Value) -> Result<Option<Pool>, ConfigError> {
         let pool = match value {
             Value::String(text) => match text.trim_start().strip_prefix("Pool|") {

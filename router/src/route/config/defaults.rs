@@ -1,4 +1,5 @@
-//! What a configuration is checked with besides its own text: the command line, and what the running router knows.
+//! The inputs of configuration validation besides the file: command line options and the running router's
+//! state.
 
 use std::time::Duration;
 
@@ -9,33 +10,33 @@ use super::big_values::BigValues;
 use super::live_state::LiveState;
 use super::timeouts::LocalityTimeouts;
 
-/// What settings fall back to.
+/// Default settings and runtime state used to validate a configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Defaults {
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
-    /// Timeouts in a row after which a server is not asked any more.
+    /// Consecutive timeouts after which a server is marked TKO.
     pub timeouts_until_tko: u32,
     pub host_id: String,
-    /// Connections of each worker to a server.
+    /// The default number of connections from each worker to each server.
     pub connections: usize,
-    /// How servers are spoken to over TLS, unless their pool says otherwise.
+    /// TLS settings for server connections, unless the pool overrides them.
     pub tls: ServerTls,
-    /// `/region/cluster/` of keys without a prefix, if somebody said so.
+    /// The `/region/cluster/` for keys without a routing prefix, from `--route-prefix`.
     pub route_prefix: Option<String>,
     pub unknown_prefix: UnknownPrefix,
-    /// Timeouts of pools that say where they are.
+    /// Timeouts for pools that set a region or cluster.
     pub distances: LocalityTimeouts,
-    /// What gets that no server answered are, unless their pool says otherwise.
+    /// Whether a failed get returns a miss or an error, unless the pool overrides it.
     pub get_errors: FailureReply,
     pub set_errors: SetErrors,
-    /// Whether what mcrouter ignores is left out of the configuration instead of refused.
+    /// Whether mistakes that mcrouter ignores are warnings instead of errors.
     pub lenient: bool,
-    /// Whether what writes is dropped, whatever the configuration says.
+    /// Whether all writes are dropped, regardless of the configuration.
     pub only_gets: bool,
     /// Whether all requests are logged, whatever the configuration says.
     pub log_requests: bool,
-    /// Values that are stored in chunks, whatever the configuration says.
+    /// If set, large values are split into chunks on all routes.
     pub big_values: Option<BigValues>,
     /// The state of the running router that the new routes share.
     pub live: LiveState,
@@ -64,11 +65,11 @@ impl Default for Defaults {
     }
 }
 
-/// What a key is that begins as with a routing prefix, which no route has.
+/// How to treat a key whose routing prefix matches no route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnknownPrefix {
-    /// A key like any other.
+    /// Keep the prefix as part of the key.
     PartOfTheKey,
-    /// One of the default route, without the prefix.
+    /// Remove the prefix and use the default route.
     OfTheDefault,
 }

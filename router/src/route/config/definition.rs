@@ -1,7 +1,7 @@
-//! What a configuration is made of: the document that somebody wrote, and what has become of its pools' servers since.
+//! The source of a configuration: the original document plus later changes to its pools' servers.
 //!
-//! The document never changes. The admin API, a server that leaves and the coordinator each make a new [`Definition`] that shares
-//! it. A file that is read again begins anew.
+//! The document never changes. The admin API, a departing server and the coordinator each create a new
+//! [`Definition`] that shares it. Reloading the file discards the changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use cluster::transition::Server;
 use serde_json::{Map, Value, json};
 use servers::server::{Listed, Source};
 
-/// Settings of a pool that have one value for each server, and that a new list of servers leaves as they are.
+/// The pool settings that have one value for each server. Replacing the pool's server list does not change
+/// them.
 const LABELS: [&str; 3] = ["tags", "failure_domains", "hostnames"];
 
 #[derive(Debug, Clone)]
@@ -20,24 +21,24 @@ pub(crate) struct Definition {
     pools: BTreeMap<String, PoolState>,
 }
 
-/// The servers of a pool, as a configuration names them.
+/// The servers of a pool and their weights, as written in a configuration.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ServerList {
     pub servers: Vec<String>,
     pub weights: Option<Vec<f64>>,
 }
 
-/// How a pool differs from what is written of it.
+/// The changes to a pool since the document was loaded.
 #[derive(Debug, Clone, Default)]
 struct PoolState {
     list: Option<ServerList>,
     hash: Option<String>,
-    /// The places of written servers that have left, in the order in which they did.
+    /// The indexes of the document's servers that have left, in order of removal.
     left: Vec<usize>,
 }
 
 impl ServerList {
-    /// Whether its servers may change without it.
+    /// Whether the list has discovery entries, so that its servers can change while the list stays the same.
     pub(crate) fn is_discovered(&self) -> bool {
         let is_source = |server: &String| Source::PREFIXES.iter().any(|prefix| server.starts_with(prefix));
         self.servers.iter().any(is_source)
@@ -54,12 +55,12 @@ impl From<Value> for Definition {
 }
 
 impl Definition {
-    /// The document, with the servers that it was written with.
+    /// The original document, without later changes.
     pub(crate) fn written(&self) -> &Value {
         &self.written
     }
 
-    /// The settings that a pool has now, without those that it inherits.
+    /// Returns a pool's current settings, without those that it inherits from another pool.
     pub(crate) fn pool(&self, name: &str) -> Option<Map<String, Value>> {
         let mut fields = self.written.get("pools")?.get(name)?.as_object()?.clone();
         if let Some(state) = self.pools.get(name) {
@@ -68,7 +69,7 @@ impl Definition {
         Some(fields)
     }
 
-    /// The document that defines the same: for people, and for the next start.
+    /// Returns the document with all changes applied, for display and for the next start.
     pub(crate) fn to_json(&self) -> Value {
         let mut document = Value::clone(&self.written);
         for name in self.pools.keys() {
@@ -79,12 +80,13 @@ impl Definition {
         document
     }
 
-    /// Whether a pool is defined under `pools`. Only the servers of these can be changed.
+    /// Whether a pool is defined in the `pools` section. Only such pools can have their servers changed.
     pub(crate) fn has_pool(&self, name: &str) -> bool {
         self.pool(name).is_some()
     }
 
-    /// The servers that a pool lists itself, without weights. Nothing if it inherits them, or if routes stand among them.
+    /// The servers that a pool lists itself, without weights. Returns `None` if the list is inherited or
+    /// contains route objects.
     pub(crate) fn servers(&self, pool: &str) -> Option<ServerList> {
         let servers = serde_json::from_value(self.pool(pool)?.remove("servers")?).ok()?;
         let weights = None;
@@ -96,18 +98,19 @@ impl Definition {
         self
     }
 
-    /// With another hash function. The salt, and what the hash skips, stay as they are.
+    /// Replaces a pool's hash function. Its other hash settings, such as the salt, are kept.
     pub(crate) fn with_hash(mut self, pool: &str, hash: String) -> Self {
         self.state(pool).hash = Some(hash);
         self
     }
 
-    /// With the servers that a cluster has agreed on.
+    /// Replaces a pool's servers with the list that the cluster has agreed on.
     pub(crate) fn with_agreed(self, pool: &str, servers: &[Server]) -> Self {
         let Some(fields) = self.pool(pool) else {
             return self;
         };
-        // A pool with weights has another default hash, even if they are equal.
+        // Keep a `weights` setting even if all weights are equal, because its presence changes the pool's
+        // default hash.
         let has_weights =
             fields.contains_key("weights") || servers.iter().any(|server| server.weight != Weight::ONE);
         let written = |server: &Server| match server.name == server.address {
@@ -121,7 +124,7 @@ impl Definition {
         self.with_list(pool, list)
     }
 
-    /// Without a server, wherever it is listed by itself.
+    /// Removes a server from every pool that lists it explicitly.
     pub(crate) fn without_server(mut self, name: &str) -> Self {
         let is_it = |entry: &Value| {
             let listed = entry.as_str().map(Listed::read);
@@ -175,7 +178,8 @@ impl PoolState {
     }
 }
 
-/// Lists of weights and tags may be shorter than the list of servers.
+/// Removes the entry at `place` if there is one. Lists of weights and tags may be shorter than the list of
+/// servers.
 fn remove<T>(list: &mut Vec<T>, place: usize) {
     if place < list.len() {
         list.remove(place);

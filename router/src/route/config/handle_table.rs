@@ -7,12 +7,12 @@ use serde_json::Value;
 use super::check::Checker;
 use crate::route::engine::{Blueprint, Built};
 
-/// A kind of handle.
+/// A type of route handle: its name, description, constructor and JSON Schema.
 pub(crate) struct HandleKind {
     pub name: &'static str,
-    /// What the handle does. This text is part of the documentation.
+    /// The description of the route handle, which is published in the documentation.
     pub about: &'static str,
-    /// Reads its settings, and makes of them what workers make it of.
+    /// Parses the handle's settings and returns its blueprint.
     pub build: fn(&Value, &mut Checker<'_>) -> Built,
     pub schema: fn(&mut SchemaGenerator) -> Schema,
 }

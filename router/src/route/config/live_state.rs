@@ -16,24 +16,24 @@ use crate::route::state::near_caches::NearCaches;
 /// What routes need beside their settings. It changes while the router runs, and outlives each configuration.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LiveState {
-    /// Sessions with servers: where files of a pool's own are made ready.
+    /// The TLS state for server connections. It also loads a pool's own certificate files.
     pub secure: Tls,
-    /// What names stand for.
+    /// The resolved DNS names.
     pub names: Arc<Table>,
-    /// Servers that are out of their pools' rings.
+    /// Servers that are ejected from their pools' rings.
     pub ejected: Arc<Ejected>,
-    /// Nobody is to be asked.
+    /// Stops all requests while the cluster's server list is unknown.
     pub is_cut_off: bool,
-    /// Pools whose servers are being changed.
+    /// The pools that have a change of servers in progress.
     pub transitions: Arc<Transitions>,
-    /// Leases that were won from others than the first child of a failover.
+    /// Leases that were granted by a failover child other than the first.
     pub leases: Arc<Leases>,
-    /// Limits for misses that are in use.
+    /// The miss limits that are in use.
     pub guards: Arc<Guards>,
-    /// Near caches that are in use.
+    /// The caches of the NearCacheRoutes that are in use.
     pub near_caches: Arc<NearCaches>,
-    /// How far away servers are, for pools that are read nearby.
+    /// Round-trip times to servers, for pools that read from the nearest replica.
     pub round_trips: RoundTrips,
-    /// Up to where the log of the database is carried out, if the router follows one.
+    /// The position up to which the database log has been applied, if the router follows one.
     pub positions: Option<Arc<Positions>>,
 }

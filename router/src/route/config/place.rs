@@ -1,4 +1,4 @@
-//! The route to a pool's servers by hash: which hash, and without the servers that are out of the ring.
+//! Builds the hashed route to a pool's servers. It selects the hash and leaves out ejected servers.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::route::pool::hash::settings::HashSettings;
 use crate::route::pool::{error, hash, null, transition};
 
 impl Pool {
-    /// Only the servers at `places`, and `settings` for these.
+    /// Returns the pool and its hash settings, reduced to the servers at the indexes `places`.
     fn only(&self, places: &[usize], settings: &HashSettings) -> (Self, HashSettings) {
         let rest = self.clone();
         let pool = Self {
@@ -36,7 +36,8 @@ impl Pool {
     }
 }
 
-/// Those of `all` that stand at `places`; lists may be shorter than there are servers.
+/// Returns the elements of `all` at the indexes `places`. Missing elements are skipped, because a list may be
+/// shorter than the server list.
 fn picked<T: Clone>(all: &[T], places: &[usize]) -> Vec<T> {
     places
         .iter()
@@ -45,7 +46,7 @@ fn picked<T: Clone>(all: &[T], places: &[usize]) -> Vec<T> {
 }
 
 impl<'v> Checker<'v> {
-    /// How a pool is hashed: as its route says, or else as it says itself.
+    /// Returns the hash settings for a pool. The route's settings override the pool's.
     fn hash_of(
         &self,
         pool: &Pool,
@@ -60,7 +61,8 @@ impl<'v> Checker<'v> {
             settings.copies = pool.copies;
         }
         if buckets.is_some() && pool.names.len() > 1 {
-            // As in mcrouter, whose buckets would also go by the client's address if there were several connections.
+            // These restrictions follow mcrouter. With several connections, its buckets would also depend on
+            // the client's address.
             let complaint = match (settings.kind, pool.copies) {
                 (HashKind::WeightedCh3, 1) => None,
                 (HashKind::WeightedCh3, _) => Some("a pool with additional_fanout has no buckets here"),
@@ -74,7 +76,8 @@ impl<'v> Checker<'v> {
         Ok(settings)
     }
 
-    /// The route to a pool's servers by hash; with buckets, by the hash of the one that stands for the key.
+    /// Builds the hashed route to a pool's servers. With `buckets`, the key's bucket is hashed instead of the
+    /// key.
     pub(crate) fn place(
         &mut self,
         pool: &Pool,
@@ -110,7 +113,7 @@ impl<'v> Checker<'v> {
             ));
         }
         self.placed.insert(pool.name.clone(), settings.clone());
-        // Those that are out are connected to all the same: a probe has to bring them back.
+        // Keep connections to ejected servers, so that a probe can bring them back.
         let out = self
             .defaults
             .live

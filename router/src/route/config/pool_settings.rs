@@ -1,4 +1,4 @@
-//! What can be written of a pool.
+//! The settings of a pool in the configuration file.
 
 use std::num::NonZeroU16;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
-//! Settings are serde types; this reads them out of JSON, in a [`Context`]. Routes among them come out checked, a mistake
-//! is told with its place, and a key that nothing reads is one.
+//! Deserializes settings from JSON within a [`Context`]. Nested routes are validated, errors carry their
+//! path, and unknown keys are errors.
 //!
-//! What stands where a type with keys is expected, and is no object, is the value of its first key: `"hash": "ketama"`,
-//! `AllSyncRoute|Pool|A`. A field by the name of `...` has its keys in the same object, as in JavaScript.
+//! If a struct is expected and the value is not an object, the value goes to the struct's first field:
+//! `"hash": "ketama"`, `AllSyncRoute|Pool|A`. A field named `...` is flattened into the enclosing object.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -18,7 +18,7 @@ use serde_json::{Number, Value};
 use crate::route::engine::Blueprint;
 use crate::route::pool::checked::Pool;
 
-/// Settings that are more than data.
+/// The kinds of settings that the context builds, as opposed to plain data.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Part {
     Route,
@@ -26,12 +26,12 @@ pub(super) enum Part {
     Pool,
 }
 
-/// Who knows where in the configuration the reading is, and makes routes and pools.
+/// Tracks the current path in the configuration and builds routes and pools.
 pub(super) trait Context {
-    /// A [`Blueprint`], [`Children`] or a [`Pool`].
+    /// Builds a [`Blueprint`], [`Children`] or [`Pool`] from `value`.
     fn make(&mut self, part: Part, value: &Value) -> Read<Box<dyn Any>>;
 
-    /// Reads what is one step down.
+    /// Deserializes `value` with `step` appended to the current path.
     fn read_within<'j, S: DeserializeSeed<'j>>(
         &mut self,
         step: &str,
@@ -39,25 +39,25 @@ pub(super) trait Context {
         seed: S,
     ) -> Read<S::Value>;
 
-    /// There is a key where only those `known` are read.
+    /// Reports the key `name`, which is not among the `known` keys.
     fn unknown_key(&mut self, name: &str, known: &[&str]) -> Read<()>;
 }
 
-/// A place in the configuration, to be read as some type.
+/// A serde deserializer for one value of the configuration.
 pub(super) struct Reader<'r, 'v, C> {
     pub value: &'v Value,
     pub checker: &'r mut C,
-    /// Keys of the same object that others read.
+    /// Keys of the same object that other code reads.
     pub elsewhere: &'r [&'static str],
 }
 
-/// The field whose keys stand in the same object.
+/// The field name that marks a flattened struct.
 const SAME_OBJECT: &str = "...";
 
 type Read<T> = Result<T, ConfigError>;
 
 impl<'v, C: Context> Reader<'_, 'v, C> {
-    /// Refuses keys that nobody reads.
+    /// Reports every key that is not in `known`.
     fn only(&mut self, known: &[&str]) -> Read<()> {
         let mut names = self
             .value
@@ -76,7 +76,8 @@ fn visit_number<'v, V: Visitor<'v>>(number: &Number, visitor: V) -> Read<V::Valu
         (Some(number), _) => visitor.visit_u64(number),
         (None, Some(number)) => visitor.visit_i64(number),
         (None, None) => match number.as_f64().unwrap_or(f64::NAN) {
-            // Spreadsheets and templates write 250 as 250.0.
+            // Accept whole floating-point numbers as integers, because spreadsheets and templates write 250
+            // as 250.0.
             #[expect(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
@@ -88,7 +89,7 @@ fn visit_number<'v, V: Visitor<'v>>(number: &Number, visitor: V) -> Read<V::Valu
     }
 }
 
-/// Where a number is expected, one in quotes is it, too: templates write them so.
+/// Defines number deserializers that also accept quoted numbers, which templates produce.
 macro_rules! number {
     ($($method:ident)*) => {$(
         fn $method<V: Visitor<'v>>(self, visitor: V) -> Read<V::Value> {
@@ -140,7 +141,7 @@ impl<'v, C: Context> Deserializer<'v> for Reader<'_, 'v, C> {
         visitor.visit_newtype_struct(self)
     }
 
-    /// What the checker makes of a part goes round serde; see [`made`].
+    /// Builds a route or pool and passes it to the caller outside of serde. See [`made`].
     fn deserialize_unit_struct<V: Visitor<'v>>(self, name: &'static str, visitor: V) -> Read<V::Value> {
         let part = match name {
             "route" => Part::Route,
@@ -204,14 +205,14 @@ impl<'v, C: Context> Deserializer<'v> for Reader<'_, 'v, C> {
     }
 }
 
-/// The keys of an object, each with its value.
+/// Gives serde the keys and values of a JSON object.
 struct Fields<'r, 'v, C> {
     fields: std::vec::IntoIter<(&'v str, &'v Value)>,
     next: Option<(&'v str, &'v Value)>,
     checker: &'r mut C,
-    /// What is read here, for who reads the rest.
+    /// The keys read at this level, so that a flattened struct does not report them as unknown.
     known: &'r [&'static str],
-    /// Whether the first value stands here without its key.
+    /// Whether the first field's value is given in shorthand, without its key.
     is_shorthand: bool,
 }
 
@@ -255,7 +256,7 @@ impl<'v, C: Context> MapAccess<'v> for Fields<'_, 'v, C> {
     }
 }
 
-/// The items of a list.
+/// Deserializes the items of a JSON list, and tracks each item's index for error messages.
 struct List<'r, 'v, C>(std::iter::Enumerate<std::slice::Iter<'v, Value>>, &'r mut C);
 
 impl<'v, C: Context> SeqAccess<'v> for List<'_, 'v, C> {
@@ -269,7 +270,7 @@ impl<'v, C: Context> SeqAccess<'v> for List<'_, 'v, C> {
     }
 }
 
-/// How a key is told in a path.
+/// Formats a JSON key as a path segment for error messages.
 pub(crate) fn step(name: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     match name.bytes().all(is_plain) {
@@ -279,7 +280,8 @@ pub(crate) fn step(name: &str) -> String {
 }
 
 thread_local! {
-    /// What a checker made of a part of the configuration, on its way to the setting that it is: serde carries data only.
+    /// Passes a built route or pool from the checker to the field being deserialized, because serde can only
+    /// carry plain data.
     static MADE: Cell<Option<Box<dyn Any>>> = const { Cell::new(None) };
 }
 
@@ -290,11 +292,12 @@ fn made<'v, T: 'static, D: Deserializer<'v>>(reader: D, kind: &'static str) -> R
         .ok_or_else(|| D::Error::custom("only a checker makes this"))
 }
 
-/// The children of a handle: one or a list, in which lists and pools count as what is in them.
+/// The children of a handle. Nested lists and pools are flattened into one list.
 #[derive(Clone, Default)]
 pub(crate) struct Children(pub Vec<Blueprint>);
 
-/// Settings that are more than data. Their schemas are written by hand: what may stand there is up to the checker.
+/// Implements `Deserialize` and `JsonSchema` for the types that the checker builds. Their schemas are written
+/// by hand.
 macro_rules! made {
     ($($made:ty = $kind:literal),*) => {$(
         impl<'v> Deserialize<'v> for $made {

@@ -1,4 +1,4 @@
-//! Reads pools: what is written of them and what they inherit.
+//! Parses pool definitions and resolves `inherit`.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::route::pool::checked::Pool;
 use crate::route::pool::hash::settings::weights;
 use crate::route::pool::{keep_prefix, server as server_route};
 
-/// What is written of a pool.
+/// A pool's raw JSON settings.
 type Fields = Map<String, Value>;
 
 impl<'v> Checker<'v> {
-    /// The pool of that name, or (as mcrouter has it) the one that is defined here.
+    /// Returns the pool that `value` names or, as mcrouter allows, defines inline.
     pub(super) fn pool(&mut self, value: &Value) -> Result<Pool, ConfigError> {
         if let Some(name) = value.as_str() {
             return self.known_pool(name);
@@ -34,7 +34,8 @@ impl<'v> Checker<'v> {
         self.define_pool(&name, value.as_object().cloned())
     }
 
-    /// The pool of that name, which is read now if a route among another's servers is the first to ask for it.
+    /// Returns the pool called `name`, and parses it first if needed. A route in one pool's server list can
+    /// refer to a pool that is not parsed yet.
     pub(super) fn known_pool(&mut self, name: &str) -> Result<Pool, ConfigError> {
         let name = match self.pools.contains_key(name) {
             true => name,
@@ -57,7 +58,7 @@ impl<'v> Checker<'v> {
         self.written_pools.is_some_and(|pools| pools.contains_key(pool))
     }
 
-    /// The name of a pool as its definition has it. Blanks around a name mean nothing.
+    /// Returns a pool's name as spelled in its definition. Whitespace around names is ignored.
     fn pool_as_written<'n>(&self, name: &'n str) -> &'n str
     where
         'v: 'n,
@@ -69,7 +70,7 @@ impl<'v> Checker<'v> {
         same.map_or(name, String::as_str)
     }
 
-    /// Reads what is written of a pool, after those that it inherits from.
+    /// Parses and registers a pool, including its inherited settings.
     fn define_pool(&mut self, name: &str, written: Option<Fields>) -> Result<Pool, ConfigError> {
         servers::server::check_name(name).map_err(ConfigError::here)?;
         let written = self.inherited(written, &mut vec![name.to_owned()])?;
@@ -79,7 +80,7 @@ impl<'v> Checker<'v> {
         Ok(pool)
     }
 
-    /// What is written of a pool, and of those that it inherits from where it says nothing.
+    /// Returns a pool's settings, with missing ones filled in from the pools that it inherits from.
     fn inherited(&self, written: Option<Fields>, heirs: &mut Vec<String>) -> Result<Fields, ConfigError> {
         let Some(mut fields) = written else {
             return Err(ConfigError::here(
@@ -109,7 +110,8 @@ impl<'v> Checker<'v> {
         Ok(fields)
     }
 
-    /// What is the same for all servers of a pool: what it says, or else the command line. Its distance decides about its timeout.
+    /// Returns the settings that all servers of a pool share, falling back to the command line. A region or
+    /// cluster timeout overrides `server_timeout`.
     fn pool_defaults(&self, given: &PoolSettings) -> Result<PoolDefaults, ConfigError> {
         let defaults = self.defaults;
         let own = defaults.route_prefix.as_deref().unwrap_or(DEFAULT_PREFIX);
@@ -134,7 +136,7 @@ impl<'v> Checker<'v> {
         })
     }
 
-    /// Whether the lists with a value for each server fit the servers that were `found`.
+    /// Checks that the per-server lists, such as `weights`, fit the servers in `found`.
     fn check_lists(&self, given: &PoolSettings, found: &Servers) -> Result<(), ConfigError> {
         let count = found.all.len();
         let of_each = [
@@ -220,5 +222,5 @@ impl<'v> Checker<'v> {
     }
 }
 
-/// How long an ejected server stays away, unless its pool says.
+/// Default time for which an ejected server stays out of the ring.
 const REST: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! The servers of a pool: how each is reached, and the names that stand for one or several.
+//! Parses a pool's server list and expands entries that stand for several servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,57 +15,57 @@ use super::pool_settings::{SecurityMechanism, TlsSettings};
 use crate::route::engine::Blueprint;
 use crate::route::pool::announced::SrvWeights;
 
-/// What is the same for all servers of a pool.
+/// The settings that all servers of a pool share.
 pub(super) struct PoolDefaults {
-    /// How they are spoken to over TLS, if they are.
+    /// The TLS settings, if the pool uses TLS.
     pub tls: Option<ServerTls>,
-    /// The same for a server that says so itself.
+    /// The TLS settings for a server whose own entry enables TLS.
     pub tls_if_written: ServerTls,
     pub server_timeout: Duration,
     pub connect_timeout: Duration,
     pub get_errors: FailureReply,
     pub set_errors: SetErrors,
     pub connections: usize,
-    /// Instead of their own ports.
+    /// A port that overrides every server's own port.
     pub port: Option<u16>,
 }
 
-/// What stands in a pool's list of servers: one of them, or what stands for one.
+/// An entry of a pool's server list: a server, or a route in its place.
 pub(super) enum Listing {
     Server(Arc<Server>),
     Route(Blueprint),
 }
 
-/// A pool's servers.
+/// The entries of a pool's server list, collected while the configuration is read.
 #[derive(Default)]
 pub(super) struct Servers {
     pub all: Vec<Listing>,
-    /// Whether there are names among them that stand for now more, now fewer.
+    /// Whether the list has discovery entries, so that the number of servers can change.
     pub vary: bool,
     by_name: AHashMap<String, Arc<Server>>,
-    /// As DNS announces them.
+    /// Each server's weight from DNS SRV records.
     weights: Vec<Option<u16>>,
 }
 
 impl Servers {
-    /// What DNS says of their weights.
+    /// The servers' SRV weights, if all have one and they differ.
     pub(super) fn announced(&self) -> Option<SrvWeights> {
         SrvWeights::of(self.weights.iter().copied())
     }
 }
 
-/// One server, before what it shares with the others of its pool.
+/// One server's own settings, before the pool's shared settings are applied.
 struct ServerEntry {
     name: String,
     address: Address,
     tls: Option<bool>,
-    /// The name that its certificate has to bear, if that is not its address.
+    /// The name that the server's certificate must contain, if it differs from the address.
     certified: Option<String>,
-    /// As DNS announces it.
+    /// The weight from the server's SRV record.
     weight: Option<u16>,
 }
 
-/// A server as it is written, with another port, or with one at all.
+/// Replaces or adds the port in a server entry.
 fn with_port(written: &str, port: u16) -> String {
     let host_from = written.find('=').map_or(0, |at| at + 1);
     let (name, address) = written.split_at(host_from);
@@ -83,7 +83,7 @@ fn with_port(written: &str, port: u16) -> String {
 }
 
 impl<'v> Checker<'v> {
-    /// Reads a list of servers.
+    /// Reads the `servers` list of a pool.
     pub(super) fn read_servers(
         &mut self,
         list: &[Value],
@@ -122,13 +122,14 @@ impl<'v> Checker<'v> {
         for found in self.stands_for(listed) {
             let known = servers.by_name.get(&found.name).cloned();
             if known.is_some() && !one {
-                // The name of a server that stands there by itself too.
+                // Skip a discovered server whose name is already in the list.
                 continue;
             }
             servers.weights.push(found.weight);
             let server = self.server(found, alike)?;
             let server = match known {
-                // mcrouter takes a server twice: where keys go by position it has two shares.
+                // mcrouter allows a server to be listed twice. With a hash by index, it gets two shares of
+                // the keys.
                 Some(known) if *known == server => known,
                 Some(_) => {
                     let why = format!("server name {:?} is given twice in this pool", server.name);
@@ -142,7 +143,7 @@ impl<'v> Checker<'v> {
         Ok(())
     }
 
-    /// The servers that an entry stands for, as far as that is known.
+    /// Expands an entry into the servers currently known for it.
     fn stands_for(&mut self, listed: Listed) -> Vec<ServerEntry> {
         match listed {
             Listed::One(server) => vec![ServerEntry {
@@ -173,7 +174,7 @@ impl<'v> Checker<'v> {
         }
     }
 
-    /// Has `host` asked for, unless it is an address.
+    /// Adds a DNS query for `host`, unless it is an IP address.
     fn want_address(&mut self, host: &str) {
         if literal(host).is_none() {
             self.queries.insert(Query::Host(host.to_owned()));
@@ -187,7 +188,7 @@ impl<'v> Checker<'v> {
             Address::Tcp(address) => match address.rsplit_once(':') {
                 Some((host, port)) => {
                     self.want_address(host);
-                    // Ports have been read before.
+                    // The port has been validated already.
                     self.defaults
                         .live
                         .names
@@ -226,7 +227,8 @@ impl<'v> Checker<'v> {
         })
     }
 
-    /// How a pool wants its servers spoken to over TLS, if it does; and how it would.
+    /// Returns the pool's TLS settings twice: first only if the pool enables TLS, then unconditionally for
+    /// servers that enable it themselves.
     pub(super) fn tls_of(&self, given: TlsSettings) -> Result<(Option<ServerTls>, ServerTls), ConfigError> {
         let mechanism = given.security_mech;
         let wanted = mechanism.map_or(given.use_ssl, |mechanism| mechanism != SecurityMechanism::Plain);
@@ -249,7 +251,7 @@ impl<'v> Checker<'v> {
         tls.files.cert = given.tls_cert.or(tls.files.cert);
         tls.files.key = given.tls_key.or(tls.files.key);
         if let Some(key) = named {
-            // What is wrong with the files is told where they are named.
+            // Load the files now, so that an error points to the setting that names them.
             let prepared = self.defaults.live.secure.prepare(&tls.files);
             prepared.map_err(|why| self.error_in(key, why.to_string()))?;
         }

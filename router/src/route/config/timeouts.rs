@@ -1,20 +1,22 @@
-//! How long a pool's servers may take: mcrouter's rules for pools that are far away.
+//! mcrouter's server timeouts by region and cluster.
 
 use std::time::Duration;
 
-/// mcrouter's timeouts for pools that say where they are, instead of what they say otherwise; zero: none.
+/// Timeouts that override `server_timeout` for pools with a region and cluster, as in mcrouter. Zero means no
+/// override.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct LocalityTimeouts {
-    /// To the router's own region and cluster (`--route-prefix`).
+    /// The timeout for servers in the router's own region and cluster, as given by `--route-prefix`.
     pub within_cluster: Duration,
-    /// To another cluster of its region.
+    /// The timeout for servers in another cluster of the router's region.
     pub cross_cluster: Duration,
-    /// To another region.
+    /// The timeout for servers in another region.
     pub cross_region: Duration,
 }
 
 impl LocalityTimeouts {
-    /// How long servers in `region` and `cluster` may take, if that is what decides.
+    /// Returns the timeout override for servers in `region` and `cluster`, if any. `own` is the router's
+    /// routing prefix.
     pub(super) fn to(self, region: &str, cluster: &str, own: &str) -> Option<Duration> {
         let mut parts = own.split('/').skip(1);
         let (own_region, own_cluster) = (parts.next()?, parts.next()?);

@@ -1,5 +1,5 @@
-//! Which way a request would take through the tree, told instead of taken: for `__mcrouter__.route`, `--explain` and
-//! the admin side. The handles' own steps are asked; where one would go on after a failure or a miss, it is given one.
+//! A dry run of a request through the route tree, for `__mcrouter__.route`, `--explain` and the admin API. It
+//! runs the handles' real steps and feeds them simulated failures and misses to find the fallback children.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -13,26 +13,26 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::RequestRef;
 
-/// The handles a request comes by, and the servers it may reach, first choice first.
+/// The handles that a request passes and the servers that it may reach, first choice first.
 #[derive(Debug, Default)]
 pub(crate) struct Explanation {
     text: String,
     depth: usize,
     servers: Vec<Arc<Server>>,
-    /// The first server's failure domain.
+    /// The failure domain of the first server that the request may reach.
     domain: Option<FailureDomain>,
-    /// Where a bucket stands for the key: which, and of which keyspace.
+    /// The bucket and keyspace, if the key is hashed by bucket.
     bucket: Option<(u32, String)>,
 }
 
-/// What servers have in common that fail together: a rack, a power supply.
+/// A name for servers that can fail together, such as those in one rack or on one power supply.
 pub(crate) type FailureDomain = Arc<str>;
 
-/// Children after which a handle is no longer asked for more.
+/// Maximum number of children that an explanation follows for one handle.
 const CHILDREN_MAX: usize = 64;
 
 impl Explanation {
-    /// The way of `request` from `handle` on.
+    /// Explains the route of `request`, starting at `handle`.
     pub(crate) fn of(handle: &Handle, request: &RequestRef<'_>) -> Self {
         let mut explanation = Self::default();
         explanation.from(handle, request, &WorkerContext::default());
@@ -53,7 +53,7 @@ impl Explanation {
         }
     }
 
-    /// Takes a handle's steps, as if each child it tries had failed, or had not had the key.
+    /// Runs a handle's steps as if every child that it tries failed or missed.
     fn steps(&mut self, handle: &Handle, request: &RequestRef<'_>, worker: &WorkerContext) {
         let failed = Reply::Failed {
             error: UpstreamError::Timeout,
@@ -110,7 +110,7 @@ impl Explanation {
         }
     }
 
-    /// A server.
+    /// Adds a server to the explanation.
     pub(crate) fn server(&mut self, destination: &Arc<Server>) {
         let (name, address) = (&destination.name, destination.address.to_string());
         if *name == address {
@@ -123,24 +123,24 @@ impl Explanation {
         }
     }
 
-    /// The failure domain of the server just told of.
+    /// Records the failure domain of the server that was just added, if it is the first server.
     pub(crate) fn in_domain(&mut self, domain: Option<&FailureDomain>) {
         if self.servers.len() == 1 {
             self.domain = domain.cloned();
         }
     }
 
-    /// The key is hashed by its bucket.
+    /// Records that the key is hashed by this bucket.
     pub(crate) fn bucket(&mut self, bucket: u32, keyspace: &str) {
         self.bucket.get_or_insert_with(|| (bucket, keyspace.to_owned()));
     }
 
-    /// The failure domain of the first server.
+    /// Returns the failure domain of the first server that the request may reach.
     pub(crate) fn domain(&self) -> Option<&FailureDomain> {
         self.domain.as_ref()
     }
 
-    /// The bucket and the keyspace by which the key is hashed, if it is by one.
+    /// The bucket and keyspace, if the key is hashed by bucket.
     pub(crate) fn bucketed(&self) -> Option<(u32, &str)> {
         self.bucket
             .as_ref()
@@ -151,12 +151,12 @@ impl Explanation {
         let _ = writeln!(self.text, "{:1$}{what}", "", 2 * self.depth);
     }
 
-    /// Each server once.
+    /// The servers that the request may reach, without duplicates.
     pub(crate) fn servers(&self) -> &[Arc<Server>] {
         &self.servers
     }
 
-    /// The tree, a handle or server a line, indented.
+    /// The route as an indented tree, with one handle or server per line.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }

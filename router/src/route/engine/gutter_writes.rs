@@ -1,7 +1,9 @@
-//! Keys that were written to another child than the first, because that had failed. Once the first one is written again they
-//! are deleted there: the next outage is not to find values of this one. See `docs/model/gutter.py`.
+//! Tracks keys that were written to a failover child. When the first child is next written, the key is
+//! deleted from the failover children, so that a later outage cannot serve the old value. See
+//! `docs/model/gutter.py`.
 //!
-//! With `--state` they are kept in a file, for the router's next start. A key is in it before the client is answered.
+//! With `--state`, the keys are saved to a file for the router's next start. A key is saved before the client
+//! gets its reply.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,40 +15,42 @@ use tracing::error;
 
 use crate::wire::request::Op;
 
-/// Keys remembered, at about 100 bytes each. What is written elsewhere beyond that is deleted there at once.
+/// Maximum number of tracked keys, at about 100 bytes each. Beyond it, a failover write is deleted again
+/// immediately.
 const STRAYS_MAX: usize = 500_000;
 
-/// Stands for every key in the file.
+/// A marker in the file that means any key may be on a failover child.
 const EVERY_KEY: &[u8] = b"";
 
-/// Those of the whole process.
+/// The keys that this process has written to failover children.
 #[derive(Debug, Default)]
 pub(crate) struct GutterWrites {
-    /// All that most requests look at.
+    /// Whether any key is tracked. Most requests check only this flag and skip the lock.
     exist: AtomicBool,
     keys: Mutex<Keys>,
 }
 
 #[derive(Debug, Default)]
 struct Keys {
-    /// And how often any key had strayed when it last did.
+    /// Each tracked key, with the sequence number of its last failover write.
     known: AHashMap<Bytes, u64>,
     strayed: u64,
-    /// Any key may have strayed: the file was damaged.
+    /// Treat every key as tracked, because the file was damaged.
     are_all: bool,
-    /// The file that outlives the process, if there is one.
+    /// The file in which the keys are saved, if there is one.
     kept: Option<KeySet>,
 }
 
 impl Keys {
-    /// Changes the file. What it lacks is forgotten with the process.
+    /// Applies a change to the file. If that fails, the error is logged and the change is lost at the next
+    /// restart.
     fn keep(&mut self, change: impl FnOnce(&mut KeySet) -> std::io::Result<()>) {
         if let Some(Err(why)) = self.kept.as_mut().map(change) {
             error!(%why, "cannot save a key that was written to a failover pool: clients may read its old value there after a restart");
         }
     }
 
-    /// Writes the file anew when most of it is of no use any more.
+    /// Compacts the file when most of its entries are obsolete.
     fn tidy(&mut self) {
         let Some(kept) = self.kept.as_mut().filter(|kept| kept.is_wasteful()) else {
             return;
@@ -59,7 +63,7 @@ impl Keys {
 }
 
 impl GutterWrites {
-    /// Goes on with what an earlier process `found` in the file, and keeps the keys there from now on.
+    /// Loads the keys that an earlier process left in the file, and saves keys to that file from now on.
     pub(crate) fn keep_in(&self, file: KeySet, found: FoundKeys) {
         let mut keys = self.keys.lock();
         keys.are_all |= found.damaged;
@@ -74,7 +78,8 @@ impl GutterWrites {
             .store(keys.are_all || !keys.known.is_empty(), Ordering::Release);
     }
 
-    /// The key has just been written elsewhere. False if there is no room to remember that: then it must not stay there.
+    /// Records a write to a failover child. Returns false if the table is full, and the caller must then
+    /// delete the key there.
     #[must_use]
     pub(crate) fn wrote(&self, op: Op, key: &[u8]) -> bool {
         op == Op::Delete || self.add(key)
@@ -96,7 +101,7 @@ impl GutterWrites {
         true
     }
 
-    /// Whether the key may be elsewhere, and since which time it strayed.
+    /// Returns the sequence number of the key's last failover write, if the key may be on a failover child.
     pub(crate) fn find(&self, key: &[u8]) -> Option<u64> {
         if !self.exist.load(Ordering::Acquire) {
             return None;
@@ -106,7 +111,7 @@ impl GutterWrites {
         known.or_else(|| keys.are_all.then_some(keys.strayed))
     }
 
-    /// What strayed at `since` has been deleted; it may have strayed again meanwhile.
+    /// Stops tracking a deleted key, unless it had another failover write after sequence number `since`.
     pub(crate) fn remove(&self, key: &[u8], since: u64) {
         let mut keys = self.keys.lock();
         if keys.known.get(key) == Some(&since) {
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_bound_no_key_is_taken_for_one_that_is_none() {
+    fn a_full_table_rejects_new_keys_and_does_not_report_them() {
         let strays = GutterWrites::default();
         for key in 0..STRAYS_MAX {
             assert!(strays.add(key.to_string().as_bytes()));

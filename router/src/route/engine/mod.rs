@@ -27,13 +27,13 @@ pub(crate) use explanation::{Explanation, FailureDomain};
 pub(crate) use step::{Route, RouteContext, Step, Tried};
 pub(crate) use task::{TaskContext, WorkerContext};
 
-/// A reply to come.
+/// A future that resolves to a reply.
 pub(crate) type Answer = Pin<Box<dyn Future<Output = Reply>>>;
 
-/// A handle in use.
+/// One worker's instance of a route handle.
 pub(crate) type Handle = Rc<dyn Route>;
 
-/// A checked handle, ready to be made in any worker.
+/// A validated handle configuration, from which each worker builds its own instance.
 #[derive(Clone)]
 pub(crate) struct Blueprint(Arc<Make>);
 
@@ -44,29 +44,29 @@ impl Blueprint {
         Self(Arc::new(make))
     }
 
-    /// A handle of its own, whoever else has one of this.
+    /// Builds a new instance of the handle, even if one exists already.
     pub(crate) fn make(&self, builder: &mut Builder<'_>) -> Handle {
         (self.0)(builder)
     }
 }
 
-/// What becomes of a handle's settings.
+/// The result of validating a handle's settings.
 pub(crate) type Built = Result<Blueprint, ConfigError>;
 
-/// What a worker makes handles with: it knows, or opens, the connection to each server.
+/// The context in which a worker builds its handles. It finds or opens the connection to each server.
 pub(crate) struct Builder<'w> {
-    /// The second is which of the connections to the server, counted from 0.
+    /// Returns a connection to a server. The second argument is the index of the connection, counted from 0.
     pub connect: &'w mut dyn FnMut(&Arc<Server>, usize) -> ServerId,
-    /// Invalidations that are pending for replicas.
+    /// The pending deletes for replicas.
     pub invalidations: Arc<Invalidations>,
-    /// What handles know of the worker besides.
+    /// The worker state that handles can access.
     pub worker: Rc<WorkerContext>,
-    /// Handles with a name, made once however often they are referred to.
+    /// The handles built so far, so that a handle with several references is built only once.
     pub named: ahash::AHashMap<usize, Handle>,
 }
 
 impl Builder<'_> {
-    /// Makes what `blueprint` says, or finds what was made of it before.
+    /// Builds the handle for `blueprint`, or returns the instance that was built earlier.
     pub(crate) fn once(&mut self, blueprint: &Blueprint) -> Handle {
         let identity = Arc::as_ptr(&blueprint.0).cast::<()>() as usize;
         if let Some(handle) = self.named.get(&identity) {
@@ -77,13 +77,13 @@ impl Builder<'_> {
         handle
     }
 
-    /// The same for several.
+    /// Calls `once` for each blueprint.
     pub(crate) fn all(&mut self, blueprints: &[Blueprint]) -> Box<[Handle]> {
         blueprints.iter().map(|blueprint| self.once(blueprint)).collect()
     }
 }
 
-/// A reply that is there already.
+/// Wraps `reply` in a future that is ready immediately.
 pub(crate) fn ready_reply(reply: Reply) -> Answer {
     Box::pin(std::future::ready(reply))
 }

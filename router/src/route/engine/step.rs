@@ -1,4 +1,4 @@
-//! One decision of a route handle: what it knows, and what it may decide.
+//! The interface of a route handle: the inputs of one routing step and its possible decisions.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -9,57 +9,57 @@ use crate::wire::ids::{ClientId, ServerId, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// What becomes of a request.
+/// A handle's decision about a request.
 pub(crate) enum Step<'r> {
-    /// This server's reply is the answer.
+    /// Send the request to this server and return its reply.
     Send(ServerId),
-    /// The child's answer is the answer: this handle is done.
+    /// Pass the request to this child and return its reply. This handle is not called again.
     Forward(&'r Handle),
-    /// The child is asked, and this handle decides again with its reply.
+    /// Send the request to this child, then call this handle again with the reply.
     Try(&'r Handle),
-    /// The child is asked, and its answer is the answer unless that is a miss. Then this handle decides again, or is asked by
-    /// [`Route::missed`] if nobody but it waited for the reply. A hit costs no more than with `Forward`.
+    /// Like `Forward`, and as cheap on a hit, but this handle learns of a miss. It gets another step, or a
+    /// call to [`Route::missed`] if no other handle waits for the reply.
     Watch(&'r Handle, Watcher),
-    /// The child is asked another request in place of this one. The client hears of the key that it asked for.
+    /// Send the child this request instead of the original. The reply carries the client's original key.
     Rewrite(Rc<OwnedRequest>, &'r Handle),
-    /// This is the answer.
+    /// Return this reply.
     Reply(Reply),
-    /// Nowhere: a miss, or "not stored".
+    /// Drop the request and return a miss or "not stored".
     Nothing,
-    /// The reply of the child tried last is the answer.
+    /// Return the reply of the child that was tried last.
     Accept,
-    /// From here on it is a future: [`Route::task`].
+    /// Continue as a future in [`Route::task`].
     Task,
 }
 
-/// What a handle knows when it decides. Whatever it spends, counts or sends goes by [`RouteContext::explains`]: an
-/// explanation takes the same steps and does nothing.
+/// The inputs of a routing step. An explanation runs the same steps, so a handle must check
+/// [`RouteContext::explains`] before any side effect.
 pub(crate) struct RouteContext<'a> {
     pub request: &'a RequestRef<'a>,
-    /// The reply of the child tried last.
+    /// The reply from the child that this route handle tried last.
     pub last: Option<ReplyRef<'a>>,
-    /// Children that this handle has tried for this request.
+    /// Number of children that this handle has tried for this request.
     pub tried: usize,
-    /// A number of the handle's own, kept while it waits for a child.
+    /// Scratch state of the handle, preserved while it waits for a child.
     pub memo: u64,
     pub worker: &'a WorkerContext,
-    /// Nobody is asked: it is only to be told what would be done.
+    /// Dry run: send nothing and change nothing.
     pub explains: bool,
     pub detached: &'a mut Beside,
 }
 
-/// What is carried out beside a request. Mostly nothing, which costs nothing to make and to drop.
+/// The background requests that a step started. Usually `None`, which is free to create and drop.
 pub(crate) type Beside = Option<Vec<Detached>>;
 
-/// A request that is carried out beside another; nobody waits for it.
+/// A background request whose reply is discarded.
 pub(crate) struct Detached {
     pub handle: Handle,
-    /// `None`: the same request.
+    /// The request to send, or `None` for the original request.
     pub request: Option<Rc<OwnedRequest>>,
 }
 
 impl RouteContext<'_> {
-    /// Has another handle carry out the same request, too.
+    /// Also sends the current request to `handle`, in the background.
     pub(crate) fn detach(&mut self, handle: &Handle) {
         self.detached.get_or_insert_default().push(Detached {
             handle: Rc::clone(handle),
@@ -67,7 +67,7 @@ impl RouteContext<'_> {
         });
     }
 
-    /// Has another handle carry out this.
+    /// Sends `request` to `handle` in the background.
     pub(crate) fn detach_request(&mut self, handle: &Handle, request: Rc<OwnedRequest>) {
         self.detached.get_or_insert_default().push(Detached {
             handle: Rc::clone(handle),
@@ -75,7 +75,7 @@ impl RouteContext<'_> {
         });
     }
 
-    /// Takes note that a request goes on to another server.
+    /// Counts a failover, except in a dry run.
     pub(crate) fn count_failover(&self) {
         if !self.explains {
             self.worker.count_failover();
@@ -83,54 +83,58 @@ impl RouteContext<'_> {
     }
 }
 
-/// What a handle has tried before it goes on as a task.
+/// The last child reply that a handle received before it continued as a task.
 #[derive(Debug, Default)]
 pub(crate) struct Tried {
     pub last: Option<Reply>,
 }
 
-/// A node of the route tree, in one worker.
+/// A route handle: a node of the route tree. Each worker has its own instances.
 pub(crate) trait Route {
-    /// What to do with a request: when it comes, and again after each child that was tried.
+    /// Decides what to do with a request. Called when the request arrives and after each tried child replies.
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r>;
 
-    /// Carries a request on after [`Step::Task`].
+    /// Continues a request as a future after [`Step::Task`].
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, _cx: TaskContext) -> Answer {
         debug_assert!(false, "no step of it is a task");
         ready_reply(Reply::nothing(&request))
     }
 
-    /// A client is about to get misses of these keys, which this handle [watches](Step::Watch). Whether it gets them now. If not,
-    /// [`Route::task`] follows at once, with a request for one of the keys, and the client waits for its reply. The client is
-    /// named if it waits for each reply before it asks again.
+    /// Called before a client gets misses for keys that this handle [watches](Step::Watch). Returns whether
+    /// to send the misses now. If false, [`Route::task`] is called immediately for one of the keys, and the
+    /// client waits for its reply. `client` is set only if the client does not pipeline.
     fn missed(&self, _keys: &[&[u8]], _client: Option<ClientId>) -> bool {
         true
     }
 
-    /// Whether clients may have to wait for misses that this handle watches.
+    /// Whether this handle may delay the misses that it watches.
     fn holds_back(&self) -> bool {
         false
     }
 
-    /// What it does with the request, in a line of an explanation; nothing if that says it all by itself.
+    /// Describes in one line of an explanation what this handle does with the request. With `None`, no line
+    /// is added and the children are not followed.
     fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>>;
 
-    /// Whom it may ask, first choice first, where steps do not tell: they draw lots, or go on as a task.
+    /// The children that may receive the request, first choice first. Explanations need this for handles that
+    /// choose at random or run as a task.
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         None
     }
 
-    /// All children that are given what `request` writes, or the one that this handle chooses for it and does nothing else about.
+    /// The children that receive the write `request`. Implemented by handles that only fan out a write or
+    /// only select a child.
     fn written_to(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         None
     }
 
-    /// The one server that everything goes to, if this is that server's: who is above may send there at once.
+    /// The connection that all requests go to, if this is a server's route with one connection. A parent may
+    /// send there directly.
     fn server(&self) -> Option<ServerId> {
         None
     }
 
-    /// Which of its children a hash chooses, if this is one.
+    /// The index of the child that `key` hashes to, if this handle selects by hash.
     fn chosen(&self, _key: &[u8]) -> Option<usize> {
         None
     }

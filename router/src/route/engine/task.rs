@@ -1,8 +1,9 @@
-//! Requests that go on as futures, polled by the worker between its sockets: those that ask several servers at once, or one
-//! after the other with a question of their own.
+//! Requests that run as futures, because they use several servers at once or send requests of their own. The
+//! worker polls them in its event loop.
 //!
-//! A task asks handles through its [`TaskContext`]; what it asked is begun within the same turn, and the task is polled
-//! again when a reply has come. No channel, no runtime's task: the replies lie in a list that the two share.
+//! A task sends subrequests through its [`TaskContext`]. They start in the same loop iteration, and the task
+//! is polled again when a reply arrives. There are no channels or runtime tasks: the worker and the task
+//! share a list of replies.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BinaryHeap;
@@ -29,21 +30,21 @@ use crate::wire::ids::{ClientId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;
 
-/// A request that goes on as a future.
+/// A request that runs as a future.
 pub(crate) struct Task {
-    /// Taken out while it is polled.
+    /// The task's future. It is taken out while it is polled.
     pub answer: Option<Answer>,
     pub subrequests: Subrequests,
-    /// Whom its reply is for.
+    /// The recipient of the task's reply.
     pub to: ReplyTo,
     pub quiet: bool,
     pub request: Rc<OwnedRequest>,
 }
 
-/// The replies to what a task asked, in the order in which it asked; taken when read.
+/// The replies to a task's subrequests, in request order. Each is removed when it is read.
 pub(crate) type Subrequests = Rc<RefCell<Vec<Option<Reply>>>>;
 
-/// An invalidation to be kept before a task goes on.
+/// A pending delete that must be recorded before a task continues.
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
     pub task: TaskId,
@@ -52,52 +53,52 @@ pub(crate) struct PendingWrite {
     pub key: Bytes,
 }
 
-/// A request to be begun for a task.
+/// A subrequest that the worker has yet to start for a task.
 pub(crate) struct Begun {
     pub handle: Handle,
     pub request: Rc<OwnedRequest>,
     pub to: ReplyTo,
 }
 
-/// What handles and tasks know of their worker, and what they ask of it.
+/// The worker state that handles and tasks can access, and the queues of work that they give the worker.
 #[derive(Default)]
 pub(crate) struct WorkerContext {
     pub pending_writes: RefCell<Vec<PendingWrite>>,
     pub begun: RefCell<Vec<Begun>>,
-    /// Tasks that another task has something for.
+    /// Tasks that another task on this worker has woken.
     pub woken: RefCell<Vec<TaskId>>,
     timers: RefCell<BinaryHeap<Timer>>,
-    /// The routes to pools whose servers change, as they are in the phase that is in force.
+    /// The route for the current phase of each pool whose servers are changing.
     transitions: RefCell<AHashMap<usize, Weak<dyn Route>>>,
-    /// The time, as of the beginning of the turn.
+    /// The worker's clock at the start of the current event loop iteration.
     pub now: Cell<Micros>,
-    /// The time of day when the worker's time began, in microseconds since 1970.
+    /// The Unix time at which the worker's clock started, in microseconds.
     pub began_unix_us: Cell<u64>,
-    /// Tasks that another thread has something for.
+    /// Tasks that another thread has woken.
     pub mailbox: Arc<Mailbox>,
-    /// Handles that want to know of misses: see [`Step::Watch`](super::Step::Watch).
+    /// Handles that are notified of misses: see [`Step::Watch`](super::Step::Watch).
     watchers: RefCell<Vec<Weak<dyn Route>>>,
-    /// The one that watches the request that is being sent.
+    /// The handle that watches the request currently being sent.
     pub watcher: Cell<Watcher>,
-    /// What this worker is asked for most.
+    /// This worker's most requested keys.
     pub hot_keys: HotKeys,
-    /// Times all servers were flushed through this process.
+    /// Number of flushes of all servers that went through this process.
     pub flushes: Arc<AtomicU64>,
-    /// What requests left where they had failed over to.
+    /// The keys that were written to failover servers.
     pub strays: Arc<GutterWrites>,
-    /// How many connections to servers have ended.
+    /// Number of server connections that have closed.
     pub connections_ended: Rc<Cell<u64>>,
-    /// Requests that may wait for one shadow.
+    /// Maximum number of in-flight requests per shadow.
     pub shadow_requests_max: usize,
     pub counters: Arc<WorkerCounters>,
 }
 
-/// Tasks of a worker that another thread has something for.
+/// A worker's queue of tasks that other threads have woken.
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     has_mail: AtomicBool,
     tasks: Mutex<Vec<TaskId>>,
-    /// Has the worker look.
+    /// Wakes the worker's event loop.
     waker: Waker,
 }
 
@@ -120,7 +121,7 @@ impl Mailbox {
         !self.has_mail.load(Ordering::Acquire)
     }
 
-    /// Adds the tasks to `woken`.
+    /// Moves the queued tasks to `woken`.
     pub(crate) fn take(&self, woken: &mut Vec<TaskId>) {
         if self.has_mail.swap(false, Ordering::AcqRel) {
             woken.append(&mut self.tasks.lock());
@@ -128,7 +129,7 @@ impl Mailbox {
     }
 }
 
-/// Has a task polled from any thread.
+/// Wakes a task from any thread.
 #[derive(Debug)]
 pub(crate) struct RemoteWaker {
     task: TaskId,
@@ -143,14 +144,14 @@ impl RemoteWaker {
     }
 }
 
-/// When a task wants to be polled.
+/// The time at which a sleeping task must be polled again.
 #[derive(Debug, PartialEq, Eq)]
 struct Timer {
     at: Micros,
     task: TaskId,
 }
 
-/// The nearest is the greatest: so the heap has it on top.
+/// The order is reversed, so that the earliest timer is at the top of the max-heap.
 impl Ord for Timer {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         other.at.cmp(&self.at)
@@ -164,7 +165,8 @@ impl PartialOrd for Timer {
 }
 
 impl WorkerContext {
-    /// Those of a worker that counts in `registry`, in a process that counts its `flushes`.
+    /// Creates a worker's context and registers its counters in `registry`. `flushes` is the process-wide
+    /// flush count.
     pub(crate) fn new(
         registry: &Registry,
         flushes: Arc<AtomicU64>,
@@ -182,12 +184,13 @@ impl WorkerContext {
         }
     }
 
-    /// The time of day in microseconds since 1970. It goes on evenly, whatever happens to the clock.
+    /// Unix time in microseconds. It is monotonic, even if the system clock is changed.
     pub(crate) fn unix_us(&self) -> u64 {
         self.began_unix_us.get() + self.now.get().0
     }
 
-    /// Has a handle called for misses. Nobody, if there are too many such handles.
+    /// Registers a handle to be notified of misses. Returns `Watcher::NOBODY` if all watcher slots are in
+    /// use.
     pub(crate) fn watch(&self, handle: &Handle) -> Watcher {
         let mut watchers = self.watchers.borrow_mut();
         let free = watchers.iter().position(|watcher| watcher.strong_count() == 0);
@@ -207,24 +210,24 @@ impl WorkerContext {
         self.watchers.borrow().get(place)?.upgrade()
     }
 
-    /// A pool whose servers change is routed so from now on; `change` is a number of that change.
+    /// Sets `route` as the current route for the server list change identified by `change`.
     pub(crate) fn enter_phase(&self, change: usize, route: &Handle) {
         let mut transitions = self.transitions.borrow_mut();
         transitions.retain(|_, route| route.strong_count() > 0);
         transitions.insert(change, Rc::downgrade(route));
     }
 
-    /// Takes note that a request went on to another server.
+    /// Counts a failover.
     pub(crate) fn count_failover(&self) {
         self.counters.failovers.add(1);
     }
 
-    /// When the next sleeper is to be woken.
+    /// When the next sleeping task is due.
     pub(crate) fn next_timer(&self) -> Option<Micros> {
         self.timers.borrow().peek().map(|timer| timer.at)
     }
 
-    /// Wakes the sleepers whose time has come.
+    /// Wakes the tasks whose timers have expired.
     pub(crate) fn on_time(&self) {
         let now = self.now.get();
         let mut timers = self.timers.borrow_mut();
@@ -236,13 +239,13 @@ impl WorkerContext {
     }
 }
 
-/// With which a task asks.
+/// A task's access to its worker, used to send subrequests and to sleep.
 #[derive(Clone)]
 pub(crate) struct TaskContext {
     task: TaskId,
-    /// Whose request it is.
+    /// The client that sent the request.
     pub client: Option<ClientId>,
-    /// The same, if that client waits for each reply before it asks again.
+    /// The client that sent the request, but only if it does not pipeline.
     pub client_in_turn: Option<ClientId>,
     subrequests: Subrequests,
     worker: Rc<WorkerContext>,
@@ -273,8 +276,8 @@ impl TaskContext {
         (number, Subrequest { all, place })
     }
 
-    /// Has a handle carry out the request, at once; the future is its reply. It is carried out to the end whatever becomes
-    /// of the future.
+    /// Sends the request to `handle` and returns a future for the reply. The request runs to completion even
+    /// if the future is never polled.
     pub(crate) fn ask(&self, handle: &Handle, request: &Rc<OwnedRequest>) -> Subrequest {
         let (place, subrequest) = self.subrequest();
         let to = ReplyTo::Task { id: self.task, place };
@@ -282,7 +285,7 @@ impl TaskContext {
         subrequest
     }
 
-    /// The same for several handles.
+    /// Sends the request to each of `handles` and returns a future for each reply.
     pub(crate) fn ask_all<'h>(
         &self,
         handles: impl IntoIterator<Item = &'h Handle>,
@@ -294,7 +297,7 @@ impl TaskContext {
             .collect()
     }
 
-    /// The same with a reply that nobody waits for.
+    /// Sends the request to `handle` in the background and discards the reply.
     pub(crate) fn detach(&self, handle: &Handle, request: &Rc<OwnedRequest>) {
         self.begin(handle, request, ReplyTo::Nobody);
     }
@@ -307,7 +310,8 @@ impl TaskContext {
         });
     }
 
-    /// Has `replica` owed a delete of `key`; the future is there when that is kept. A failure says that it is not.
+    /// Queues a pending delete of `key` for `replica`. The future resolves once the delete is recorded, or
+    /// with a failure if it could not be.
     pub(crate) fn enqueue(&self, replica: &Arc<ServerBacklog>, key: &Bytes) -> Subrequest {
         let (place, subrequest) = self.subrequest();
         self.worker.pending_writes.borrow_mut().push(PendingWrite {
@@ -319,34 +323,34 @@ impl TaskContext {
         subrequest
     }
 
-    /// Takes note that a request went on to another server.
+    /// Counts a failover.
     pub(crate) fn count_failover(&self) {
         self.worker.count_failover();
     }
 
-    /// What requests left where they had failed over to.
+    /// The keys that were written to failover servers.
     pub(crate) fn strays(&self) -> &GutterWrites {
         &self.worker.strays
     }
 
-    /// The route that has taken the place of `route` in a change of servers, if one has.
+    /// Returns the route that has replaced `route` in a later phase of a server list change, if any.
     pub(crate) fn in_next_phase<R: Route>(&self, change: usize, route: &Rc<R>) -> Option<Handle> {
         let now = self.worker.transitions.borrow().get(&change)?.upgrade()?;
         (Rc::as_ptr(&now).cast::<()>() != Rc::as_ptr(route).cast::<()>()).then_some(now)
     }
 
-    /// How many of the worker's connections to servers have ended. As long as that stays the same, what is asked of a server
-    /// goes over the connection that earlier questions went over.
+    /// Number of this worker's server connections that have closed. While it is unchanged, requests use the
+    /// same connections as earlier ones.
     pub(crate) fn connections_ended(&self) -> u64 {
         self.worker.connections_ended.get()
     }
 
-    /// The worker's time.
+    /// Returns the worker's current time.
     pub(crate) fn now(&self) -> Micros {
         self.worker.now.get()
     }
 
-    /// Ends when `span` has passed; the worker's timers are as fine as milliseconds.
+    /// Sleeps for `span`. The worker's timers have millisecond resolution.
     pub(crate) fn sleep(&self, span: Duration) -> Sleep {
         let at = self.now().after(span);
         self.worker
@@ -359,7 +363,7 @@ impl TaskContext {
         }
     }
 
-    /// With which another thread has this task polled.
+    /// Returns a waker with which another thread can wake this task.
     pub(crate) fn remote_waker(&self) -> RemoteWaker {
         RemoteWaker {
             task: self.task,
@@ -367,7 +371,7 @@ impl TaskContext {
         }
     }
 
-    /// With which another task has this one polled.
+    /// Returns a waker with which another task on this worker can wake this task.
     pub(crate) fn waker(&self) -> TaskWaker {
         TaskWaker {
             task: self.task,
@@ -376,12 +380,13 @@ impl TaskContext {
     }
 }
 
-/// The time of day.
+/// The current Unix time in seconds.
 pub(crate) fn unix() -> UnixSeconds {
     UnixSeconds(clock::unix().as_secs())
 }
 
-/// A reply to come. The worker polls the task when it has; no waker is needed.
+/// The future for a subrequest's reply. It needs no waker, because the worker polls the task when the reply
+/// arrives.
 pub(crate) struct Subrequest {
     all: Subrequests,
     place: usize,
@@ -398,7 +403,7 @@ impl Future for Subrequest {
     }
 }
 
-/// See [`TaskContext::sleep`].
+/// The future that [`TaskContext::sleep`] returns.
 pub(crate) struct Sleep {
     at: Micros,
     worker: Rc<WorkerContext>,
@@ -416,7 +421,7 @@ impl Future for Sleep {
     }
 }
 
-/// Has a task polled that waits for another one's doing.
+/// Wakes a task from another task on the same worker.
 #[derive(Clone)]
 pub(crate) struct TaskWaker {
     task: TaskId,
@@ -429,7 +434,7 @@ impl TaskWaker {
     }
 }
 
-/// Waits for all of them.
+/// Waits for all futures and returns their results in order.
 pub(crate) async fn join_all<F: Future + Unpin>(mut asked: Vec<F>) -> Vec<F::Output> {
     let mut replies: Vec<Option<F::Output>> = asked.iter().map(|_| None).collect();
     std::future::poll_fn(|cx| {
@@ -448,7 +453,8 @@ pub(crate) async fn join_all<F: Future + Unpin>(mut asked: Vec<F>) -> Vec<F::Out
     replies.into_iter().flatten().collect()
 }
 
-/// The first reply, in the order in which they come, that `wanted` takes; else all of them, in the order asked.
+/// Returns the first reply to arrive that `wanted` accepts. If there is none, returns all replies in request
+/// order.
 pub(crate) async fn first(
     mut asked: Vec<Subrequest>,
     mut wanted: impl FnMut(&Reply) -> bool,

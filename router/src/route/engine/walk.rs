@@ -1,18 +1,19 @@
-//! Carries requests through the tree: takes the handles' steps until there is something to send, and again when a reply has
-//! come. Sans-io: who sends is a [`RequestSink`].
+//! Moves requests through the route tree. It runs the handles' steps until there is something to send, and
+//! resumes when the reply arrives. This module does no I/O: a [`RequestSink`] sends.
 //!
-//! A handle that waits for a child leaves a [`Frame`]. A request without frames needs nothing but its place in the server's
-//! queue; one with frames is kept in a [`SuspendedRequest`], whose room is used again. A reply, a timeout and a server that takes nothing
-//! all come back the same way, so nothing is decided twice, and an error that a server says is a failure like any other.
+//! A handle that waits for a child pushes a [`Frame`]. A request without frames needs only its entry in the
+//! server's queue. A request with frames is stored in a [`SuspendedRequest`], whose buffers are reused.
+//! Replies, server errors, timeouts and refused sends all return by the same path, so each decision is made
+//! in one place.
 //!
-//! Example: `get user:1` under a `FailoverRoute` with the servers `a` and `b`, and `a` does not answer.
+//! Example: `get user:1` under a `FailoverRoute` with the servers `a` and `b`, where `a` times out.
 //!
 //! ```text
-//! who decides      what it knows         its step       what becomes of it
-//! FailoverRoute    the request           Try(a)         a frame remembers that it waits
-//! server a         the request           Send           the request goes into the buffer of `a`: the walk pauses
+//! handle           input                 step           effect
+//! FailoverRoute    the request           Try(a)         a frame is pushed
+//! server a         the request           Send           the request is buffered for `a`, and the walk pauses
 //! FailoverRoute    a timeout             Try(b)
-//! server b         the request           Send           … into the buffer of `b`
+//! server b         the request           Send           the request is buffered for `b`
 //! FailoverRoute    a value               Accept         the client gets the value
 //! ```
 
@@ -33,26 +34,28 @@ use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, Tas
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// Tasks of one worker under way at a time; what would be begun beside requests beyond that is left out and counted.
+/// Limit on a worker's running tasks. Above it, tasks for background requests and subrequests fail as busy
+/// and are counted.
 pub(crate) const TASKS_MAX: usize = 65_536;
-/// Calls whose room is kept, and how much of it for a request.
+/// How many spare buffers of suspended requests are kept for reuse, and the largest request buffer that is
+/// kept.
 const SPARES_MAX: usize = 1024;
 const WIRE_KEPT_BYTES: usize = 16 * 1024;
 
-/// Whom an answer is for, and what has to be known of the request to tell it.
+/// The recipient of a reply, and the request details needed to format the reply.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReplyTarget<'a> {
     pub to: ReplyTo,
     pub op: Op,
     pub expect: ReplyFormat,
-    /// Hides the ordinary answer.
+    /// Whether the normal reply is suppressed (`noreply` or the meta flag `q`).
     pub quiet: bool,
-    /// What a miss of `mg` says.
+    /// The flags to echo if an `mg` misses.
     pub note: &'a [u8],
 }
 
 impl ReplyTarget<'_> {
-    /// Handles that wait for one key of a retrieval.
+    /// The target for a suspended request that waits for one key of a retrieval.
     pub(crate) const fn of_call(call: CallId, op: Op) -> Self {
         Self {
             to: ReplyTo::Call(call),
@@ -64,18 +67,18 @@ impl ReplyTarget<'_> {
     }
 }
 
-/// Who sends, and takes answers.
+/// The I/O side of a walk: sends requests to servers and delivers replies to clients.
 pub(crate) trait RequestSink {
     fn calls(&mut self) -> &mut RequestTable;
 
-    /// Whether a server takes a request now.
+    /// Checks whether a server accepts a request now.
     fn admits(
         &mut self,
         server: ServerId,
         request: &RequestRef<'_>,
     ) -> Result<(), (UpstreamError, FailureReply)>;
 
-    /// Queues a request for a server, if that takes it.
+    /// Queues a request for a server, or fails if the server does not accept it.
     fn send(
         &mut self,
         server: ServerId,
@@ -84,73 +87,73 @@ pub(crate) trait RequestSink {
         quiet: bool,
     ) -> Result<(), (UpstreamError, FailureReply)>;
 
-    /// Takes the answer for a client, or for nobody.
+    /// Delivers a reply to a client, or discards the reply to a background request.
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>);
 
-    /// Has an invalidation kept; [`RequestTable::reply_to_task`] tells how that went.
+    /// Records a pending delete. The result is reported through [`RequestTable::reply_to_task`].
     fn enqueue(&mut self, pending_writes: PendingWrite);
 
-    /// The client whose request it is that `to` waits for, if there is one.
+    /// The client that `to` ultimately replies to, if any.
     fn client(&self, _to: ReplyTo) -> Option<ClientId> {
         None
     }
 
-    /// Whether a client waits for each reply before it asks again.
+    /// Whether a client waits for each reply before it sends the next request.
     fn asks_in_turn(&mut self, _client: ClientId) -> bool {
         true
     }
 
-    /// A client's request has hit a bug, and nobody will answer it.
+    /// Closes a client's connection because its request caused a panic and will get no reply.
     fn close_for_bug(&mut self, _to: ReplyTo) {}
 
-    /// A task begins, or ends, that answers `to`.
+    /// Hooks that are called when a task that replies to `to` starts, and when it ends.
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {}
     fn task_ended(&mut self, _id: TaskId) {}
 }
 
-/// A handle that waits for a child.
+/// A stack frame for a route handle that is waiting for a child's reply.
 struct Frame {
     handle: Handle,
     tried: usize,
     memo: u64,
 }
 
-/// A request for whose reply handles wait.
+/// A request whose handles are waiting for a reply.
 pub(crate) struct SuspendedRequest {
     to: ReplyTo,
     quiet: bool,
     request: Kept,
-    /// The reply names another key than the client's.
+    /// Whether the key was rewritten, so that the reply must be changed back to the original key.
     renames: bool,
     room: Room,
 }
 
-/// A request as it is kept.
+/// How a suspended request is stored.
 enum Kept {
-    /// In the [`Room`], as a server is sent it.
+    /// Encoded in wire format in the [`Room`]'s buffer.
     There {
         from: u64,
     },
     Whole(Rc<OwnedRequest>),
 }
 
-/// What of a [`SuspendedRequest`] is used again.
+/// The reusable buffers of a [`SuspendedRequest`].
 #[derive(Default)]
 struct Room {
-    /// The innermost last.
+    /// The waiting handles, innermost last.
     frames: Vec<Frame>,
     wire: BytesMut,
 }
 
-/// Requests on their ways.
+/// A worker's suspended requests and running tasks.
 pub(crate) struct RequestTable {
     pub worker: Rc<WorkerContext>,
     calls: Arena<SuspendedRequest, CallTag>,
     tasks: Arena<Task, TaskTag>,
-    /// Handles that wait in the walk under way.
+    /// The waiting handles of the current walk.
     frames: Vec<Frame>,
     spares: Vec<Room>,
-    /// Tasks that have got a reply.
+    /// The tasks that have received a reply and must be polled.
     woken: Vec<TaskId>,
 }
 
@@ -166,22 +169,22 @@ impl RequestTable {
         }
     }
 
-    /// Whether no task has anything to do now.
+    /// Whether no task is ready to be polled.
     pub(crate) fn is_idle(&self) -> bool {
         self.woken.is_empty() && self.worker.woken.borrow().is_empty() && self.worker.mailbox.is_empty()
     }
 
-    /// Tasks under way.
+    /// Number of running tasks.
     pub(crate) fn tasks(&self) -> usize {
         self.tasks.len()
     }
 
-    /// Requests that handles or tasks wait for.
+    /// Number of running tasks and suspended requests.
     pub(crate) fn under_way(&self) -> usize {
         self.tasks.len() + self.calls.len()
     }
 
-    /// Who waits at the end of a chain of calls.
+    /// Follows a chain of suspended requests and returns the recipient at its end.
     pub(crate) fn end(&self, mut to: ReplyTo) -> ReplyTo {
         while let ReplyTo::Call(id) = to {
             to = self.calls.get(id).map_or(ReplyTo::Nobody, |call| call.to);
@@ -189,7 +192,7 @@ impl RequestTable {
         to
     }
 
-    /// The same, and at the end of a chain of tasks.
+    /// Follows both suspended requests and tasks, and returns the original recipient.
     pub(crate) fn origin(&self, to: ReplyTo) -> ReplyTo {
         match self.end(to) {
             ReplyTo::Task { id, .. } => match self.tasks.get(id) {
@@ -200,7 +203,7 @@ impl RequestTable {
         }
     }
 
-    /// Gives a task the reply to what it asked `place`-th.
+    /// Stores the reply to a task's subrequest number `place` and wakes the task.
     pub(crate) fn reply_to_task(&mut self, id: TaskId, place: u32, reply: Reply) {
         let Some(task) = self.tasks.get(id) else { return };
         if let Some(place) = task.subrequests.borrow_mut().get_mut(place as usize) {
@@ -234,12 +237,12 @@ impl RequestTable {
         }))
     }
 
-    /// Forgets the handles that waited in a walk that a panic has ended.
+    /// Clears the frames left by a walk that panicked.
     pub(crate) fn forget_walk(&mut self) {
         self.frames.clear();
     }
 
-    /// Undoes [`RequestTable::suspend`] for a request that was not sent: its handles stand in the frames again.
+    /// Undoes [`RequestTable::suspend`] for a request that was not sent, and restores its frames.
     #[cold]
     fn cancel_suspension(&mut self, call: ReplyTo) {
         if let ReplyTo::Call(id) = call
@@ -250,7 +253,7 @@ impl RequestTable {
         }
     }
 
-    /// Keeps the room of a call that has ended for the next.
+    /// Keeps the buffers of a finished request for reuse.
     fn recycle(&mut self, mut room: Room) {
         if self.spares.len() < SPARES_MAX {
             room.wire.clear();
@@ -270,10 +273,10 @@ impl RequestTable {
     }
 }
 
-/// The reply of the child tried last.
+/// The reply from the child that a route handle tried last, either borrowed or owned.
 enum Last<'a> {
     None,
-    /// Where it came in.
+    /// Borrowed from the buffer in which it arrived.
     There(ReplyRef<'a>),
     Here(Reply),
 }
@@ -296,8 +299,8 @@ impl Last<'_> {
     }
 }
 
-/// Does a part of a request's way. If that panics, whoever waits for the request hears of a failure: handles and tasks decide what
-/// is next, and a client's connection is closed. Nobody else notices.
+/// Runs `part` and catches a panic. After a panic, a waiting handle or task gets a failure reply, and a
+/// waiting client is disconnected. Other requests are unaffected.
 fn contain<C: RequestSink>(sink: &mut C, to: ReplyTo, part: impl FnOnce(&mut C)) {
     let base = sink.calls().frames.len();
     if catch_unwind(AssertUnwindSafe(|| part(sink))).is_err() {
@@ -306,13 +309,13 @@ fn contain<C: RequestSink>(sink: &mut C, to: ReplyTo, part: impl FnOnce(&mut C))
     }
 }
 
-/// What becomes of a request that has hit a bug: nobody knows what servers have done of it.
+/// The reply for a request that caused a panic. It is unknown whether any server executed the request.
 const AFTER_A_BUG: Reply = Reply::Failed {
     error: UpstreamError::Protocol,
     gets: FailureReply::Error,
 };
 
-/// Nobody will answer a request, because of a bug.
+/// Fails a request that caused a panic.
 #[cold]
 fn fail<C: RequestSink>(sink: &mut C, to: ReplyTo) {
     match to {
@@ -322,7 +325,7 @@ fn fail<C: RequestSink>(sink: &mut C, to: ReplyTo) {
     }
 }
 
-/// Has `handle` carry out a request.
+/// Starts routing a request at `handle`.
 pub(crate) fn begin<C: RequestSink>(
     sink: &mut C,
     handle: &Handle,
@@ -332,7 +335,7 @@ pub(crate) fn begin<C: RequestSink>(
 ) {
     let mut detached = None;
     let mut here = handle;
-    // Most requests come down to one server, and nobody waits but their client.
+    // Fast path: most requests go to one server, and no handle waits for the reply.
     let calls = sink.calls();
     let mut cx = RouteContext {
         request,
@@ -396,7 +399,8 @@ pub(crate) fn begin<C: RequestSink>(
     }
 }
 
-/// A server takes no request. Whoever watches the request decides about that: its client may get a miss.
+/// Handles a request that the server did not accept. A watching handle sees the failure first, because the
+/// client may get it as a miss.
 #[cold]
 fn not_sent<C: RequestSink>(
     sink: &mut C,
@@ -427,7 +431,7 @@ fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detach
     }
 }
 
-/// Gives a reply to whom it is for.
+/// Delivers a reply to the suspended request, task or client that waits for it.
 pub(crate) fn deliver<C: RequestSink>(sink: &mut C, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
     match target.to {
         ReplyTo::Call(id) => resume(sink, id, reply),
@@ -436,7 +440,7 @@ pub(crate) fn deliver<C: RequestSink>(sink: &mut C, target: &ReplyTarget<'_>, re
     }
 }
 
-/// The reply has come that handles wait for.
+/// Resumes a suspended request with its reply.
 fn resume<C: RequestSink>(sink: &mut C, id: CallId, reply: ReplyRef<'_>) {
     if let Some(call) = sink.calls().calls.remove(id) {
         contain(sink, call.to, |sink| go_on(sink, call, reply));
@@ -484,7 +488,7 @@ fn go_on<C: RequestSink>(sink: &mut C, mut call: SuspendedRequest, reply: ReplyR
     sink.calls().recycle(call.room);
 }
 
-/// Where in the tree a request is, and what its handle remembers.
+/// The current handle of a walk, and its state for this request.
 struct At<'h> {
     here: &'h Handle,
     tried: usize,
@@ -522,7 +526,7 @@ impl<'h> At<'h> {
     }
 }
 
-/// A handle decides about the reply that it waited for.
+/// Gives a waiting handle its child's reply and continues the walk.
 fn back<C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -535,7 +539,7 @@ fn back<C: RequestSink>(
     walk(sink, base, (at, step, last), request, whom, detached);
 }
 
-/// Takes steps until the request is sent, kept or answered. Handles that wait stand in the frames from `base` on.
+/// Runs steps until the request is sent, suspended or answered. This walk's frames start at index `base`.
 fn walk<C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -563,8 +567,8 @@ fn walk<C: RequestSink>(
     conclude(sink, request, whom, answer.get());
 }
 
-/// Carries out a step and those of the children that it leads to. The answer, if there is one already: it is for the
-/// innermost handle that waits.
+/// Executes a step and the child steps that follow from it. If a reply is available immediately, returns it
+/// for the innermost waiting handle.
 fn descend<'l, C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -589,11 +593,12 @@ fn descend<'l, C: RequestSink>(
             Step::Send(server) => {
                 let sent = if waits {
                     sink.admits(server, request).and_then(|()| {
-                        // Whoever waits hears every answer.
+                        // Waiting handles need every reply, so the request is never sent as quiet.
                         let call = sink.calls().suspend(base, request, (to, quiet), false);
                         let sent = sink.send(server, request, call, false);
                         if sent.is_err() {
-                            // Nobody will answer the call: the handles decide now about the failure.
+                            // No reply will come, so restore the frames and let the handles deal with the
+                            // failure now.
                             sink.calls().cancel_suspension(call);
                         }
                         sent
@@ -644,7 +649,7 @@ fn descend<'l, C: RequestSink>(
     }
 }
 
-/// Gives the answer of a whole walk to whom it is for.
+/// Delivers the final reply of a walk to its recipient.
 fn conclude<C: RequestSink>(
     sink: &mut C,
     request: &RequestRef<'_>,
@@ -668,7 +673,7 @@ fn conclude<C: RequestSink>(
     }
 }
 
-/// Has `handle` carry a request on as a future.
+/// Starts the task of `handle` for a request.
 pub(crate) fn begin_task<C: RequestSink>(
     sink: &mut C,
     handle: &Handle,
@@ -700,12 +705,12 @@ pub(crate) fn begin_task<C: RequestSink>(
         }
     });
     sink.task_began(id, to, &request);
-    // At once: what it asks first is queued before whatever the client asks next.
+    // Poll immediately, so that the task's first subrequests are queued before the client's next request.
     poll(sink, id);
 }
 
-/// Goes on with the tasks that have got something, in the order in which they did: what one client wrote first reaches each
-/// server first.
+/// Polls the woken tasks in the order in which they were woken, so that a client's writes reach each server
+/// in order.
 pub(crate) fn run_tasks<C: RequestSink>(sink: &mut C) {
     while !sink.calls().is_idle() {
         let calls = sink.calls();

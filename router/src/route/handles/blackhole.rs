@@ -1,4 +1,5 @@
-//! BlackholeRoute: requests that all policies fit go to another child (nowhere, if not said): for rehearsing losses.
+//! BlackholeRoute sends requests that match all policies to another child, or drops them by default. It is
+//! used to simulate lost requests.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -63,7 +64,8 @@ struct BlackholeRoute {
     policies: Policies,
 }
 
-/// Whether `found` passes one of the `tests`, if there are any.
+/// Whether the request's value `found` passes at least one of the `tests`. True if no list of tests is
+/// configured.
 fn fits(tests: Option<&Vec<Test>>, found: impl FnOnce() -> Option<Constant>) -> bool {
     let Some(tests) = tests else { return true };
     found().is_some_and(|found| {
@@ -73,7 +75,7 @@ fn fits(tests: Option<&Vec<Test>>, found: impl FnOnce() -> Option<Constant>) -> 
 }
 
 impl BlackholeRoute {
-    /// The child of a request, if the key says it.
+    /// Returns the child for a request if the key alone decides it.
     fn by_key(&self, key: &[u8]) -> Option<&Handle> {
         let Policies {
             key: keys,
@@ -98,7 +100,7 @@ impl BlackholeRoute {
     }
 }
 
-/// Flags and expiry of a request that has them.
+/// Returns the client flags and the exptime of a request, if it has them.
 fn numbers(single: KeyRequest<'_>) -> (Option<i64>, Option<i64>) {
     match single {
         KeyRequest::Store(store) => (Some(i64::from(store.flags)), Some(store.exptime.0)),
@@ -119,7 +121,7 @@ impl Route for BlackholeRoute {
     }
 
     fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
-        // Flags and expiries are only known once there is a request.
+        // An explanation has only a key, so flags and exptime are unknown. List both children if they matter.
         let both = || vec![&self.default, &self.blackhole];
         Some(self.by_key(request.key).map_or_else(both, |child| vec![child]))
     }
@@ -130,7 +132,7 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn what_fits_every_field_is_gone() {
+    fn a_request_that_matches_every_policy_is_dropped() {
         let tree = tree(
             r#"{"type": "BlackholeRoute", "default": "PoolRoute|A", "policies": {
                 "key": [{"op": "equals", "value": "lost"}, {"op": "equals", "value": "gone"}],

@@ -1,8 +1,8 @@
-//! CoalesceRoute: gets of the same key that come while one is under way share its answer: one request to the server,
-//! however many clients miss a key at once.
+//! CoalesceRoute lets concurrent gets of the same key share one request to the server and its reply.
 //!
-//! A get joins another only if no write of the key through this route was begun since, so nobody who has heard of a write
-//! is given an older value. Meta gets are left alone: they may carry leases.
+//! A get joins an earlier get only if no write of the key has started through this route in between. A client
+//! that has seen a write complete therefore never reads an older value. Meta gets are not coalesced, because
+//! they may carry leases.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -40,7 +40,7 @@ pub(crate) fn build(Around { target }: Around, _: &mut Checker<'_>) -> Built {
     }))
 }
 
-/// Gets under way in this worker, by their bytes.
+/// This worker's in-flight gets, keyed by the request bytes.
 type SharedGets = RefCell<AHashMap<Bytes, Rc<SharedGet>>>;
 
 struct CoalesceRoute {
@@ -51,14 +51,15 @@ struct CoalesceRoute {
     under_way: Rc<SharedGets>,
 }
 
-/// A get that others may wait for.
+/// An in-flight get whose reply other gets can wait for.
 struct SharedGet {
     stamp: WriteVersion,
     reply: RefCell<Option<Reply>>,
     waiting: RefCell<Vec<TaskWaker>>,
 }
 
-/// The one whose get it is: answers the others, however it ends.
+/// Held by the get that was sent to the server. Dropping it wakes the waiting gets, with an error if no reply
+/// came.
 struct Leader {
     shared: Rc<SharedGet>,
     wire: Bytes,
@@ -74,7 +75,7 @@ impl Leader {
 impl Drop for Leader {
     fn drop(&mut self) {
         let mut under_way = self.under_way.borrow_mut();
-        // A later get may have taken its place after a write.
+        // After a write, a later get may have replaced this entry.
         if under_way
             .get(&self.wire)
             .is_some_and(|shared| Rc::ptr_eq(shared, &self.shared))
@@ -126,7 +127,7 @@ impl Route for CoalesceRoute {
         match cx.request.op {
             Op::Get | Op::Gets if cx.request.expect == ReplyFormat::Retrieval => Step::Task,
             op if op.is_get() => Step::Forward(&self.target),
-            // A write is seen to begin and to end.
+            // Bump the key's write version both when a write starts and when it ends.
             _ => {
                 if !cx.explains {
                     self.stamps.write(cx.request.key);

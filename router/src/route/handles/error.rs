@@ -30,7 +30,7 @@ pub(crate) fn build(settings: Error, checker: &mut Checker<'_>) -> Built {
     Ok(blueprint(&text))
 }
 
-/// mcrouter's names for what a server may answer, and its texts for them.
+/// mcrouter's result names and their error texts.
 const RESULTS: [(&str, &str); 11] = [
     ("mc_res_aborted", "aborted"),
     ("mc_res_busy", "307 busy"),

@@ -61,7 +61,8 @@ pub(crate) fn build(settings: HashOver, checker: &mut Checker<'_>) -> Built {
     ))
 }
 
-/// Over `children` as `hash` says, if it is one of mcrouter's that choose otherwise than by the key's hash.
+/// Builds the route if `hash` is `Latest` or `LoadBalancer`, mcrouter's hash names that select a different
+/// kind of handle. Otherwise returns `None`.
 pub(crate) fn chosen(
     children: &[Blueprint],
     step: &str,

@@ -1,4 +1,4 @@
-//! HashStopAllowListRoute: only keys under the listed prefixes may end what is hashed of them with `|#|`.
+//! HashStopAllowListRoute allows the hash stop `|#|` only in keys with one of the listed prefixes.
 
 use std::borrow::Cow;
 use std::rc::Rc;

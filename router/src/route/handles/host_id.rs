@@ -1,4 +1,4 @@
-//! HostIdRoute: one child, chosen once and for all by this router's host.
+//! HostIdRoute sends all requests to one child, chosen by the hash of this router's host id.
 
 use super::null;
 use crate::route::config::check::{Checker, Children};
@@ -17,7 +17,7 @@ pub(crate) fn build(HostId { children, salt }: HostId, checker: &mut Checker<'_>
     Ok(children.0.into_iter().nth(index).unwrap_or_else(null::blueprint))
 }
 
-/// Which of `count` a host takes.
+/// Returns the index, below `count`, that `host` hashes to.
 pub(crate) fn pick(host: &str, salt: &str, count: usize) -> usize {
     let hash = cluster::spooky64(format!("{host}{salt}").as_bytes());
     usize::try_from(hash % count.max(1) as u64).unwrap_or(0)

@@ -1,4 +1,5 @@
-//! KeyParseRoute: what hashes below it look at the first parts of the key only. The key itself stays whole.
+//! KeyParseRoute makes the handles below it hash only the first parts of the key. Servers still receive the
+//! whole key.
 
 use std::borrow::Cow;
 use std::num::NonZeroUsize;
@@ -38,7 +39,8 @@ struct KeyParseRoute {
 }
 
 impl KeyParseRoute {
-    /// How much of the key is hashed: its first parts with their delimiters, or all of it if it has fewer.
+    /// Length of the hashed prefix: the first parts with their delimiters, or the whole key if it has fewer
+    /// parts.
     fn len(&self, key: &[u8]) -> usize {
         memchr::memchr_iter(self.delimiter, key)
             .nth(self.parts - 1)

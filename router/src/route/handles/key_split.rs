@@ -1,5 +1,5 @@
-//! KeySplitRoute: several copies of each key, `key`, `key::1`, `key::2`, …, and each router reads its own: for keys too
-//! hot for one server. A delete reaches every copy before it is answered.
+//! KeySplitRoute spreads keys that are too hot for one server over several copies: `key`, `key::1`, `key::2`
+//! and so on. Each router reads its own copy. A delete reaches every copy before the client gets the reply.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -44,15 +44,15 @@ pub(crate) fn build(settings: KeySplit, checker: &mut Checker<'_>) -> Built {
 struct KeySplitRoute {
     destination: Handle,
     replicas: usize,
-    /// This router's copy.
+    /// Index of the copy that this router uses.
     own: usize,
-    /// Sets reach all copies.
+    /// Whether each `set` is sent to all copies of the key.
     all_sync: bool,
-    /// Gets ask for all copies and take the first hit.
+    /// Whether each get is sent to all copies of the key, and returns the first hit.
     first_hit: bool,
 }
 
-/// How many copies a request is for.
+/// Which copies of a key a request goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CopySet {
     Own,
@@ -70,7 +70,7 @@ impl KeySplitRoute {
         }
     }
 
-    /// The request for one of the copies; `None` if the key has no room for its number.
+    /// Rewrites the request for copy `number`. Returns `None` if the suffix makes the key too long.
     fn copy(request: &Rc<OwnedRequest>, number: usize) -> Option<Rc<OwnedRequest>> {
         if number == 0 {
             return Some(Rc::clone(request));
@@ -81,7 +81,7 @@ impl KeySplitRoute {
         request.with_key(&key).map(Rc::new)
     }
 
-    /// All copies, this router's own first.
+    /// Returns one request per copy, with this router's own copy first.
     fn copies(&self, request: &Rc<OwnedRequest>) -> Option<Vec<Rc<OwnedRequest>>> {
         let others = (0..self.replicas).filter(|number| *number != self.own);
         [self.own]
@@ -100,7 +100,8 @@ impl Route for KeySplitRoute {
         let copy = (self.own > 0).then(|| Self::copy(&cx.request.owned(), self.own));
         match copy.flatten() {
             Some(copy) => Step::Rewrite(copy, &self.destination),
-            // The first copy has the key's own name, and so has the only one of a key without room for a number.
+            // Copy 0 uses the unchanged key. So does a key that is too long for a suffix, which has only one
+            // copy.
             None => Step::Forward(&self.destination),
         }
     }
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_hit_of_all_copies_is_told_by_the_keys_own_name() {
+    fn the_first_hit_of_all_copies_is_returned_under_the_original_key() {
         let settings = r#", "first_hit": true"#;
         let (answer, asked) = play(settings, "get k~", &["END~", "VALUE any 0 1~x~END~", "END~"]);
         assert_eq!((answer.as_str(), asked.len()), ("=> VALUE k 0 1~x~END~", 3));
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_has_no_room_for_a_number_has_one_copy() {
+    fn a_key_too_long_for_a_suffix_has_one_copy() {
         let long = "k".repeat(249);
         let (_, asked) = play("", &format!("delete {long}~"), &["DELETED~"]);
         assert_eq!(asked, [format!("a: delete {long}~")]);

@@ -1,7 +1,9 @@
-//! L1L2CacheRoute: a small pool in front of a large one. What L1 lacks is asked of L2 and put into L1 for a while, under a claim;
-//! writes and deletes go to L1 only, as in mcrouter: keeping L2 true is the application's business, and it has to write L2 first.
+//! L1L2CacheRoute puts a small pool in front of a large one. A get that misses in L1 reads L2, and the item
+//! is copied to L1 under a claim. As in mcrouter, writes and deletes go to L1 only. The application must keep
+//! L2 up to date, and must write L2 first.
 //!
-//! With `ncacheExptime` and `ncacheUpdatePeriod` L1 also remembers what L2 lacks, by an item with a flag of its own.
+//! With `ncacheExptime` and `ncacheUpdatePeriod`, L1 also caches L2's misses, as negative items with a
+//! special flag.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -19,7 +21,7 @@ use crate::route::pool::copy::{Claim, fetch, without_claim};
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef, Value};
 
-/// mcrouter's flag of an item that stands for a miss, and its value.
+/// mcrouter's client flag and value for a negative item, which caches a miss.
 const NEGATIVE: u32 = 0x1_0000;
 const NEGATIVE_VALUE: &[u8] = b"ncache";
 
@@ -71,27 +73,27 @@ pub(crate) fn build(given: L1L2Cache, _: &mut Checker<'_>) -> Built {
 
 #[derive(Debug, Clone, Copy)]
 struct Settings {
-    /// Of what L1 gets from L2.
+    /// Exptime of items copied from L2 to L1.
     exptime: Exptime,
     negative_exptime: Exptime,
-    /// Every so many negative hits L2 is asked again; 0: negative items are not used.
+    /// Number of hits on negative items after which L2 is read again. 0 disables negative items.
     negative_period: usize,
 }
 
 struct L1L2CacheRoute {
     l1: Handle,
-    /// The same for what changes items.
+    /// L1 as used by commands that change items.
     writes: Handle,
     l2: Handle,
     settings: Settings,
-    /// Gives L1 what it lacks.
+    /// Copies missing items from L2 to L1.
     copies: Handle,
     refresh: Handle,
     until_refresh: Cell<usize>,
 }
 
 impl Settings {
-    /// What L1 is to remember of L2's answer, if anything.
+    /// Returns the value to store in L1 for this reply from L2, if any.
     fn to_keep(self, l2: &Reply) -> Option<Value> {
         if let Some(item) = l2.item() {
             return Some((item.flags, self.exptime, item.data));
@@ -108,7 +110,8 @@ impl Settings {
 }
 
 impl L1L2CacheRoute {
-    /// `l1` is its reply: anything but a hit that is to be told.
+    /// Continues a get after L1 replied with a miss, an error, a claim or a negative item. `l1` is that
+    /// reply.
     async fn read(self: Rc<Self>, l1: Option<Reply>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         if l1.is_some_and(|l1| l1.is_hit() && !l1.as_ref().may_be_claim()) {
             let left = self.until_refresh.get();
@@ -123,7 +126,8 @@ impl L1L2CacheRoute {
             return Reply::nothing(&request);
         }
         if places(&self.l1, &request).len() > 1 {
-            // A claim is one server's. L1 remembers no misses then.
+            // A claim exists on one server only, so use the fill route when L1 has several. Misses are not
+            // cached in this case.
             let l2 = cx.ask(&self.l2, &request).await;
             if l2.is_hit() {
                 cx.detach(&self.copies, &request);
@@ -139,7 +143,7 @@ impl L1L2CacheRoute {
         l2
     }
 
-    /// `mg`: the answer has to be a server's own, so L1 is filled first and asked again.
+    /// Handles `mg`. The reply must come from a server, so after a miss this fills L1 and reads L1 again.
     async fn read_meta(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         if self.settings.negative_period > 0
             && let Ok(found) = fetch(&self.l1, &request, &cx).await
@@ -191,7 +195,7 @@ impl Route for L1L2CacheRoute {
     }
 }
 
-/// Brings L1's memory of a miss up to date.
+/// Refreshes a negative item in L1 from L2.
 struct RefreshRoute {
     l1: Handle,
     l2: Handle,
@@ -208,7 +212,7 @@ impl Route for RefreshRoute {
             let (Some(get), Some(look)) = (request.get(), request.look()) else {
                 return Reply::nothing(&request);
             };
-            // What L1 remembers is as good as a claim: whoever writes there ends it.
+            // The negative item serves as a claim, because any write to L1 changes its cas unique.
             let ended = cx.connections_ended();
             let known = cx.ask(&self.l1, &Rc::new(look)).await;
             let is_negative = known
@@ -243,7 +247,7 @@ mod tests {
         )
     }
 
-    /// What L1 says to a claim, and how a story goes on then.
+    /// L1's replies to a successful claim, and the requests that the claim adds to the transcript.
     const TAKES: [&str; 2] = ["EN~", "HD c92~"];
     const CLAIM: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\n";
 
@@ -287,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_is_remembered_and_looked_at_again_from_time_to_time() {
+    fn a_miss_is_cached_and_refreshed_periodically() {
         let tree = tree(&route(r#", "ncacheExptime": 5, "ncacheUpdatePeriod": 2"#));
         let negative = "VALUE k 65536 6~ncache~END~";
         let looked_at = "HD c5 f65536 s6~";

@@ -1,4 +1,5 @@
-//! L1L2SizeSplitRoute: small values in L1; large ones in L2, with an empty sentinel in L1 that says so.
+//! L1L2SizeSplitRoute stores small values in L1. It stores large values in L2, and marks them with an empty
+//! sentinel item in L1.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -13,7 +14,8 @@ use crate::route::engine::{
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CopiedItem, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// mcrouter's flag of a sentinel, and what stands between key and number where a sentinel names one.
+/// mcrouter's client flag for a sentinel, and the separator between the key and the sentinel's number in an
+/// L2 key.
 const SENTINEL: u32 = 0x20;
 const ALIAS: &[u8] = b"|==|";
 
@@ -46,11 +48,11 @@ pub(crate) fn build(settings: L1L2SizeSplit, _: &mut Checker<'_>) -> Built {
 struct L1L2SizeSplitRoute {
     l1: Handle,
     l2: Handle,
-    /// Bytes from which on a value is large; 0: none is.
+    /// Minimum size of a large value, in bytes. With 0, no value is large.
     threshold: usize,
-    /// Values that live shorter than this stay in L1; 0: no matter.
+    /// Values with a shorter TTL stay in L1. 0 disables this rule.
     least_ttl: i64,
-    /// Large values in both.
+    /// Whether large values are stored in both L1 and L2.
     both: bool,
 }
 
@@ -61,7 +63,7 @@ impl L1L2SizeSplitRoute {
             && (self.least_ttl == 0 || exptime.0 >= self.least_ttl || exptime == Exptime::NEVER)
     }
 
-    /// Where a value goes that is to be stored.
+    /// Routes a set by the size and TTL of its value.
     fn set_step(&self, request: &RequestRef<'_>) -> Step<'_> {
         let value = request.read(|single| match single {
             KeyRequest::Store(store) => Some((store.flags, store.data.len(), store.exptime)),
@@ -77,7 +79,7 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// A large value.
+    /// Stores a large value.
     async fn set(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         if self.both {
             let reply = cx.ask(&self.l1, &request).await;
@@ -86,7 +88,7 @@ impl L1L2SizeSplitRoute {
             }
             return reply;
         }
-        // L2 first: a sentinel must not stand for nothing.
+        // Write L2 first, so that the sentinel never points to a missing value.
         let reply = cx.ask(&self.l2, &request).await;
         let sentinel = request
             .value()
@@ -97,7 +99,7 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// `l1` is what the key has there: most likely a sentinel.
+    /// Continues a get whose reply from L1, `l1`, is probably a sentinel.
     async fn get(self: Rc<Self>, l1: Option<Reply>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let reply = l1.unwrap_or_else(|| Reply::nothing(&request));
         let Some(sentinel) = reply.item().filter(|item| item.flags & SENTINEL != 0) else {
@@ -107,7 +109,7 @@ impl L1L2SizeSplitRoute {
             Ok(item) => item,
             Err(reply) => return reply,
         };
-        // The cas unique is L1's: that is where a cas will go.
+        // Return L1's cas unique, because a later cas goes to L1.
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 64);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, reply.cas());
         bytes.extend_from_slice(encode::response::END);
@@ -117,7 +119,7 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// `mg`: what is asked for besides a large value is its sentinel's own, but size and flags.
+    /// Handles `mg`. For a large value, all returned metadata except size and flags comes from the sentinel.
     async fn meta_get(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let ask = async |asked: Option<OwnedRequest>| match asked {
             Some(asked) => cx.ask(&self.l1, &Rc::new(asked)).await,
@@ -141,7 +143,7 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// The item in L2 that a sentinel stands for; else what the client is to hear.
+    /// Reads the L2 item that a sentinel points to. On a miss or failure, returns the reply for the client.
     async fn large(
         &self,
         sentinel: &CopiedItem,

@@ -1,4 +1,4 @@
-//! LatencyInjectionRoute: its child, answering later than it would: for rehearsing a slow network.
+//! LatencyInjectionRoute delays requests and replies to simulate a slow network.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -11,14 +11,14 @@ use crate::route::engine::{
 use crate::route::pool::amounts::Number;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// The latencies that are added or waited for.
+/// The configured delays and minimum latencies.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Latencies {
     before: Duration,
     after: Duration,
-    /// Shortest time from the request to the reply.
+    /// The minimum time from request to reply. Faster replies are delayed.
     total: Duration,
-    /// The same, drawn anew for each request: up to which percentile which least time.
+    /// Pairs of percentile and minimum total latency. Each request draws one at random.
     percentiles: Vec<(f64, Duration)>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct LatencyInjection {
     total_latency_percentile_ms: Vec<(Number<100>, Milliseconds)>,
 }
 
-/// An hour at most.
+/// A delay in milliseconds, at most one hour.
 type Milliseconds = Number<3_600_000>;
 
 pub(crate) fn build(settings: LatencyInjection, checker: &mut Checker<'_>) -> Built {
@@ -131,7 +131,7 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn it_is_asked_later_and_answers_later() {
+    fn requests_and_replies_are_delayed() {
         let play = |settings: &str| {
             let route = format!(r#"{{"type": "LatencyInjectionRoute", "child": "PoolRoute|A", {settings}}}"#);
             tree(&route).play("get k~", &[("a", &["END~"])])

@@ -1,11 +1,11 @@
-//! LatestRoute: every key to the same few children, chosen by this host, the later ones only after failures.
+//! LatestRoute sends all keys to one child, chosen by the hash of this host, and fails over to a few others.
 
 use super::failover;
 use super::failover::Failover;
 use crate::route::config::check::{Checker, Children};
 use crate::route::engine::{Blueprint, Built};
 
-/// How many children it may fail over to, unless it says otherwise (mcrouter's default).
+/// Default number of children to try, as in mcrouter.
 const FAILOVER_COUNT: usize = 5;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -34,7 +34,8 @@ pub(crate) fn build(LatestRoute { children, latest }: LatestRoute, checker: &mut
 }
 
 pub(crate) fn over(children: Vec<Blueprint>, latest: Latest, checker: &mut Checker<'_>) -> Built {
-    // Highest hash of (host, child, salt) first: each host its own order, stable as children come and go.
+    // Sort by the hash of (host, child index, salt), highest first. Each host gets its own order, which is
+    // stable when children are appended or dropped from the end.
     let (host, salt) = (checker.host_id(), &latest.salt);
     let mut order: Vec<(u32, Blueprint)> = children
         .into_iter()
@@ -47,7 +48,7 @@ pub(crate) fn over(children: Vec<Blueprint>, latest: Latest, checker: &mut Check
     failover::over(chosen, latest.failover, checker)
 }
 
-/// CRC-32 (IEEE 802.3), bit by bit: for a handful of children at configuration time.
+/// CRC-32 (IEEE 802.3). The slow bitwise form is enough for a few children at configuration time.
 fn crc32(text: &str) -> u32 {
     !text.bytes().fold(!0_u32, |crc, byte| {
         (0..8).fold(crc ^ u32::from(byte), |crc, _| {
@@ -59,7 +60,7 @@ fn crc32(text: &str) -> u32 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_checksum_is_the_one_everybody_means() {
+    fn crc32_matches_the_standard_check_value() {
         assert_eq!(super::crc32("123456789"), 0xcbf4_3926);
     }
 }

@@ -41,18 +41,19 @@ use crate::wire::ids::{ClientId, Watcher};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// How long a client has for its set.
+/// How long a lease lasts, from the miss to the client's set.
 const LEASE: Duration = Duration::from_secs(10);
-/// How long clients wait for the value of another router's client, and how often they look for it.
+/// How long a get waits for another router's client to fill the key, and the poll interval.
 const PATIENCE: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_millis(4);
-/// Leases that one worker remembers at a time. Misses beyond that get none.
+/// Maximum number of leases per worker. Further misses get no lease.
 const LEASES_MAX: usize = 65_536;
-/// A client that waits looks at least so often whether its wait is over, if something else may end it.
+/// Maximum number of timer wakeups during one client's wait. Each sleep lasts at least the wait limit divided
+/// by this number.
 const WAIT_LOOKS: u32 = 8;
-/// The memo of a store whose value other clients wait for.
+/// The memo value that marks a store which other clients are waiting for.
 const AWAITED: u64 = 1;
-/// What a client is told that was refused.
+/// The error text for a client that is rejected because the database is overloaded.
 const OVERLOADED: &str = "the database behind the cache is overloaded: try again later";
 
 pub(crate) fn build(settings: Lease, checker: &mut Checker<'_>) -> Built {
@@ -64,12 +65,12 @@ pub(crate) fn build(settings: Lease, checker: &mut Checker<'_>) -> Built {
     Ok(blueprint(target, old_values, limit, checker.path(), checker))
 }
 
-/// `target`, behind which no more misses are filled at a time than the database can answer.
+/// Wraps `target` so that concurrent fills are limited to what the database can handle.
 pub(crate) fn protect(target: Blueprint, limit: MissLimit, checker: &Checker<'_>) -> Blueprint {
     blueprint(target, OldValues::Store, limit, checker.path(), checker)
 }
 
-/// The route to a pool, with what the pool's `serve_stale` asks for. All routes to one pool share its last values.
+/// Wraps the route to a pool if the pool sets `serve_stale`. All routes to one pool share its last values.
 pub(crate) fn of_pool(route: Blueprint, pool: &Pool, checker: &Checker<'_>) -> Blueprint {
     if pool.serve_stale.is_none() {
         return route;
@@ -84,7 +85,7 @@ pub(crate) fn of_pool(route: Blueprint, pool: &Pool, checker: &Checker<'_>) -> B
     )
 }
 
-/// Handles with the same `name` share what they know, in this configuration and in the next.
+/// Builds a LeaseRoute. Handles with the same `name` share their state, also across configuration changes.
 fn blueprint(
     target: Blueprint,
     old_values: OldValues,
@@ -129,33 +130,34 @@ fn blueprint(
 
 struct LeaseRoute {
     target: Handle,
-    /// The same for writes that have no lease, to which one must not look like an item.
+    /// The target for writes without a lease, which must treat a claim as a missing key.
     past_leases: Handle,
     old_values: OldValues,
-    /// No handle above this one asks another server after a failure: the client gets it, perhaps as a miss.
+    /// Whether this is the top handle. No parent can fail over, so a failure reaches the client, possibly as
+    /// a miss.
     is_outermost: bool,
     limit: MissLimit,
     guard: Arc<Guard>,
-    /// With `serve_stale`.
+    /// The stale values, if `serve_stale` is set.
     last_values: Option<Arc<LastValues>>,
     leases: RefCell<Leases>,
-    /// What the task that is about to begin waits for.
+    /// Hands a wait from `missed` to the task that starts immediately afterwards.
     waits: Cell<Option<Arc<Wait>>>,
     worker: Rc<WorkerContext>,
-    /// Nobody, unless only the misses of plain gets matter here.
+    /// This handle's watcher id. It is `NOBODY` unless plain gets need attention only when they miss.
     watcher: Cell<Watcher>,
 }
 
-/// Which client has which lease.
+/// The leases that clients currently hold, by client and key.
 #[derive(Debug, Default)]
 struct Leases {
     of: AHashMap<(ClientId, Bytes), (Claim, Micros)>,
-    /// When each ends, oldest first; some have been used since.
+    /// The expiry of each lease, oldest first. It can include leases that were already used.
     ends: VecDeque<(Micros, (ClientId, Bytes))>,
 }
 
 impl Leases {
-    /// Forgets those that are over.
+    /// Removes expired leases.
     fn on_time(&mut self, now: Micros) {
         while let Some((end, _)) = self.ends.front()
             && *end <= now
@@ -175,7 +177,7 @@ impl Leases {
 }
 
 impl LeaseRoute {
-    /// Some keys are not there. Nothing if the client gets its misses now.
+    /// Reports missed keys to the guard. Returns the wait, or `None` if the client gets its misses now.
     fn missing(&self, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
         match keys {
             [key] => self.ask_guard(Lacking::Missing(&[self.guard.hash(key)]), keys, client),
@@ -200,13 +202,13 @@ impl LeaseRoute {
             .missed(self.worker.unix_us(), lacking, self.client(client), level)
     }
 
-    /// What the guard knows a client of this thread by.
+    /// Returns the guard's process-wide id for a client of this thread.
     fn client(&self, client: Option<ClientId>) -> Option<u64> {
         let thread = Rc::as_ptr(&self.worker) as usize;
         client.map(|client| self.guard.client(thread, client))
     }
 
-    /// Whether the client gets a miss, although the target has failed.
+    /// Whether this failure of the target route is returned to the client as a miss.
     fn looks_like_a_miss(&self, reply: ReplyRef<'_>) -> bool {
         self.is_outermost
             && matches!(
@@ -218,7 +220,8 @@ impl LeaseRoute {
             )
     }
 
-    /// The target has failed, and the client will read the database for that: it waits for its turn.
+    /// Handles a failure that the client will see as a miss. The client will read the database, so it must
+    /// wait for its turn.
     async fn read_without_server(
         self: Rc<Self>,
         failure: Reply,
@@ -226,7 +229,8 @@ impl LeaseRoute {
         cx: TaskContext,
     ) -> Reply {
         let lacking = Lacking::Unanswered(self.guard.hash(&request.key));
-        // These replies come at once, so a client that pipelines cannot be told from one that has finished its last read.
+        // Failures return immediately, so a pipelining client looks like one that has finished its last
+        // database read. Pass no client id.
         let Some(wait) = self.ask_guard(lacking, &[&request.key], None) else {
             return failure;
         };
@@ -236,7 +240,7 @@ impl LeaseRoute {
         }
     }
 
-    /// Ends when it is decided what a client gets that has to wait.
+    /// Waits until the guard has decided the outcome for a waiting client.
     async fn decided(&self, wait: &Wait, cx: &TaskContext) -> Outcome {
         let longest = Duration::from_micros(self.limit.settings().wait_us);
         let deadline = cx.now().after(longest);
@@ -265,12 +269,12 @@ impl LeaseRoute {
         }
     }
 
-    /// Keeps the last values up to date with a request, when it begins and when its reply has come.
+    /// Updates the last values. Called when a request starts and when its reply arrives.
     fn note(&self, values: &LastValues, cx: &mut RouteContext<'_>) {
         let (op, key) = (cx.request.op, cx.request.key);
         match cx.last {
             _ if cx.explains => {}
-            // A `gat` can end an item, too.
+            // This includes `gat`, which can expire an item.
             _ if !matches!(op, Op::Get | Op::Gets) => values.forget(key),
             _ if !is_plain(op, cx.request.expect) => {}
             None => cx.memo = values.version(key, self.now()),
@@ -282,7 +286,7 @@ impl LeaseRoute {
         }
     }
 
-    /// The reply that a server last gave to this request, if `serve_stale` allows it.
+    /// Returns the last reply that a server gave for this get, if `serve_stale` allows serving it.
     fn last_value(&self, request: &OwnedRequest) -> Option<Bytes> {
         let (values, age_max) = self.last_values.as_ref().zip(self.limit.serve_stale())?;
         let value = values.get(&request.key, request.op, age_max, self.now());
@@ -297,13 +301,14 @@ impl LeaseRoute {
         }
     }
 
-    /// What a client gets whose turn has not come in time.
+    /// The reply for a client whose wait timed out: a stale value if there is one, otherwise an error.
     fn refusal(&self, request: &OwnedRequest) -> Reply {
         let value = self.last_value(request);
         value.map_or_else(|| Reply::server_error(OVERLOADED), |value| self.stale(value))
     }
 
-    /// Passes a request on that neither fills a key nor has a lease. The last values have to see it end.
+    /// Forwards a request that neither fills a key nor holds a lease. With `serve_stale`, this handle must
+    /// also see its reply.
     fn pass_on(&self) -> Step<'_> {
         match self.last_values {
             Some(_) => Step::Try(&self.past_leases),
@@ -311,7 +316,7 @@ impl LeaseRoute {
         }
     }
 
-    /// The target has nothing.
+    /// Continues a get that missed in the target.
     async fn read(
         self: Rc<Self>,
         wait: Option<Arc<Wait>>,
@@ -346,7 +351,7 @@ impl LeaseRoute {
         }
     }
 
-    /// Leaves a lease on a key that is not there.
+    /// Takes a lease on a missing key, or waits briefly if another client holds it.
     async fn lease(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         self.leases.borrow_mut().on_time(cx.now());
         let has_room = self.leases.borrow().ends.len() < LEASES_MAX;
@@ -395,7 +400,8 @@ impl LeaseRoute {
     async fn store(self: Rc<Self>, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let of = cx.client.map(|client| (client, request.key.clone()));
         let lease = of.and_then(|of| self.leases.borrow_mut().of.remove(&of));
-        // Whatever else the client does with the key, its next set is none of what it missed.
+        // Only a set can use the lease. Any other write discards it, because a later set is then not the fill
+        // for that miss.
         let lease = lease.filter(|(_, end)| request.op == Op::Set && cx.now() < *end);
         let lease = lease.and_then(|(claim, _)| Some((claim, Rc::new(claim.set(request)?))));
         let Some((claim, set)) = lease else {
@@ -412,7 +418,7 @@ impl LeaseRoute {
         }
     }
 
-    /// Apart from [`Route::step`], so that a hit does not pay for its size.
+    /// The slow path of [`Route::step`], not inlined so that hits stay cheap.
     #[inline(never)]
     fn decide<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let (op, key) = (cx.request.op, cx.request.key);
@@ -448,7 +454,7 @@ impl LeaseRoute {
         let (op, expect) = (cx.request.op, cx.request.expect);
         let fills = match expect {
             ReplyFormat::Retrieval => true,
-            // A client that asks for a lease of the server's knows whether it is to fill the key.
+            // A client that requests a server-side lease learns from the server whether to fill the key.
             ReplyFormat::MetaGet => !cx.request.asks_for_lease(),
             _ => false,
         };
@@ -471,7 +477,7 @@ fn is_plain(op: Op, expect: ReplyFormat) -> bool {
     matches!(op, Op::Get | Op::Gets) && expect == ReplyFormat::Retrieval
 }
 
-/// Whether a request may be the store of a key that was missing.
+/// Whether an operation can be the store that fills a key after a miss.
 const fn is_store(op: Op) -> bool {
     matches!(op, Op::Set | Op::Add | Op::Cas)
 }
@@ -479,7 +485,7 @@ const fn is_store(op: Op) -> bool {
 impl Route for LeaseRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match self.watcher.get() {
-            // Most requests: nothing is left to do for them unless they miss.
+            // Fast path for most requests: a plain get needs no further work unless it misses.
             watcher
                 if watcher != Watcher::NOBODY
                     && cx.last.is_none()
@@ -559,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_no_item_to_those_who_write() {
+    fn writes_treat_a_lease_as_a_missing_key() {
         let tree = tree(r#"{"type": "LeaseRoute", "target": "PoolRoute|A"}"#);
         let lease = "HD c92 f1213355080 s0~";
         let ended = "a: mg k c f s~\na: md k C92~\n";

@@ -1,5 +1,5 @@
-//! LoadBalancerRoute: the child with less to do. Memcached does not tell its load, as mcrouter's own protocol does, so
-//! we go by what we know: the requests of this worker that wait for each child.
+//! LoadBalancerRoute prefers the less loaded child. Unlike mcrouter's own protocol, memcached's does not
+//! report server load. Load is therefore measured as this worker's in-flight requests to each child.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -72,12 +72,12 @@ pub(crate) fn over(children: Vec<Blueprint>, settings: LoadBalancer) -> Built {
 
 struct Balanced {
     children: Box<[Handle]>,
-    /// Requests under way, per child.
+    /// Number of in-flight requests per child.
     waiting: Box<[Cell<u32>]>,
     algorithm: Algorithm,
     salt: String,
     placement: Arc<Placement>,
-    /// Children asked before an error is the answer.
+    /// Number of children to try before returning an error.
     tries: usize,
 }
 

@@ -1,4 +1,5 @@
-//! LoggingRoute: what its target is asked and answers, in the log: operation and result at info, the key at trace.
+//! LoggingRoute logs each request to its target: the operation and result at info level, and the key at trace
+//! level.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -9,14 +10,14 @@ use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteCo
 use crate::wire::reply::ReplyRef;
 use crate::wire::request::RequestRef;
 
-/// What the log calls these lines.
+/// The `tracing` target of the request log lines.
 const TARGET: &str = "router::requests";
 
 pub(crate) fn build(Around { target }: Around, _: &mut Checker<'_>) -> Built {
     Ok(blueprint(target))
 }
 
-/// Logs what comes by on its way to `target`.
+/// Wraps `target` so that its requests are logged.
 pub(crate) fn blueprint(target: Blueprint) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(LoggingRoute {
@@ -59,7 +60,7 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn what_is_logged_is_asked_and_answered_as_ever() {
+    fn logging_does_not_change_the_request_or_reply() {
         let tree = tree(r#"{"type": "LoggingRoute", "target": "PoolRoute|A"}"#);
         assert_eq!(tree.play("get k~", &[("a", &["END~"])]), "a: get k~\n=> END~");
     }

@@ -1,4 +1,5 @@
-//! MigrateRoute: from one child to another, key by key, between two moments.
+//! MigrateRoute moves keys from one child to another on a schedule. Each key switches at its own time in the
+//! second interval.
 //!
 //! ```text
 //!   start ────────── start+interval ────────── start+2·interval
@@ -19,7 +20,7 @@ use crate::route::engine::{
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
-/// mcrouter's default, in seconds.
+/// mcrouter's default for the `interval` of a MigrateRoute, in seconds.
 const INTERVAL: u64 = 3600;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -46,14 +47,14 @@ pub(crate) fn build(settings: Migrate, _: &mut Checker<'_>) -> Built {
     }))
 }
 
-/// Unix time and seconds.
+/// The migration's start as a Unix time, and its interval in seconds.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
     start: u64,
     interval: u64,
 }
 
-/// Who is asked.
+/// Which children receive a request during a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MigrationSide {
     From,

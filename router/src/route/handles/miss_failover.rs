@@ -1,4 +1,5 @@
-//! MissFailoverRoute: gets and deletes go from child to child until one has the key; everything else to the first.
+//! MissFailoverRoute tries gets and deletes on each child in turn until one has the key. All other commands
+//! go to the first child.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -36,7 +37,7 @@ pub(crate) fn build(settings: MissFailover, _: &mut Checker<'_>) -> Built {
 
 struct MissFailoverRoute {
     children: Box<[Handle]>,
-    /// Without a hit: the least bad reply instead of the last.
+    /// If no child has the key, return the least severe reply instead of the last one.
     best_on_error: bool,
 }
 
@@ -45,7 +46,7 @@ const fn goes_on(op: Op) -> bool {
 }
 
 impl MissFailoverRoute {
-    /// The first hit, else the least bad reply.
+    /// Returns the first hit, or else the least severe reply.
     async fn best(self: Rc<Self>, first: Reply, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let mut best = first;
         for child in &self.children[1..] {
@@ -61,8 +62,8 @@ impl MissFailoverRoute {
         best
     }
 
-    /// The first hit, else the worst failure, else the last reply. A child that failed may still have the value: a delete counts
-    /// as done only if it is pending for that child.
+    /// Returns the first hit, else the worst failure, else the last reply. A child that failed may still have
+    /// the value, so its failure overrides a hit unless a pending delete covers that child.
     async fn delete(self: Rc<Self>, first: Reply, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let mut replies = vec![first];
         for child in &self.children[1..] {
@@ -103,7 +104,7 @@ impl Route for MissFailoverRoute {
         }
     }
 
-    /// The first child has been asked.
+    /// Continues after the first child has replied.
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let first = tried.last.unwrap_or_else(|| Reply::nothing(&request));
         match request.op {
@@ -131,7 +132,7 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn gets_and_deletes_go_on_to_whoever_has_the_key() {
+    fn gets_and_deletes_continue_until_a_child_has_the_key() {
         let play = |settings: &str, line: &str, a: &str, b: &str| {
             let route = format!(r#"{{"type": "MissFailoverRoute", "children": "Pool|AB"{settings}}}"#);
             tree(&route).play(line, &[("a", &[a]), ("b", &[b])])

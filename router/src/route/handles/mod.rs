@@ -69,7 +69,7 @@ pub(crate) struct Around {
     target: Blueprint,
 }
 
-/// The type of its settings is what its function takes.
+/// Builds the table of handle kinds. Each settings type is inferred from the argument of the build function.
 macro_rules! handles {
     ($($(#[doc = $about:literal])* $name:literal => $build:expr,)*) => {
         &[$(HandleKind {
@@ -88,7 +88,7 @@ fn schema_of<S: JsonSchema>(_: fn(S, &mut Checker<'_>) -> Built, generator: &mut
     S::json_schema(generator)
 }
 
-/// The handles by name.
+/// All route handle types, by their names in the configuration.
 pub(crate) const HANDLES: &[HandleKind] = handles! {
     /// Sends requests to all children and answers at once: with a miss, or NOT_STORED.
     "AllAsyncRoute" => |over: Over, _: &mut _| all::over(Pick::Nobodys, over.children),
@@ -192,7 +192,8 @@ pub(crate) const HANDLES: &[HandleKind] = handles! {
     "WarmUpRoute" => warm_up::build,
 };
 
-/// The children that one handle stands for: itself, or each of its own children with a shadow.
+/// Expands one entry of a child list. A ShadowRoute with `children` yields each child with its shadow. Any
+/// other handle yields itself.
 fn children_of(handle: &Value, checker: &mut Checker<'_>) -> Result<Vec<Blueprint>, ConfigError> {
     if handle["type"] == "ShadowRoute" && handle.get("children").is_some() {
         return shadow::several(checker.settings(handle, &HANDLE)?, checker);
@@ -200,7 +201,7 @@ fn children_of(handle: &Value, checker: &mut Checker<'_>) -> Result<Vec<Blueprin
     Ok(vec![checker.route(handle)?])
 }
 
-/// Handles of mcrouter's that only mean something inside Facebook: refused with the reason.
+/// mcrouter handles that only work inside Facebook, each with the reason why it is rejected.
 const FOREIGN: &[(&str, &str)] = &[
     ("AxonLogRoute", "it writes to a service of Facebook's"),
     (

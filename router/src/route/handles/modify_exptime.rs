@@ -1,4 +1,4 @@
-//! ModifyExptimeRoute: the same request with another expiry. Deletes are left alone.
+//! ModifyExptimeRoute changes the exptime of requests. Deletes pass unchanged.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -10,11 +10,11 @@ use crate::route::engine::task::unix;
 use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step};
 use crate::wire::request::{Op, RequestRef};
 
-/// What is done to an expiry.
+/// How a request's exptime is changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     Set(Exptime),
-    /// The earlier of the two; 0 is never.
+    /// Use the earlier of this exptime and the request's. 0 means never.
     Min(Exptime),
 }
 
@@ -42,13 +42,13 @@ pub(crate) fn build(settings: ModifyExptime, _: &mut Checker<'_>) -> Built {
     let exptime = Exptime(settings.exptime);
     Ok(match settings.action {
         Action::Set => blueprint(settings.target, Change::Set(exptime)),
-        // Nothing is later than never.
+        // The minimum with "never" changes no exptime, so skip the handle.
         Action::Min if exptime == Exptime::NEVER => settings.target,
         Action::Min => blueprint(settings.target, Change::Min(exptime)),
     })
 }
 
-/// `target`, asked with changed expiries.
+/// Wraps `target` so that `change` is applied to each exptime.
 pub(crate) fn blueprint(target: Blueprint, change: Change) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(ModifyExptimeRoute {
@@ -77,7 +77,8 @@ struct ModifyExptimeRoute {
     change: Change,
 }
 
-/// Whether requests of this kind may carry an expiry. A meta get that touches goes by the name of `gat`.
+/// Whether requests with this operation can carry an exptime. A meta get that changes the TTL counts as
+/// `gat`.
 const fn has_exptime(op: Op) -> bool {
     !matches!(op, Op::Get | Op::Gets | Op::Delete)
 }

@@ -1,4 +1,4 @@
-//! ModifyKeyRoute: the same request under another key. The client hears of the key it asked for.
+//! ModifyKeyRoute rewrites the key of a request. The reply carries the client's original key.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -73,21 +73,21 @@ pub(crate) fn build(settings: ModifyKey, checker: &mut Checker<'_>) -> Built {
     }))
 }
 
-/// What is done to a key: `[/region/cluster/]prefix…suffix`.
+/// How a key is rewritten. The result is `[/region/cluster/]prefix…suffix`.
 #[derive(Debug)]
 struct Change {
-    /// In place of the key's own routing prefix.
+    /// Replaces the key's routing prefix.
     routing_prefix: Option<Vec<u8>>,
-    /// Put before keys that do not start with it.
+    /// Prefix to add to keys that do not have it.
     ensure: Vec<u8>,
-    /// Taken off keys that start with it, before `ensure` is put there.
+    /// Prefix to remove from keys that have it, before `ensure` is added.
     replace: Option<Vec<u8>>,
     suffix: Vec<u8>,
-    /// `ensure` is written over the beginning of the key instead of before it.
+    /// Whether `ensure` overwrites the start of the key instead of being prepended.
     in_place: bool,
 }
 
-/// The length of the key's routing prefix, `/region/cluster/`; 0 without.
+/// Returns the length of the key's routing prefix, `/region/cluster/`, or 0 if it has none.
 fn routing_prefix_len(key: &[u8]) -> usize {
     if key.first() != Some(&b'/') {
         return 0;
@@ -96,7 +96,7 @@ fn routing_prefix_len(key: &[u8]) -> usize {
 }
 
 impl Change {
-    /// The key it makes of `key`; `None` if it leaves it alone.
+    /// Returns the rewritten key, or `None` if the key is unchanged.
     fn of(&self, key: &[u8]) -> Option<Vec<u8>> {
         let (own_prefix, rest) = key.split_at(routing_prefix_len(key));
         let prefix = self.routing_prefix.as_deref().unwrap_or(own_prefix);
@@ -129,7 +129,7 @@ struct ModifyKeyRoute {
 
 impl Route for ModifyKeyRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        // With another prefix in the key, the one that was taken off it is not to come back.
+        // When a new routing prefix is set, the original prefix must not be restored later.
         let ends_prefix = self.change.routing_prefix.is_some() && !cx.request.routing_prefix().is_empty();
         let key = match self.change.of(cx.request.key) {
             Some(key) => key,
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_hears_of_its_own_key() {
+    fn the_reply_carries_the_clients_original_key() {
         let route = r#"{"type": "ModifyKeyRoute", "target": "PoolRoute|A", "ensure_key_prefix": "p:"}"#;
         let tree = tree(route);
         assert_eq!(tree.goes("get p:k~"), "a");

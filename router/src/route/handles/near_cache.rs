@@ -1,8 +1,8 @@
-//! NearCacheRoute: the few keys that carry the load, kept in the router for a moment.
+//! NearCacheRoute caches hot keys in the router for a short time.
 //!
-//! One cache for all workers (moka, least recently used first out). A kept value is given to plain gets only, for
-//! `ttl_ms` at most, and never after a write or delete of its key that came through this route was begun. What other
-//! routers write is seen when the TTL is over. By default only keys that are hot are kept.
+//! All workers share one LRU cache (moka). Only plain gets use a cached value, for at most `ttl_ms`. A write
+//! or delete through this route invalidates the value as soon as it starts. Writes through other routers
+//! become visible when the TTL expires. By default, only hot keys are cached.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -24,12 +24,12 @@ use crate::route::state::write_versions::{WriteVersion, WriteVersions};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, ReplyFormat, RequestRef};
 
-/// Unless the route says otherwise.
+/// Defaults for `ttl_ms` and `max_bytes`.
 const TTL: Duration = Duration::from_secs(1);
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
-/// Larger replies are not kept: copying them costs more than asking for them.
+/// Larger replies are not cached, because copying them costs more than fetching them.
 const REPLY_MAX_BYTES: usize = 64 * 1024;
-/// What a kept reply takes besides key and value.
+/// Estimated memory per entry in addition to key and reply.
 const OVERHEAD_BYTES: usize = 200;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -62,7 +62,8 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         .weigher(|key: &Arc<[u8]>, kept: &Kept| {
             u32::try_from(key.len() + kept.reply.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX)
         })
-        // What is put here has been chosen already; moka's own admission would keep new hot keys out.
+        // Use plain LRU. This route already selects the keys, and moka's admission policy would reject newly
+        // hot ones.
         .eviction_policy(EvictionPolicy::lru())
         .build();
     let store = Arc::new(Store {
@@ -97,7 +98,7 @@ struct NearCacheRoute {
 }
 
 impl NearCacheRoute {
-    /// What is kept of the key and may still be given away.
+    /// Returns the key's cached reply if it is still valid.
     fn kept(&self, key: &[u8]) -> Option<Bytes> {
         let kept = self.store.cache.get(key)?;
         let current = kept.stamp == self.store.stamps.of(key, &self.flushes) && clock::now() < kept.until;
@@ -125,7 +126,7 @@ impl Route for NearCacheRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let key = cx.request.key;
         if !cx.request.op.is_get() {
-            // A write is seen to begin and to end.
+            // Bump the key's write version both when a write starts and when it ends.
             if !cx.explains {
                 self.store.stamps.write(key);
             }
@@ -224,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_reading_that_a_write_overtook_is_not_kept() {
-        // The get is asked before the set and answered after it has been sent.
+        // The get is sent before the set, but its reply arrives after the set was sent.
         let route = r#"{"type": "OperationSelectorRoute", "default_policy": {"type": "NearCacheRoute", "name": "near",
             "target": {"type": "LatencyInjectionRoute", "child": "PoolRoute|A", "after_latency_ms": 5}, "admit": "all"},
             "operation_policies": {"touch": "NullRoute"}}"#;

@@ -1,7 +1,9 @@
-//! OperationSelectorRoute: a child per operation. Meta commands go by the classic operation they amount to.
+//! OperationSelectorRoute chooses a child by operation. A meta command counts as the equivalent classic
+//! operation.
 //!
-//! mcrouter's own examples name `get`, `set`, `add` and `delete` only, and clients send more. Without a default route, an operation
-//! goes the way of the one that it is a form of: `gets` as `get`, `append` as `set`.
+//! mcrouter's examples list only `get`, `set`, `add` and `delete`, but clients send more. Without a default
+//! route, an unlisted operation uses the route of a related one: `gets` uses that of `get`, and `append` that
+//! of `set`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,7 +14,7 @@ use crate::route::config::check::{Checker, unknown};
 use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step};
 use crate::wire::request::{Op, RequestRef};
 
-/// Operations of mcrouter's that no memcached client sends: read and never used.
+/// mcrouter operations that no memcached client sends. Their routes are accepted and ignored.
 const FOREIGN: [&str; 4] = ["lease-get", "lease-set", "metaget", "flushre"];
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -59,7 +61,8 @@ pub(crate) fn build(settings: OperationSelector, checker: &mut Checker<'_>) -> B
     ))
 }
 
-/// Whose route an operation takes that has none, where there is no default.
+/// The related operations whose route `op` uses, in order of preference, if it has no route and there is no
+/// default.
 const fn form_of(op: Op) -> &'static [Op] {
     match op {
         Op::Get => &[Op::Gets],
@@ -69,15 +72,16 @@ const fn form_of(op: Op) -> &'static [Op] {
         Op::Add | Op::Replace | Op::Append | Op::Prepend | Op::Touch => &[Op::Set],
         Op::Incr => &[Op::Decr, Op::Set],
         Op::Decr => &[Op::Incr, Op::Set],
-        // A cas unique is one server's: a cas that goes to several would be stored at one of them. A delete says where it goes.
+        // A cas unique is valid on one server only, so a cas cannot use a set route that writes to several.
+        // Deletes need an explicit route.
         Op::Set | Op::Cas | Op::Delete => &[],
     }
 }
 
-/// The child of each operation that has its own.
+/// The child for each operation that has its own route.
 pub(crate) type ByOp = [Option<Blueprint>; Op::ALL.len()];
 
-/// A child for each operation: its own, else the default, else an error.
+/// Routes each operation to its own child, else to the default, else to an error.
 pub(crate) fn blueprint(what: &'static str, by_op: ByOp, default: Option<Blueprint>) -> Blueprint {
     Blueprint::new(move |builder| {
         let children = std::array::from_fn(|index| match (&by_op[index], &default) {
@@ -92,7 +96,7 @@ pub(crate) fn blueprint(what: &'static str, by_op: ByOp, default: Option<Bluepri
     })
 }
 
-/// Gets as by `route`; everything else does nothing, as by a NullRoute.
+/// Sends gets to `route` and all other commands to a NullRoute.
 pub(crate) fn only_gets(route: &Blueprint) -> Blueprint {
     let by_op =
         Op::ALL.map(|op| matches!(op, Op::Get | Op::Gets | Op::Gat | Op::Gats).then(|| route.clone()));
@@ -123,7 +127,7 @@ mod tests {
     use crate::route::tree::testing::{POOLS, tree};
 
     #[test]
-    fn an_operation_without_a_route_goes_the_way_of_the_one_it_is_a_form_of() {
+    fn an_operation_without_a_route_uses_that_of_a_related_operation() {
         let named =
             r#"{"get": "PoolRoute|A", "set": "PoolRoute|B", "add": "NullRoute", "delete": "PoolRoute|B"}"#;
         let route = format!(r#"{{"type": "OperationSelectorRoute", "operation_policies": {named}}}"#);

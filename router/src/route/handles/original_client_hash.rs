@@ -1,4 +1,5 @@
-//! OriginalClientHashRoute: the child by the client's address, so that a host's requests go together.
+//! OriginalClientHashRoute: chooses the child by a hash of the client's address, so that all requests of one
+//! host go to the same child.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -41,7 +42,8 @@ struct OriginalClientHashRoute {
 const NO_ADDRESS: &str = "no address of the client to choose by";
 
 impl OriginalClientHashRoute {
-    /// The child of a client; `None` for one without an address, over a unix socket.
+    /// Returns the child for a client's address hash. Returns `None` for a Unix socket client, which has no
+    /// address.
     fn child(&self, from: u64) -> Option<&Handle> {
         let index = from.wrapping_add(self.offset) % self.children.len() as u64;
         (from != 0).then(|| &self.children[usize::try_from(index).unwrap_or(0)])

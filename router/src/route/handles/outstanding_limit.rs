@@ -1,5 +1,5 @@
-//! OutstandingLimitRoute: so many requests of a worker under way below it; more wait their turn, first come first served,
-//! and too many more are refused.
+//! OutstandingLimitRoute limits each worker's in-flight requests to its target. Further requests wait in a
+//! FIFO queue, and are rejected when the queue is full.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -19,7 +19,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// Requests that may wait for their turn.
+/// Maximum number of requests in the queue.
 const WAITING_MAX: usize = 65_536;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -36,7 +36,7 @@ pub(crate) fn build(settings: OutstandingLimit, _: &mut Checker<'_>) -> Built {
     Ok(blueprint(settings.target, settings.max_outstanding))
 }
 
-/// `target` with at most so many requests under way.
+/// Wraps `target` so that at most `most` requests are in flight. 0 means no limit.
 pub(crate) fn blueprint(target: Blueprint, Count(most): Outstanding) -> Blueprint {
     if most == 0 {
         return target;
@@ -53,7 +53,7 @@ pub(crate) fn blueprint(target: Blueprint, Count(most): Outstanding) -> Blueprin
     })
 }
 
-/// Lets so many in at a time.
+/// A single-threaded semaphore with a FIFO queue of waiting tasks.
 struct Semaphore {
     most: usize,
     inside: Cell<usize>,
@@ -66,14 +66,14 @@ struct Waiter {
 }
 
 impl Semaphore {
-    /// Whether there was a place.
+    /// Takes a permit if one is free. Returns whether it did.
     fn enter(&self) -> bool {
         let free = self.inside.get() < self.most;
         self.inside.set(self.inside.get() + usize::from(free));
         free
     }
 
-    /// Lets the next one in.
+    /// Releases a permit, handing it to the first waiting task if there is one.
     fn leave(&self) {
         match self.waiting.borrow_mut().pop_front() {
             Some(next) => {
@@ -84,7 +84,7 @@ impl Semaphore {
         }
     }
 
-    /// Ends when there is a place; false if too many wait already.
+    /// Waits for a permit. Returns false if the queue is full.
     async fn wait(&self, cx: &TaskContext) -> bool {
         if self.enter() {
             return true;
@@ -127,7 +127,7 @@ impl Route for OutstandingLimitRoute {
         }
     }
 
-    /// Waits for a place.
+    /// Waits for a permit, then sends the request to the target.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             if !self.gate.wait(&cx).await {
@@ -152,8 +152,8 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn so_many_are_under_way_and_the_others_wait_for_them() {
-        // All of them go through one gate, which lets one in.
+    fn requests_over_the_limit_wait_for_those_in_flight() {
+        // All three children share one semaphore with a single permit.
         let route = r#"{"type": "AllSyncRoute", "children": ["limited", "limited", "limited"]}"#;
         let limited = r#"{"type": "OutstandingLimitRoute", "name": "limited", "target": {"type": "LatencyInjectionRoute",
                           "child": "PoolRoute|A", "after_latency_ms": 5}, "max_outstanding": 1}"#;

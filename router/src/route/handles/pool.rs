@@ -1,5 +1,5 @@
-//! PoolRoute: a pool's servers, each owning its share of the keys. Its settings wrap the servers one by one
-//! (`max_outstanding`, `slow_warmup`, `shadows`) or all of them (`rates`), as the handles of those names do.
+//! PoolRoute distributes keys over a pool's servers by hash. Its settings add the matching handles in front
+//! of each server (`max_outstanding`, `slow_warmup`, `shadows`) or of the whole pool (`rates`).
 
 use std::collections::BTreeMap;
 

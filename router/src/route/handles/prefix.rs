@@ -1,4 +1,5 @@
-//! PrefixSelectorRoute: the child of the longest prefix of the key, else the wildcard. It may stand anywhere.
+//! PrefixSelectorRoute chooses the child with the longest matching key prefix, or else the wildcard. It can
+//! be used anywhere in the tree.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ pub(crate) struct PrefixSelector {
 
 pub(crate) fn build(settings: PrefixSelector, _: &mut Checker<'_>) -> Built {
     let mut policies: Vec<_> = settings.policies.into_iter().collect();
-    // Longest first, so that the first that fits is the one.
+    // Sort the longest prefix first, so that the first match is the longest.
     policies.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
     let wildcard = match settings.wildcard {
         Some(route) => route,

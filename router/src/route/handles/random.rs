@@ -1,4 +1,4 @@
-//! RandomRoute: any child, anew for each request.
+//! RandomRoute picks a random child for each request.
 
 use std::borrow::Cow;
 use std::rc::Rc;

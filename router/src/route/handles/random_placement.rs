@@ -1,8 +1,8 @@
-//! RandomPlacementRoute: each item on any one server, found by asking them all.
+//! RandomPlacementRoute stores each item on a random server and finds it by querying all servers.
 //!
-//! Nothing moves when servers come and go, and no server is hot for long; the price is that every get asks every server.
-//! A set takes a server at random (another if that fails) and deletes the key everywhere else, so that there is one copy.
-//! An answer stands if enough of the servers replied (`least_share`); else the client is told how many did.
+//! No keys move when servers join or leave, and no server stays hot. The cost is that every get goes to every
+//! server. A set picks a random server, or the next if that fails, and deletes the key on all others. If
+//! fewer than `least_share` of the servers reply, the client gets an error with the number that did.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::route::pool::amounts::Share;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// What has to reply, unless the route says otherwise.
+/// Default share of the servers that must reply.
 const LEAST_SHARE: f64 = 0.5;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -43,12 +43,12 @@ pub(crate) fn build(settings: RandomPlacement, checker: &mut Checker<'_>) -> Bui
 
 struct RandomPlacementRoute {
     servers: Box<[Handle]>,
-    /// Of the servers, from 0 to 1.
+    /// Share of the servers that must reply, from 0 to 1.
     least_share: f64,
 }
 
 impl RandomPlacementRoute {
-    /// `Err` says how many replied, if that is not enough.
+    /// Returns an error reply with the count if too few servers replied.
     fn enough(&self, replied: usize) -> Result<(), Reply> {
         let of = self.servers.len();
         #[expect(clippy::cast_precision_loss, reason = "numbers of servers")]
@@ -60,7 +60,8 @@ impl RandomPlacementRoute {
         }
     }
 
-    /// What whoever has the item says; nobody else changes or tells anything.
+    /// Sends the request to all servers and returns the reply of the one that has the item. The request has
+    /// no effect on the others.
     async fn of_the_holder(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let replies = join_all(cx.ask_all(&self.servers, request)).await;
         let replied = replies.iter().filter(|reply| !reply.failed()).count();
@@ -81,7 +82,7 @@ impl RandomPlacementRoute {
         }
     }
 
-    /// Stored on one server, deleted on all others.
+    /// Stores the item on one random server and deletes the key on all others.
     async fn place(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let count = self.servers.len();
         let start = rand::random_range(0..count);
@@ -115,7 +116,7 @@ impl RandomPlacementRoute {
         last.unwrap_or_else(|| Reply::nothing(request))
     }
 
-    /// `add`: only if nobody has it.
+    /// Handles `add`: stores the item only if no server has the key.
     async fn add(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let Some(peek) = request.get() else {
             return Reply::server_error("this key cannot be added to servers at random");
@@ -144,7 +145,7 @@ impl Route for RandomPlacementRoute {
             match request.op {
                 Op::Set => self.place(&request, &cx).await,
                 Op::Add => self.add(&request, &cx).await,
-                // `ma` with `N` would make an item on every server.
+                // A meta arithmetic request (`ma`) with the `N` flag would create the item on every server.
                 Op::Incr | Op::Decr if request.expect == ReplyFormat::MetaArith && makes_item(&request) => {
                     Reply::server_error("an item cannot be made by ma on servers at random")
                 }
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_get_asks_all_and_tells_what_whoever_has_it_says() {
+    fn a_get_goes_to_all_servers_and_returns_the_hit() {
         let story = play("get k~", [&["END~"], &["timeout"], &["VALUE k 0 1~x~END~"]]);
         assert!(story.ends_with("=> VALUE k 0 1~x~END~"), "{story}");
         assert!(play("get k~", [&["END~"], &["timeout"], &["END~"]]).ends_with("=> END~"));

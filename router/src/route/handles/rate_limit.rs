@@ -1,5 +1,6 @@
-//! RateLimitRoute: so many gets, sets and deletes a second, of the whole process; what is over the limit goes to a
-//! fallback, else nowhere. (mcrouter counts per thread, so that its limits change with the number of threads.)
+//! RateLimitRoute limits gets, sets and deletes per second for the whole process. Requests over the limit go
+//! to a fallback route or are dropped. mcrouter counts per thread, so its limits change with the number of
+//! threads.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -42,12 +43,12 @@ pub(crate) fn build(settings: RateLimit, _: &mut Checker<'_>) -> Built {
     Ok(blueprint(settings.target, fallback, &settings.rates))
 }
 
-/// `target` as often as `rates` says, else `fallback`.
+/// Sends requests within `rates` to `target`, and the rest to `fallback`.
 pub(crate) fn blueprint(target: Blueprint, fallback: Blueprint, rates: &Rates) -> Blueprint {
     let limit = |rate: Option<Rate>, burst: Option<Rate>| {
         rate.map(|rate| Bucket::new(rate.0.max(RATE_MIN), burst.unwrap_or(rate).0))
     };
-    // One set for all workers: they share what the blueprint holds.
+    // All workers share these token buckets through the blueprint.
     let limits = Arc::new(RateConfig {
         started: clock::now(),
         gets: limit(rates.gets_rate, rates.gets_burst),
@@ -63,17 +64,17 @@ pub(crate) fn blueprint(target: Blueprint, fallback: Blueprint, rates: &Rates) -
     })
 }
 
-/// A token a fortnight: a bucket counts nanoseconds.
+/// The lowest rate, about one token in 12 days. It keeps the bucket's nanosecond counts from overflowing.
 const RATE_MIN: f64 = 1e-6;
 
-/// A token bucket without a lock: it remembers only when it would be full again.
+/// A lock-free token bucket. Its only state is the time at which it will be full again.
 #[derive(Debug)]
 struct Bucket {
-    /// Nanoseconds a token takes to grow.
+    /// Nanoseconds to refill one token.
     interval: u64,
-    /// Nanoseconds an empty bucket takes to fill.
+    /// The time that an empty token bucket takes to refill, in nanoseconds.
     full_after: u64,
-    /// When it is full, in nanoseconds since the start.
+    /// When the bucket will be full, in nanoseconds since the start.
     full_at: AtomicU64,
 }
 
@@ -92,7 +93,7 @@ impl Bucket {
         }
     }
 
-    /// Takes a token, if there is one `now`, in nanoseconds since the start.
+    /// Takes a token from the bucket if one is available. `now` is in nanoseconds since the start.
     fn take(&self, now: u64) -> bool {
         let taken = |full_at: u64| {
             let after = full_at.max(now) + self.interval;
@@ -113,7 +114,8 @@ struct RateConfig {
 }
 
 impl RateConfig {
-    /// The bucket of an operation: arithmetic and touches have none, as in mcrouter.
+    /// Returns the token bucket that limits an operation. As in mcrouter, `incr`, `decr` and `touch` are not
+    /// limited.
     const fn of(&self, op: Op) -> Option<&Bucket> {
         match op.group() {
             OpGroup::Gets => self.gets.as_ref(),
@@ -131,7 +133,7 @@ struct RateLimitRoute {
 }
 
 impl RateLimitRoute {
-    /// Whom to ask, and a token taken for it.
+    /// Takes a token and returns the target, or returns the fallback if no token is left.
     fn choose(&self, op: Op) -> &Handle {
         let Some(bucket) = self.limits.of(op) else {
             return &self.target;

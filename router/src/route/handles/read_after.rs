@@ -1,9 +1,9 @@
-//! In front of all routes if the router follows the log of a database: a client can ask for data that is at least as new as a
-//! transaction.
+//! Read-after-write consistency for a router that follows a database log. This handle sits in front of all
+//! routes and lets a client request data at least as new as a given transaction.
 //!
-//! It adds the position of the transaction to the key, as in `get user:7|after=0/16B3748`, or sends it in the meta flag `P`, which
-//! memcached ignores. The get is a miss until the router has deleted the keys of all changes up to there. Other requests may have
-//! the same addition, which is removed.
+//! The client appends the transaction's log position to the key, as in `get user:7|after=0/16B3748`, or sends
+//! it in the meta flag `P`, which memcached ignores. The get misses until the router has deleted the keys of
+//! all changes up to that position. Other commands may carry the same suffix, which is removed.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use database_log::sampler::Sample;
 use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
 use crate::wire::request::{KeyRequest, RequestRef};
 
-/// What stands between the key and the position.
+/// Separator between the key and the log position.
 const MARK: &[u8] = b"|after=";
 
 pub(crate) fn blueprint(route: Blueprint, positions: Arc<Positions>) -> Blueprint {
@@ -32,14 +32,14 @@ struct ReadAfterRoute {
     positions: Arc<Positions>,
 }
 
-/// The key without the addition, and the position.
+/// Splits a key into the real key and the log position after `|after=`.
 fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = memchr::memrchr(MARK[0], key)?;
     let position = key[at..].strip_prefix(MARK)?;
     (at > 0).then_some((&key[..at], position))
 }
 
-/// The position in the meta flag `P`.
+/// Returns the database log position from a meta get's `P` flag.
 fn flag(request: &RequestRef<'_>) -> Option<Position> {
     let read = |request: KeyRequest<'_>| match request {
         KeyRequest::MetaGet(get) => {
@@ -55,7 +55,7 @@ impl Route for ReadAfterRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let request = cx.request;
         let is_get = request.op.is_get();
-        // The reply to a sampled read.
+        // A sampled read has got its reply. Record a hit for the stale read statistics.
         if let Some(reply) = cx.last {
             if let Some(sample) = Sample::of(request.key).filter(|_| reply.is_hit() && !cx.explains) {
                 self.positions.sampler.read(sample);
@@ -69,7 +69,7 @@ impl Route for ReadAfterRoute {
                 _ => Step::Forward(&self.target),
             };
         };
-        // What is no position is a part of the key.
+        // A suffix that is not a valid log position is part of the key.
         let Some(position) = Position::parse(position) else {
             return Step::Forward(&self.target);
         };

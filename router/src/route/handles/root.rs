@@ -1,8 +1,10 @@
-//! The top of the tree: the route of the key's routing prefix (`/region/cluster/key`), else the default route.
+//! The root of the tree. It selects a route by the key's routing prefix (`/region/cluster/key`), or else uses
+//! the default route.
 //!
-//! A `*` in the prefix stands for anything: `/*/*/key` goes to all routes, `/b*/*/key` to those of regions with a b first. The default route answers if it is one of
-//! them, else the first; the others go on by themselves. A region's routes may have a cluster `fallback` for clusters that
-//! have no route. Without `routes` in the configuration no key has a prefix, whatever it starts with.
+//! A `*` in the prefix is a wildcard: `/*/*/key` goes to all routes, and `/b*/*/key` to those whose region
+//! starts with b. The client gets the default route's reply if that route matches, otherwise the first
+//! match's. The others run in the background. A region may define a cluster `fallback` for clusters without a
+//! route. If the configuration defines no prefixes, keys are not parsed for one by default.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -14,7 +16,8 @@ use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, 
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// The default route and the routes of prefixes, each with its slashes: `/a/b/`.
+/// Builds the root from the default route and the prefixed routes. Each prefix includes its slashes, as in
+/// `/a/b/`.
 pub(crate) fn blueprint(
     default: Blueprint,
     prefixed: Vec<(Vec<u8>, Blueprint)>,
@@ -41,10 +44,10 @@ struct RootRoute {
     unknown: UnknownPrefix,
 }
 
-/// mcrouter's cluster for clusters without a route.
+/// mcrouter's name for the cluster whose route serves the clusters that have no route of their own.
 const FALLBACK: &[u8] = b"fallback";
 
-/// `/region/cluster/` of a key, if it begins so.
+/// Returns the region, the cluster and the prefix length if the key starts with `/region/cluster/`.
 fn prefix(key: &[u8]) -> Option<(&[u8], &[u8], usize)> {
     let rest = key.strip_prefix(b"/")?;
     let region = memchr::memchr(b'/', rest)?;
@@ -54,7 +57,7 @@ fn prefix(key: &[u8]) -> Option<(&[u8], &[u8], usize)> {
     named.then(|| (&rest[..region], &rest[region + 1..region + 1 + cluster], length))
 }
 
-/// Whether `name` is what `pattern` says, in which each `*` stands for anything.
+/// Whether `name` matches `pattern`, in which `*` is a wildcard.
 fn fits(pattern: &[u8], name: &[u8]) -> bool {
     let mut pieces = pattern.split(|byte| *byte == b'*');
     let Some(rest) = pieces.next().and_then(|first| name.strip_prefix(first)) else {
@@ -74,7 +77,8 @@ fn fits(pattern: &[u8], name: &[u8]) -> bool {
 }
 
 impl RootRoute {
-    /// Who is asked for a key with a prefix, who answers first; and how long the prefix is.
+    /// Returns the length of the key's routing prefix and the matching routes. The first route's reply goes
+    /// to the client.
     fn prefixed<'r>(&'r self, key: &[u8]) -> Option<(usize, Vec<&'r Handle>)> {
         if key.first() != Some(&b'/') {
             return None;
@@ -101,7 +105,7 @@ impl RootRoute {
         if found.is_empty() && self.unknown == UnknownPrefix::OfTheDefault {
             found.push(&self.default);
         }
-        // Stable: the others stay in the file's order.
+        // Move the default route to the front. The sort is stable, so the others keep their configured order.
         found.sort_by_key(|route| !Rc::ptr_eq(route, &self.default));
         (!found.is_empty()).then_some((length, found))
     }

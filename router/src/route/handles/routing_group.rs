@@ -1,4 +1,5 @@
-//! RoutingGroupRoute: a child per group of operations: `get_like`, `update_like`, `delete_like`, `arithmetic_like`.
+//! RoutingGroupRoute: chooses a child by the operation's group: `get_like`, `update_like`, `delete_like` or
+//! `arithmetic_like`.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,8 @@ use crate::route::config::check::{Checker, unknown};
 use crate::route::engine::{Blueprint, Built};
 use crate::wire::request::Op;
 
-/// mcrouter's groups, which files call `get_like` and so on; without the `_like` they are understood too. `touch` is in
-/// none of them.
+/// mcrouter's groups of operations. A configuration may omit the suffix `_like` from a group's name. `touch`
+/// is in no group.
 const GROUPS: [(&str, &[Op]); 4] = [
     ("get_like", &[Op::Get, Op::Gets, Op::Gat, Op::Gats]),
     (

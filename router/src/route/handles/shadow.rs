@@ -1,4 +1,4 @@
-//! ShadowRoute: a share of what its target is asked is also asked of others, whose answers nobody waits for.
+//! ShadowRoute copies a share of its target's requests to other routes and ignores their replies.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -42,7 +42,8 @@ pub(crate) struct ShadowRoute {
     shadows: Shadows,
 }
 
-/// ShadowRoute over several: a list, as which it can only stand among children.
+/// The settings of a ShadowRoute with several `children`. It expands to a list of routes, so it is only
+/// allowed in a list of children.
 #[derive(Deserialize)]
 pub(crate) struct SeveralShadowed {
     children: Children,
@@ -51,12 +52,12 @@ pub(crate) struct SeveralShadowed {
 }
 
 /// A list of other targets. Limit the keys with `key_fraction_range` or `keys_to_shadow`, and the requests with `requests_fraction`.
-// Those that are wrong can be left out, as by mcrouter: each is read by itself.
+// Each shadow is parsed separately, so that an invalid one can be skipped as mcrouter does.
 #[derive(Default, serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Shadows(#[schemars(with = "Vec<Shadow>")] Vec<Value>);
 
 impl Shadows {
-    /// Those that each child or server has, by its place.
+    /// Parses the shadows and returns a function that gives the shadows for a child or server index.
     pub(crate) fn read(
         self,
         checker: &mut Checker<'_>,
@@ -115,7 +116,7 @@ pub(crate) fn several(
         .collect())
 }
 
-/// `target` with its shadows.
+/// Wraps `target` so that its requests are copied to `shadows`.
 pub(crate) fn blueprint(target: Blueprint, shadows: Vec<Shadow>) -> Blueprint {
     if shadows.is_empty() {
         return target;
@@ -151,7 +152,7 @@ impl Select {
         if from <= 0.0 && to >= 1.0 {
             return true;
         }
-        // mcrouter's: the lower half of the hash.
+        // Use the lower 32 bits of the hash, as mcrouter does.
         let at = cluster::spooky64(cluster::hashed_part(key)) & u64::from(u32::MAX);
         #[expect(clippy::cast_precision_loss, reason = "32 bits")]
         let at = at as f64 / f64::from(u32::MAX);
@@ -184,7 +185,7 @@ impl Route for Shadowed {
     }
 }
 
-/// Leaves out what too many requests wait before: a slow shadow costs its target's clients nothing.
+/// Drops shadow requests when too many are in flight, so that a slow shadow does not affect clients.
 struct Bounded {
     target: Handle,
     waiting: Cell<usize>,

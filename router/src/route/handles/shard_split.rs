@@ -1,6 +1,6 @@
-//! `shard_splits` of a PoolRoute: several copies of a hot shard. Keys of the form `prefix:SHARD:rest` are stored as
-//! `prefix:SHARDaa:rest`, `prefix:SHARDba:rest`, … too, and each router reads its own copy. Where deletes are for all
-//! copies they are waited for, and one that failed is told.
+//! A PoolRoute's `shard_splits` setting keeps several copies of a hot shard. Keys of the form
+//! `prefix:SHARD:rest` are also stored as `prefix:SHARDaa:rest`, `prefix:SHARDba:rest` and so on. Each router
+//! reads its own copy. A delete that goes to all copies waits for all of them and reports any failure.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,9 +18,10 @@ use crate::route::engine::{
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
-/// As many copies as two letters can tell apart, and the shard itself. mcrouter takes more for this many.
+/// Maximum number of copies: all two-letter suffixes plus the original shard. Larger values are clamped, as
+/// in mcrouter.
 const SPLITS_MAX: usize = 26 * 26 + 1;
-/// Into how fine shares the hosts are cut while a split changes.
+/// Number of groups into which hosts are hashed. When a split changes, the groups switch one after another.
 const HOST_SHARES: usize = 16_384;
 
 /// Number of copies of a shard, or an object that changes the number over time.
@@ -70,7 +71,7 @@ impl From<WrittenSplit> for Split {
 }
 
 impl Split {
-    /// How many copies there are for a host whose share is `share`, at a time of day.
+    /// Returns the number of copies that a host in group `share` uses at Unix time `now`.
     fn size(&self, share: usize, now: u64) -> usize {
         if self.before == self.after || now >= self.change.end {
             return self.after;
@@ -92,7 +93,7 @@ impl Split {
     }
 }
 
-/// `target`, with copies of the shards that `splits` names.
+/// Wraps `target` so that the shards named in `splits` have several copies.
 pub(crate) fn blueprint(target: Blueprint, splits: BTreeMap<String, Split>, host: &str) -> Blueprint {
     if splits.is_empty() {
         return target;
@@ -116,7 +117,7 @@ struct ShardSplitRoute {
     share: usize,
 }
 
-/// Where the shard stands in a key: between its first two colons, and with a digit at its end.
+/// Finds the shard name in a key. It lies between the first two colons and must end in a digit.
 fn shard(key: &[u8]) -> Option<Range<usize>> {
     let part = cluster::hashed_part(key);
     let start = memchr::memchr(b':', part)? + 1;
@@ -124,23 +125,23 @@ fn shard(key: &[u8]) -> Option<Range<usize>> {
     part[start..end].last()?.is_ascii_digit().then_some(start..end)
 }
 
-/// A key of copy `number` of its shard, which ends at `end`.
+/// Returns the key for copy `number` of a shard. `end` is the offset where the shard name ends.
 fn copy_of(key: &[u8], end: usize, number: usize) -> Vec<u8> {
     let letter = |of: usize| b'a' + u8::try_from(of % 26).unwrap_or_default();
     let suffix = [letter(number - 1), letter((number - 1) / 26)];
     [&key[..end], &suffix, &key[end..]].concat()
 }
 
-/// Which copies of a shard a request is for.
+/// The copies of a split shard that a request is sent to.
 #[derive(Debug, PartialEq, Eq)]
 struct Copies {
-    /// Where the shard's name ends in the key.
+    /// The offset in the key at which the shard's name ends.
     end: usize,
     numbers: Range<usize>,
 }
 
 impl ShardSplitRoute {
-    /// `None`: the key as it is.
+    /// Returns the copies that a request goes to, or `None` if the key is used unchanged.
     fn copies(&self, op: Op, key: &[u8]) -> Option<Copies> {
         let place = shard(key)?;
         let split = self.splits.get(std::str::from_utf8(&key[place.clone()]).ok()?)?;
@@ -160,7 +161,7 @@ impl ShardSplitRoute {
 }
 
 impl ShardSplitRoute {
-    /// The request for one copy; `None` if the key has no room for two letters.
+    /// Rewrites the request for one copy. Returns `None` if the two-letter suffix makes the key too long.
     fn copy(request: &Rc<OwnedRequest>, end: usize, number: usize) -> Option<Rc<OwnedRequest>> {
         match number {
             0 => Some(Rc::clone(request)),
@@ -183,7 +184,7 @@ impl Route for ShardSplitRoute {
         }
     }
 
-    /// All copies.
+    /// Sends the request to all copies of the shard.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let copies = self.copies(request.op, &request.key);
         let spelled = copies.and_then(|Copies { end, numbers }| {
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_splits_are_told_with_their_place() {
+    fn invalid_splits_are_reported_with_their_path() {
         for (splits, complaint) in [
             ("7", "route.shard_splits: expected an object"),
             (r#"{"1": 0}"#, "route.shard_splits.1: "),

@@ -1,5 +1,5 @@
-//! SlowWarmUpRoute: a server that has just started cold gets only a share of the gets, which grows with its hit rate;
-//! the others go to a failover target. Writes always reach it.
+//! SlowWarmUpRoute sends a cold server only a share of its gets, which grows with its hit rate. The other
+//! gets go to a failover target. Writes always reach the server.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -61,7 +61,7 @@ pub(crate) fn build(SlowWarmUpRoute { target, warm_up }: SlowWarmUpRoute, _: &mu
     Ok(blueprint(target, warm_up))
 }
 
-/// `target`, spared while it is cold.
+/// Wraps `target` so that it receives fewer gets while it is cold.
 pub(crate) fn blueprint(target: Blueprint, SlowWarmUp { failover, settings }: SlowWarmUp) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(Spared {
@@ -74,15 +74,15 @@ pub(crate) fn blueprint(target: Blueprint, SlowWarmUp { failover, settings }: Sl
     })
 }
 
-/// How many times `least` gets make up the hit rate: what was before is forgotten, so that a server which was warm
-/// for a week is seen to be cold after a restart. (mcrouter never forgets.)
+/// The hit rate covers about this many times `min_requests` gets. Older counts decay, so that a server that
+/// was warm for a week is detected as cold after a restart. mcrouter's counts never decay.
 const WINDOW: u32 = 10;
 
 struct Spared {
     target: Handle,
     failover: Handle,
     settings: Settings,
-    /// Hits and gets of late.
+    /// Recent hit count and get count.
     gets: Cell<(u32, u32)>,
     warming: Cell<bool>,
 }
@@ -105,7 +105,7 @@ impl Spared {
         }
     }
 
-    /// The share of the gets that the target gets now.
+    /// The share of gets to send to the target now.
     fn share(&self) -> f64 {
         let rate = self.hit_rate();
         let threshold = if self.warming.get() {
@@ -175,10 +175,10 @@ mod tests {
         );
         let cold = asked_of_target(&tree, "END~", 200);
         assert!((4..60).contains(&cold), "about a tenth: {cold} of 200");
-        // It hits: the more it does, the more it is asked.
+        // The server starts to hit, and its share of the gets grows with its hit rate.
         asked_of_target(&tree, "VALUE k 0 1~x~END~", 3000);
         assert_eq!(asked_of_target(&tree, "VALUE k 0 1~x~END~", 100), 100, "warm");
-        // It restarts.
+        // The server restarts and misses again.
         asked_of_target(&tree, "END~", 400);
         let cold = asked_of_target(&tree, "END~", 200);
         assert!(cold < 100, "spared again: {cold} of 200");

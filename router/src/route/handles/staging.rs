@@ -1,7 +1,7 @@
-//! StagingRoute: a staging pool beside a warm one that answers every client. Staging is filled by what passes through.
+//! StagingRoute serves all clients from a warm pool and fills a staging pool from that traffic.
 //!
-//! Gets are answered by warm, and what it has is copied to staging. Whatever changes an item has ended at warm before staging hears
-//! of it: sets that warm stored go there, too; what else warm changed is deleted there. Only deletes are waited for.
+//! Hits in warm are copied to staging. A write completes in warm before it reaches staging. Sets that warm
+//! stored are repeated in staging, and other changes delete the key there. Only deletes wait for staging.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -41,7 +41,7 @@ pub(crate) fn build(settings: Staging, _: &mut Checker<'_>) -> Built {
 struct StagingRoute {
     warm: Handle,
     staging: Handle,
-    /// Gives staging what it lacks.
+    /// Copies missing items from warm to staging.
     copies: Handle,
 }
 
@@ -49,7 +49,8 @@ impl StagingRoute {
     async fn delete(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let warm = cx.ask(&self.warm, &request).await;
         let staging = cx.ask(&self.staging, &request).await;
-        // Neither may keep it, but staging may lack what warm has.
+        // A failure in either pool fails the delete. A miss in staging is normal, so otherwise return warm's
+        // reply.
         worst_failure_or_first(vec![warm, staging]).unwrap_or_else(|| Reply::nothing(&request))
     }
 }
@@ -72,7 +73,7 @@ impl Route for StagingRoute {
         let beside = match reply.kind() {
             _ if op == Op::Touch => Some(request),
             Kind::Stored => request.as_set().or_else(|| request.delete()).map(Rc::new),
-            // Changed, or perhaps so.
+            // The item has changed or may have changed, so delete the staging copy.
             Kind::Number | Kind::ServerError => request.delete().map(Rc::new),
             _ => None,
         };
@@ -82,7 +83,7 @@ impl Route for StagingRoute {
         Step::Accept
     }
 
-    /// A delete: both have to answer.
+    /// Handles a delete, which waits for both pools.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(self.delete(request, cx))
     }

@@ -1,10 +1,12 @@
-//! WarmUpRoute: a cold pool in front of a warm one. What the cold one lacks is asked of the warm one and stored in the
-//! cold one as it was: with its flags and with the TTL it has left.
+//! WarmUpRoute puts a cold pool in front of a warm one. After a miss in the cold pool, it reads the warm pool
+//! and copies the item with its flags and remaining TTL.
 //!
-//! A plain get is answered with what the warm pool has, and the cold pool is filled in the background. Where the answer
-//! has to be the cold pool's own (a cas unique, a touch, the flags of `mg`), it is filled first and asked again. Writes
-//! and deletes go to the cold pool; what the warm pool still holds is the application's business, as in mcrouter. With
-//! `"deletes": "both"` it is ours: whatever is written is deleted in the warm pool first.
+//! A plain get returns the warm pool's item, and the cold pool is filled in the background. Some replies must
+//! come from the cold pool: those with a cas unique, a touch or `mg` flags. For these, the cold pool is
+//! filled first and read again.
+//!
+//! Writes and deletes go to the cold pool. As in mcrouter, the application must deal with old values in the
+//! warm pool. With `"deletes": "both"`, the router deletes the key there before each write.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -62,10 +64,10 @@ pub(crate) fn build(settings: WarmUp, _: &mut Checker<'_>) -> Built {
 
 struct WarmUpRoute {
     cold: Handle,
-    /// The same for what changes items.
+    /// The cold pool as used by commands that change items.
     writes: Handle,
     warm: Handle,
-    /// Fills the cold pool.
+    /// The route that copies items from the warm pool to the cold pool.
     copies: Handle,
     deletes: Deletes,
 }
@@ -75,8 +77,9 @@ impl WarmUpRoute {
         self.deletes == Deletes::Both && !op.is_get() && op != Op::Touch
     }
 
-    /// The warm pool first: what is copied from it meanwhile has to be older than the write at the cold one. While a warm server is
-    /// down, the delete is pending for it: the key is not read there, and the cold pool takes the write.
+    /// Deletes the key in the warm pool, then writes to the cold pool. This order keeps a concurrent copy
+    /// from undoing the write. If the warm server is down, a pending delete blocks reads of the key there,
+    /// and the write proceeds.
     async fn write(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let Some(delete) = request.delete() else {
             return Reply::nothing(&request);
@@ -84,7 +87,8 @@ impl WarmUpRoute {
         let warm = cx.ask(&self.warm, &Rc::new(delete)).await;
         let is_delete = request.op == Op::Delete;
         if warm.failed() && !is_pending(&warm) && !is_delete {
-            // The old value could be copied over the new one.
+            // The delete in `warm` failed, so fail the write. Otherwise the old value could later be copied
+            // over the new one.
             return warm;
         }
         let cold = cx.ask(&self.writes, &request).await;
@@ -97,7 +101,7 @@ impl WarmUpRoute {
         }
     }
 
-    /// The cold pool has nothing.
+    /// Continues a get after the cold pool returned a miss, an error or a possible claim.
     async fn read(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let cold = tried.last.unwrap_or_else(|| Reply::nothing(&request));
         let cold = without_claim(cold, &self.cold, &request, &cx).await;
@@ -106,7 +110,7 @@ impl WarmUpRoute {
         }
         let found = match fetch(&self.warm, &request, &cx).await {
             Ok(found) => found,
-            // A miss everywhere; or the warm pool's error, unless the cold one has an answer.
+            // The cold pool failed but the warm pool missed, so return a miss.
             Err(warm) if cold.failed() && !warm.failed() => return Reply::nothing(&request),
             Err(_) => return cold,
         };
@@ -178,7 +182,7 @@ mod tests {
         tree(&route).play(line, &[("a", cold), ("b", warm)])
     }
 
-    /// What the cold pool says to a copy, and how the story goes on then.
+    /// The cold pool's replies during a copy, and the requests that the copy adds to the transcript.
     const COPIED: [&str; 3] = ["EN~", "HD c92~", "HD~"];
     const COPY: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\nb: mg k t f v~\na: ms k 1 C92 F7 T";
 
@@ -207,7 +211,7 @@ mod tests {
         );
     }
 
-    /// Two servers with the same data, one of which was restarted: what mcrouter's authors advise for it.
+    /// The configuration that mcrouter's authors recommend for two replicas of which one has restarted.
     #[test]
     fn a_replica_that_lacks_an_item_is_given_it_and_the_others_keep_theirs() {
         let route = r#"{"type": "WarmUpRoute", "warm": "MissFailoverRoute|Pool|AB",
@@ -227,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_under_way_is_no_value() {
+    fn a_claim_is_not_returned_as_a_value() {
         assert_eq!(
             play(
                 "",
@@ -289,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warm_pool_forgets_what_is_written_before_the_cold_one_hears_of_it() {
+    fn a_write_deletes_in_the_warm_pool_before_it_reaches_the_cold_pool() {
         let both = ", \"deletes\": \"both\"";
         assert_eq!(
             play(both, "delete k~", &["NOT_FOUND~"], &["DELETED~"]),

@@ -1,4 +1,4 @@
-//! Amounts as settings have them: what is out of bounds is refused while it is read.
+//! Numeric setting types that reject out-of-range values during parsing.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl<const LEAST: usize, const MOST: usize> TryFrom<usize> for Count<LEAST, MOST
 #[schemars(inline, description = "", extend("minimum" = 0, "maximum" = MOST))]
 pub(crate) struct Number<const MOST: u32>(pub f64);
 
-/// Of something: all of it is 1.
+/// A fraction from 0 to 1.
 pub(crate) type Share = Number<1>;
 
 impl<const MOST: u32> TryFrom<f64> for Number<MOST> {
@@ -71,7 +71,7 @@ impl TryFrom<Value> for TimeOrOff {
 
 fn time(given: &Value) -> Result<Duration, String> {
     Ok(match (given, given.as_u64()) {
-        // Templates put numbers in quotes.
+        // Accept a number in quotes as milliseconds, because configuration templates often quote numbers.
         (Value::String(text), _) => match text.trim().parse() {
             Ok(milliseconds) => Duration::from_millis(milliseconds),
             Err(_) => service::amount::time(text)?,

@@ -1,21 +1,21 @@
-//! Weights that DNS announces for servers: those of SRV records.
+//! Server weights from DNS SRV records.
 
 use cluster::{HashKind, Weight};
 
-/// A weight for each server of a pool, of which at least two differ. Kubernetes announces equal ones, and others for
-/// each number of pods: those are none.
+/// One SRV weight per server of a pool, not all equal. Equal weights are ignored, because Kubernetes
+/// publishes equal weights whose value changes with the number of pods.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SrvWeights(Vec<u16>);
 
 impl SrvWeights {
-    /// Of servers with these weights, as far as they have any.
+    /// Returns `None` if any server has no weight or all weights are equal.
     pub(crate) fn of(weights: impl IntoIterator<Item = Option<u16>>) -> Option<Self> {
         let weights: Vec<u16> = weights.into_iter().collect::<Option<_>>()?;
         let differ = weights.windows(2).any(|pair| pair[0] != pair[1]);
         differ.then_some(Self(weights))
     }
 
-    /// Only those at `places`.
+    /// Keeps only the weights at the indexes `places`.
     pub(crate) fn only(&self, places: &[usize]) -> Self {
         Self(
             places
@@ -25,15 +25,15 @@ impl SrvWeights {
         )
     }
 
-    /// As `hash` takes weights; nothing if it takes none.
+    /// Scales the weights for `hash`. Returns `None` if the hash does not use weights.
     pub(crate) fn under(&self, hash: HashKind) -> Option<Vec<Weight>> {
         let most = self.0.iter().copied().max().map_or(1.0, f64::from);
         let sum: f64 = self.0.iter().copied().map(f64::from).sum();
         let unit = match hash {
             _ if !hash.uses_weights() => return None,
-            // A share of what the server would have.
+            // WeightedCh3 expects weights from 0 to 1.
             HashKind::WeightedCh3 => most,
-            // Points of a ring are memory: as many on average as without weights.
+            // Ring points cost memory, so scale to an average weight of 1.
             #[expect(clippy::cast_precision_loss, reason = "a thousand servers at most")]
             HashKind::Ring { .. } => sum / self.0.len() as f64,
             _ => 1.0,

@@ -1,4 +1,4 @@
-//! A pool once it is checked: its servers, the routes to them, and who owns which key.
+//! A validated pool: its servers, the routes to them and its key placement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,34 +15,36 @@ use super::hash::ring::KeyRing;
 use super::hash::settings::HashSettings;
 use crate::route::engine::{Blueprint, FailureDomain};
 
-/// A pool, checked.
+/// A validated pool.
 #[derive(Clone)]
 pub(crate) struct Pool {
     pub name: String,
     pub servers: Vec<Arc<Server>>,
-    /// What hashes know its children by: more than there are servers if routes stand among them.
+    /// The names by which the hash identifies the children. There are more names than servers if the list
+    /// contains routes.
     pub(crate) names: Vec<String>,
     pub(crate) weights: Option<Vec<Weight>>,
-    /// What DNS says of weights, where the file says nothing.
+    /// Weights from DNS SRV records, used if the file sets none.
     pub(crate) announced: Option<SrvWeights>,
-    /// What rendezvous hashes know the servers by, instead of their names.
+    /// Names that rendezvous hashes use instead of the server names.
     pub(crate) tags: Option<Vec<String>>,
-    /// The hash the pool names itself, else mcrouter's default where it is used.
+    /// The pool's own hash setting. Without one, mcrouter's default applies.
     pub hash: Option<HashSettings>,
     pub(crate) blueprints: Vec<Blueprint>,
     pub(crate) error_on_empty: bool,
-    /// mcrouter's `additional_fanout` gives each server so many places in a list that is hashed by place.
+    /// Number of slots per server for hashes that select by index, from mcrouter's `additional_fanout`.
     pub(crate) copies: usize,
-    /// Which servers fail together, as far as the file says.
+    /// The configured failure domain of each server.
     pub domains: Vec<Option<FailureDomain>>,
-    /// Whether servers that keep failing leave the ring.
+    /// The settings for ejecting failing servers from the hash ring, if the pool does that.
     pub eject: Option<Ejecting>,
-    /// How old a value may be that clients get while its key is being filled.
+    /// Maximum age of a stale value that clients get while its key is being filled.
     pub serve_stale: Option<Duration>,
 }
 
 impl Pool {
-    /// For routes that reach its servers in a way of their own: their deletes would not remove the last values.
+    /// Fails if the pool has `serve_stale`. Routes that address the servers directly call this, because their
+    /// deletes would not remove the stale values.
     pub(crate) fn expect_no_stale_values(&self) -> Result<(), ConfigError> {
         match self.serve_stale {
             None => Ok(()),
@@ -53,7 +55,7 @@ impl Pool {
         }
     }
 
-    /// As what holds every key on every server.
+    /// Returns this pool as a replicated pool, in which every server holds every key.
     pub(crate) fn replicated(&self) -> ReplicatedPool {
         ReplicatedPool {
             name: self.name.clone(),
@@ -61,24 +63,24 @@ impl Pool {
         }
     }
 
-    /// The routes to its servers, in order.
+    /// Returns a route to each of the pool's servers, in order.
     pub(crate) fn blueprints(&self) -> Vec<Blueprint> {
         self.blueprints.clone()
     }
 
-    /// Puts something around the route to each server; `around` is told its place in the list.
+    /// Wraps the route to each server. `around` receives the server's index and its route.
     pub(crate) fn wrap(&mut self, around: impl Fn(usize, Blueprint) -> Blueprint) {
         for (index, blueprint) in self.blueprints.iter_mut().enumerate() {
             *blueprint = around(index, blueprint.clone());
         }
     }
 
-    /// Whether routes stand among its servers: then nobody can say whose a key is.
+    /// Whether the server list contains routes. A key's owner is then unknown.
     pub(crate) fn has_routes(&self) -> bool {
         self.names.len() > self.servers.len()
     }
 
-    /// Where its keys are under `settings`.
+    /// Returns the pool's key placement under `settings`.
     pub(crate) fn topology(&self, settings: &HashSettings) -> Topology {
         let announced = || self.announced.as_ref()?.under(settings.kind);
         let weights = self.weights.clone().or_else(announced);
@@ -86,27 +88,27 @@ impl Pool {
     }
 }
 
-/// A pool as operators see it.
+/// A pool with its key placement, for admin output and metrics.
 #[derive(Clone)]
 pub(crate) struct PoolView {
     pub pool: Pool,
-    /// Where its keys are; `None` for pools that no hash is applied to (replicated ones).
+    /// The pool's key placement, or `None` if it is not hashed, as with a replicated pool.
     pub topology: Option<Topology>,
-    /// How they are hashed there.
+    /// The hash settings of `topology`.
     pub hashed: Option<HashSettings>,
-    /// Who owns them at the moment: without the servers that are out of the ring, and once for each way in which the pool
-    /// is hashed. Empty if any server may hold any key, or nobody can say.
+    /// The current rings, without ejected servers: one for each way in which the pool is hashed. Empty if any
+    /// server may hold any key or if the owners are unknown.
     pub rings: Vec<Arc<KeyRing>>,
 }
 
 impl PoolView {
-    /// Its ring, if it can be said whose its keys are.
+    /// The pool's ring, if all routes hash the pool the same way.
     pub(crate) fn ring(&self) -> Option<&Arc<KeyRing>> {
         let (first, others) = self.rings.split_first()?;
         others.iter().all(|ring| ring.is_same(first)).then_some(first)
     }
 
-    /// From its keys to their servers, if it is hashed and has servers.
+    /// The mapping from keys to servers, if the pool is hashed and has servers.
     pub(crate) fn placing(&self) -> Option<Placing> {
         Placing::new(self.hashed.as_ref()?, self.topology.as_ref()?).ok()
     }

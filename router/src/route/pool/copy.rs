@@ -1,15 +1,18 @@
-//! Copies of items from one route to another. A copy is made under a claim on its place, so that it is stored only if nobody has
-//! written there since before the original was read:
+//! Copies items from one route to another. The copier first stores a claim (a placeholder item) at the
+//! destination. The copy is then stored only if no client has written the key there since before the original
+//! was read:
 //!
 //! ```text
-//! to    mg KEY f                   nothing there
-//! to    ms KEY 0 ME F… T5 c        HD c92: the claim 92 is ours. ERROR: the server cannot hold claims, and is given no copies
-//! from  mg KEY t f v               only now
-//! to    ms KEY … C92               refused if somebody wrote meanwhile; there was nothing to copy: md KEY C92
+//! to    mg KEY f                   miss
+//! to    ms KEY 0 ME F… T5 c        HD c92: we hold claim 92. ERROR: the server cannot hold claims and gets no copies
+//! from  mg KEY t f v               read only after claiming
+//! to    ms KEY … C92               fails if the key was written meanwhile. With nothing to copy: md KEY C92
 //! ```
-//! Whoever writes has `from` answer first and then `to`: what is copied is then never older than a write that has ended.
+//! A write goes to `from` first, and to `to` after the reply. A copy is therefore never older than a
+//! completed write.
 //!
-//! Whoever reads is told of a miss where there is a claim. For writes that depend on the item, [`past_claims`] sees to that.
+//! A get that finds a claim returns a miss. [`past_claims`] hides claims from writes that depend on the
+//! existing item.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -23,24 +26,24 @@ use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Ste
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CLAIM_FLAGS, CopiedItem, Op, OwnedRequest, ReplyFormat, RequestRef, Value};
 
-/// How often a place is looked at again because somebody was faster.
+/// Maximum attempts to claim a key when concurrent writes keep winning the race.
 const TRIES: usize = 4;
 
-/// What is under a key, where a value may go.
+/// The state of a key at the destination of a copy.
 #[derive(Debug)]
 pub(crate) enum Place {
     Item(CopiedItem),
-    /// Nothing, and the claim on it is ours: [`Claim::end`] or [`Claim::set`] has to follow.
+    /// The key has no item, and we hold its claim. The caller must call [`Claim::end`] or [`Claim::set`].
     Ours(Claim),
-    /// Nothing but another's claim, of this cas unique.
+    /// Another request holds a claim on the key, with this cas unique.
     Theirs(u64),
-    /// Nothing, and the server cannot hold claims: it is given no copies.
+    /// The key has no item, and the server cannot hold claims, so it gets no copies.
     Unclaimable,
-    /// The server did not answer: nothing is known, and a claim may be left.
+    /// The request failed. The key's state is unknown, and a claim may be left on the server.
     Failed(Reply),
 }
 
-/// Looks at a place, and claims it for `span` if there is nothing.
+/// Reads the key, and claims it for `span` if it is missing.
 pub(crate) async fn claim(at: &Handle, request: &OwnedRequest, span: Duration, cx: &TaskContext) -> Place {
     for _ in 0..TRIES {
         match look(at, request, cx).await {
@@ -55,7 +58,7 @@ pub(crate) async fn claim(at: &Handle, request: &OwnedRequest, span: Duration, c
     Place::Failed(Reply::server_error("the key is written too often: try again"))
 }
 
-/// Claims a key that was just found missing; `None` if somebody was faster.
+/// Claims a key that was just found missing. Returns `None` if another request stored it first.
 pub(crate) async fn claim_missing(
     at: &Handle,
     request: &OwnedRequest,
@@ -73,7 +76,7 @@ pub(crate) async fn claim_missing(
     }
 }
 
-/// What is under a key; `Ok(None)` if that is nothing.
+/// Reads the state of a key. Returns `Ok(None)` on a miss.
 pub(crate) async fn look(
     at: &Handle,
     request: &OwnedRequest,
@@ -84,13 +87,13 @@ pub(crate) async fn look(
     };
     let reply = cx.ask(at, &Rc::new(look)).await;
     match reply.kind() {
-        // Without an item it is a claim, perhaps one that an older router has made by `mg … N`.
+        // A hit without an item is a claim, possibly one that an older router created with `mg … N`.
         Kind::Hit => Ok(Some(reply.item().map_or_else(
             || Place::Theirs(reply.meta_flag(b'c').unwrap_or(0)),
             Place::Item,
         ))),
         Kind::Miss => Ok(None),
-        // Too old for claims: it is read as ever.
+        // The server has no meta commands and so no claims. Fall back to a plain `get`.
         Kind::UnknownCommand => {
             let Some(get) = request.get() else {
                 return Ok(Some(Place::Unclaimable));
@@ -105,21 +108,22 @@ pub(crate) async fn look(
     }
 }
 
-/// A claim that is ours.
+/// A claim that this request holds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claim {
     lease: u64,
-    /// How many connections had ended before it was asked for.
+    /// The count of closed server connections just before the claim was requested.
     ended: u64,
 }
 
 impl Claim {
-    /// The item of the cas unique `lease` as a claim, which was asked for when so many connections had ended.
+    /// Treats the item with cas unique `lease` as a claim. `ended` is the count of closed connections from
+    /// before the item was requested.
     pub(crate) const fn new(lease: u64, ended: u64) -> Self {
         Self { lease, ended }
     }
 
-    /// Asks for one by `how`; the reply if there is none.
+    /// Sends the request `how` to create a claim. Returns the server's reply if no claim was created.
     pub(crate) async fn ask(at: &Handle, how: OwnedRequest, cx: &TaskContext) -> Result<Self, Reply> {
         let ended = cx.connections_ended();
         let reply = cx.ask(at, &Rc::new(how)).await;
@@ -129,9 +133,9 @@ impl Claim {
         }
     }
 
-    /// Asks for one on a key that is not there.
+    /// Claims the key if it is missing.
     pub(crate) async fn of_missing(at: &Handle, request: &OwnedRequest, cx: &TaskContext) -> Option<Self> {
-        // The look costs less than a claim, and mostly there is something.
+        // Read first: a read is cheaper than a claim, and the key usually exists.
         let there = cx.ask(at, &Rc::new(request.peek()?)).await;
         if !there.is_miss() {
             return None;
@@ -139,8 +143,9 @@ impl Claim {
         Self::ask(at, request.claim_missing(LEASE)?, cx).await.ok()
     }
 
-    /// What ends it: the store of `value`, or giving it back if there is none. A restarted server counts its cas uniques anew, and
-    /// may know another item by the claim's: nothing is stored over another connection than the claim came from.
+    /// Returns the request that ends the claim: it stores `value`, or releases the claim if there is no
+    /// value. A restarted server reuses cas uniques, so the claim's could match another item. The value is
+    /// therefore not stored if a connection has closed since the claim was made.
     pub(crate) fn end(
         self,
         request: &OwnedRequest,
@@ -153,33 +158,35 @@ impl Claim {
             .or_else(|| request.give_back(self.lease))
     }
 
-    /// The `add` that `request` is, which ends the claim instead of being refused by it; `None` if it is none.
+    /// Rewrites an `add` so that it replaces the claim instead of failing on it. Returns `None` for other
+    /// commands.
     pub(crate) fn add(self, request: &OwnedRequest) -> Option<OwnedRequest> {
         request.add_under(self.lease)
     }
 
-    /// The set that `request` is, on condition of the claim; `None` if it is none.
+    /// Rewrites a `set` so that it succeeds only while the claim exists. Returns `None` for other commands.
     pub(crate) fn set(self, request: &OwnedRequest) -> Option<OwnedRequest> {
         request.set_under(self.lease)
     }
 
-    /// Whether a request goes over the connection that the claim came from.
+    /// Whether no server connection has closed since the claim was made, so that its cas unique is still
+    /// valid.
     pub(crate) fn is_good(self, cx: &TaskContext) -> bool {
         cx.connections_ended() == self.ended
     }
 }
 
-/// An item that was read to be copied.
+/// An item that was read from one server in order to copy it to another.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub item: CopiedItem,
-    /// Whether the server told when it ends.
+    /// Whether the server reported the item's TTL.
     tells_ttl: bool,
 }
 
 impl Found {
-    /// What a copy stores, which ends with the original or after `exptime`. Nothing if it would live longer than the original, or
-    /// not at all.
+    /// Returns the value to store as the copy. It expires at `exptime` if given, otherwise with the original.
+    /// Returns `None` if the original's TTL is needed but is unknown or has run out.
     pub(crate) fn value(&self, exptime: Option<Exptime>) -> Option<Value> {
         let until = || self.item.exptime(unix()).filter(|_| self.tells_ttl);
         let exptime = exptime.or_else(until)?;
@@ -187,8 +194,8 @@ impl Found {
     }
 }
 
-/// The item under the request's key, with its TTL: by `mg`, or by a plain `get` of a server too old for that, which
-/// does not tell the TTL.
+/// Reads the item and its TTL with `mg`. Falls back to a plain `get`, which gives no TTL, if the server has
+/// no meta commands.
 pub(crate) async fn fetch(
     from: &Handle,
     request: &Rc<OwnedRequest>,
@@ -217,7 +224,7 @@ pub(crate) async fn fetch(
     })
 }
 
-/// `reply`, which `at` gave to a get, with a miss in place of a claim.
+/// Returns `reply`, the reply of `at` to a get, but turns a hit on a claim into a miss.
 pub(crate) async fn without_claim(
     reply: Reply,
     at: &Handle,
@@ -234,12 +241,12 @@ pub(crate) async fn without_claim(
     if flags == Some(CLAIM_FLAGS.into()) {
         return Reply::nothing(request);
     }
-    // An empty value, or the one that has taken the claim's place.
+    // The item is a real empty value, or a value has replaced the claim. Read it again.
     cx.ask(at, request).await
 }
 
-/// `target` as clients may see it: a write behaves there as if a claim were nothing. (Reads do everywhere.) A claim that is in the way
-/// is ended, which its owner notices.
+/// Wraps `target` so that writes treat a claim as a missing key, as reads always do. A claim that blocks a
+/// write is deleted, which makes its holder's store fail.
 pub(crate) fn past_claims(target: &Handle) -> Handle {
     Rc::new(PastClaims {
         target: Rc::clone(target),
@@ -251,7 +258,7 @@ struct PastClaims {
 }
 
 impl PastClaims {
-    /// Ends another's claim on the key; whether there was one.
+    /// Deletes another request's claim on the key. Returns whether there was a claim.
     async fn end(&self, request: &OwnedRequest, cx: &TaskContext) -> bool {
         let Some(look) = request.look() else { return false };
         let found = cx.ask(&self.target, &Rc::new(look)).await;
@@ -269,7 +276,7 @@ impl Route for PastClaims {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
             Op::Get | Op::Gets | Op::Set | Op::Cas => Step::Forward(&self.target),
-            // These fail without having changed anything.
+            // On a claim, these commands fail without side effects, so try them first.
             Op::Add | Op::Incr | Op::Decr => match cx.last {
                 None => Step::Try(&self.target),
                 Some(reply) if matches!(reply.kind(), Kind::NotStored | Kind::ClientError) => Step::Task,
@@ -290,7 +297,7 @@ impl Route for PastClaims {
                 };
             }
             if request.op == Op::Delete && !request.has_condition() {
-                // One after the other over the same connection, without a wait between them.
+                // Pipeline the read and the delete on the same connection.
                 let look = request.look().map(|look| cx.ask(&self.target, &Rc::new(look)));
                 let deleted = cx.ask(&self.target, &request);
                 let was_claim = match look {
@@ -317,11 +324,12 @@ impl Route for PastClaims {
     }
 }
 
-/// Copies the item under a request's key, whatever the request is. Its reply is that to the last thing it did.
+/// Copies the item with the request's key, whatever the command is. Returns the reply to the last step of the
+/// copy.
 pub(crate) struct CopyRoute {
     pub from: Handle,
     pub to: Handle,
-    /// The expiry that copies get instead of the one they have.
+    /// If set, copies get this exptime instead of the original's.
     pub exptime: Option<Exptime>,
 }
 

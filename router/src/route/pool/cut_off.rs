@@ -1,4 +1,4 @@
-//! Stands over everything while this router does not know which servers the others go by: nobody is asked.
+//! Replaces the whole route tree while the cluster's server list is unknown. No request is sent to a server.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use crate::wire::reply::Reply;
 use crate::wire::request::RequestRef;
 
 struct CutOff {
-    /// Connected to, for the time after.
+    /// Keeps the real route's connections open until the router can use it again.
     _route: Handle,
 }
 

@@ -1,4 +1,4 @@
-//! ErrorRoute: always `SERVER_ERROR` and its text.
+//! ErrorRoute: replies to every request with `SERVER_ERROR` and a configured text.
 
 use std::borrow::Cow;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! `keep_routing_prefix` of a pool: its servers know a key by the routing prefix that it came with. (They may be routers.)
+//! A pool's `keep_routing_prefix` setting: keys reach the servers with their routing prefix. This is useful
+//! when the servers are routers.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -7,7 +8,7 @@ use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, 
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::RequestRef;
 
-/// Puts back what was taken off keys on their way to `server`.
+/// Wraps `server` so that each key gets its routing prefix back.
 pub(crate) fn blueprint(server: Blueprint) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(KeepPrefix {

@@ -1,5 +1,5 @@
-//! NullRoute, DevNullRoute: nowhere. Gets miss, sets are not stored. (mcrouter counts only what the latter takes; we count
-//! both.)
+//! NullRoute and DevNullRoute reply without a server: gets miss, and sets are not stored. mcrouter counts
+//! only the requests to DevNullRoute. This router counts both.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -19,12 +19,12 @@ impl Route for NullRoute {
     }
 }
 
-/// A route to nowhere.
+/// Returns the blueprint of a NullRoute.
 pub(crate) fn blueprint() -> Blueprint {
     Blueprint::new(|_| Rc::new(NullRoute))
 }
 
-/// The handle itself, for a worker without configuration.
+/// Returns a NullRoute, for a worker that has no configuration yet.
 pub(crate) fn handle() -> Handle {
     Rc::new(NullRoute)
 }

@@ -1,7 +1,8 @@
-//! One server: the leaf of every tree. If a worker has several connections to it, each key keeps to one of them, so that
-//! what is asked about a key is answered in the order in which it was asked.
+//! The route to one server, which is the leaf of every tree. If a worker has several connections to the
+//! server, each key always uses the same one. Requests for a key therefore stay in order.
 //!
-//! Every request for a server passes here, and here alone it is known what the server can do: see [`super::dialect`].
+//! Every request to a server passes through here, and only this module knows which commands the server
+//! supports: see [`super::dialect`].
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ struct ServerRoute {
     domain: Option<FailureDomain>,
 }
 
-/// The route to `destination`, which fails together with others of its `domain`.
+/// Returns the route to the server `destination`, which belongs to the failure domain `domain`.
 pub(crate) fn blueprint(destination: Arc<Server>, domain: Option<FailureDomain>) -> Blueprint {
     Blueprint::new(move |builder| {
         let connect = |number| Lane::new((builder.connect)(&destination, number));
@@ -34,7 +35,7 @@ pub(crate) fn blueprint(destination: Arc<Server>, domain: Option<FailureDomain>)
     })
 }
 
-/// The route over one connection that is there already.
+/// Returns a route that uses one existing connection.
 pub(crate) fn over(connection: ServerId, destination: &Arc<Server>) -> Handle {
     Rc::new(ServerRoute {
         connections: Box::new([Lane::new(connection)]),
@@ -48,7 +49,8 @@ impl ServerRoute {
         if let [only] = &*self.connections {
             return only;
         }
-        // Another hash than those by which keys find their servers: one server's keys are spread over all of them.
+        // Use a different hash than server selection does, so that one server's keys spread over all its
+        // connections.
         let hash = u128::from(cluster::spooky64(hashed));
         let place = (hash * self.connections.len() as u128) >> 64;
         &self.connections[usize::try_from(place).expect("less than there are")]
@@ -64,7 +66,7 @@ impl Route for ServerRoute {
         Step::Send(lane.connection)
     }
 
-    /// What the server may not understand as it is.
+    /// Handles a meta request that the server may not support in its current form.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             let lane = self.lane(&request.hashed);

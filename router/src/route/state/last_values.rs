@@ -1,8 +1,9 @@
-//! `serve_stale`: the value that a server last returned for a key, kept in the router. If the item expires or is lost, one client
-//! reads the database, and the others get this value instead of waiting.
+//! `serve_stale`: the router keeps the last value that a server returned for a key. If the item expires or is
+//! lost, one client reads the database, and the others get this value instead of waiting.
 //!
-//! A write or delete that passes the handle removes the value when it begins and again when it ends, and so does a flush. Other
-//! routers' writes are not seen: a value is given out for `serve_stale` at most after a server last returned it.
+//! A write, delete or flush through the handle removes the value when it starts and again when it ends.
+//! Writes through other routers are not seen, so a value is served for at most `serve_stale` after a server
+//! last returned it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -18,43 +19,44 @@ use refill::Micros;
 
 use crate::wire::request::Op;
 
-/// Memory for the values of one handle or pool. Those that were read least recently go first.
+/// Memory limit for the stale values of one handle or pool, with LRU eviction.
 const MEMORY_BYTES: u64 = 64 * 1024 * 1024;
-/// Larger replies are not kept.
+/// The maximum size of a reply that is kept for `serve_stale`.
 const REPLY_MAX_BYTES: usize = 64 * 1024;
-/// What a kept reply takes besides key and value.
+/// Estimated memory per entry in addition to key and reply.
 const OVERHEAD_BYTES: usize = 250;
-/// Keys that share a counter of writes only lose a read that is in progress to each other's writes.
+/// Number of write counters. A collision only means that a concurrent read's value is not kept.
 const COUNTERS: usize = 4096;
 
-/// The reply to a `get` or `gets`.
+/// A saved reply to a `get` or `gets`, which `serve_stale` may return later.
 #[derive(Debug)]
 struct Kept {
     op: Op,
     reply: Bytes,
-    /// The router's flushes when it was read.
+    /// The router's flush count when the value was read.
     flushes: u64,
-    /// When a server last returned it.
+    /// When a server last returned this value.
     seen: AtomicU64,
 }
 
-/// What the router knows at a moment.
+/// The current time and flush count.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Now {
     pub time: Micros,
-    /// Flushes that have begun or ended.
+    /// Number of flush starts and ends so far.
     pub flushes: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct LastValues {
     values: Cache<Arc<[u8]>, Arc<Kept>, RandomState>,
-    /// Writes that have begun or ended. A value is kept and removed under the lock of its counter.
+    /// Counters of write starts and ends. A value is inserted and removed under the lock of its key's
+    /// counter.
     writes: Box<[Mutex<u64>]>,
     hasher: RandomState,
-    /// What a server returned before this time is not given out.
+    /// Values that a server returned before this time are not served.
     valid_from: AtomicU64,
-    /// The last configuration that kept values here.
+    /// The epoch of the last configuration that used this store.
     epoch: AtomicU64,
 }
 
@@ -75,14 +77,15 @@ impl LastValues {
         }
     }
 
-    /// The configuration `epoch` keeps values here. If the one before did not, its writes were not seen: they are over at `quiet`.
+    /// Records that configuration `epoch` uses this store. If the previous one did not, its writes were
+    /// missed, so values from before `quiet` are not served.
     pub(crate) fn used_by(&self, epoch: u64, quiet: Micros) {
         if self.epoch.fetch_max(epoch, Relaxed) + 1 < epoch {
             self.distrust_until(quiet);
         }
     }
 
-    /// Nothing that servers return before `time` is given out.
+    /// Never serves values that servers return before `time`.
     pub(crate) fn distrust_until(&self, time: Micros) {
         self.valid_from.fetch_max(time, Relaxed);
     }
@@ -92,12 +95,13 @@ impl LastValues {
         &self.writes[usize::try_from(place).unwrap_or(0)]
     }
 
-    /// A read begins: [`Self::keep`] needs this number. Neither of its parts ever falls.
+    /// Returns the key's version at the start of a read, for [`Self::keep`]. It is the sum of two counters
+    /// that only grow.
     pub(crate) fn version(&self, key: &[u8], now: Now) -> u64 {
         *self.counter(key).lock() + now.flushes
     }
 
-    /// A server has returned a value to the read that began at `version`.
+    /// Stores the reply to a read that started at `version`, unless the key was written since.
     pub(crate) fn keep(&self, key: &[u8], op: Op, reply: &[u8], version: u64, now: Now) {
         let writes = self.counter(key).lock();
         if *writes + now.flushes != version {
@@ -121,14 +125,15 @@ impl LastValues {
         }
     }
 
-    /// A write or delete of a key begins or ends.
+    /// Removes a key's value. Call this when a write or delete starts and when it ends.
     pub(crate) fn forget(&self, key: &[u8]) {
         let mut writes = self.counter(key).lock();
         *writes += 1;
         self.values.invalidate(key);
     }
 
-    /// The reply that a server returned for the same request no more than `age_max` ago.
+    /// Returns the saved reply for this key and operation, if a server returned it no more than `age_max`
+    /// ago.
     pub(crate) fn get(&self, key: &[u8], op: Op, age_max: Duration, now: Now) -> Option<Bytes> {
         let kept = self.values.get(key)?;
         let seen = kept.seen.load(Relaxed);

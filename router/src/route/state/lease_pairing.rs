@@ -1,9 +1,9 @@
-//! `enable_lease_pairing`: who won a lease from a child that is not the first, because the first had failed, brings the
-//! item back to where the lease is, and not to the first child, which knows nothing of it.
+//! `enable_lease_pairing`: a client that won a lease from a failover child stores its value on that child.
+//! The first child does not know the lease.
 //!
-//! mcrouter does this for Facebook's lease-get and lease-set. Memcached's leases are of the meta commands: `mg K c N30`
-//! answers the winner with `W` and the item's cas unique, and `ms K S C<cas unique>` is how it stores. That number is
-//! replaced by a token of ours on its way to the client, and put back on its way to the server.
+//! mcrouter does this for Facebook's lease-get and lease-set. memcached's leases use meta commands:
+//! `mg K c N30` returns `W` and a cas unique to the winner, which stores with `ms K S C<cas unique>`. The
+//! router replaces the cas unique with its own token in the reply, and restores it in the store.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,15 +17,16 @@ use servers::clock;
 use crate::wire::reply::Reply;
 use crate::wire::request::{KeyRequest, RequestRef};
 
-/// How long a winner has to come back (mcrouter's).
+/// How long a lease token stays valid, as in mcrouter.
 const KEPT: Duration = Duration::from_secs(10);
-/// Tokens that are kept at most; the oldest go first. A token is a hundred bytes or so.
+/// Maximum number of tokens, at about 100 bytes each. The oldest are evicted first.
 const TOKENS_MAX: usize = 100_000;
-/// What tokens of ours begin with (mcrouter's), and servers' cas uniques do not: they count from 1.
+/// The high bits of the router's tokens, as in mcrouter. Servers' cas uniques count from 1 and do not reach
+/// this range.
 const MARK: u64 = 0x7ace_b00c_0000_0000;
 const MARK_BITS: u64 = 0xffff_ffff_0000_0000;
 
-/// The tokens of this process: they outlive a change of the configuration.
+/// The lease tokens of this process. They survive a configuration change.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     next: AtomicU64,
@@ -36,7 +37,7 @@ pub(crate) struct Leases {
 #[derive(Debug, Default)]
 struct Kept {
     tokens: AHashMap<u64, Lease>,
-    /// In the order in which they are too old.
+    /// The tokens in order of creation, oldest first.
     ages: VecDeque<(Instant, u64)>,
 }
 
@@ -44,17 +45,17 @@ struct Kept {
 struct Lease {
     route: Arc<str>,
     child: usize,
-    /// The server's.
+    /// The server's cas unique for the lease.
     token: u64,
 }
 
 impl Leases {
-    /// Whether a server's number could be taken for one of ours.
+    /// Whether a cas unique could be mistaken for one of the router's tokens.
     pub(crate) const fn looks_like_ours(token: u64) -> bool {
         token & MARK_BITS == MARK
     }
 
-    /// Tokens that are out, and those that came back.
+    /// Returns the number of outstanding tokens and the number redeemed so far.
     pub(crate) fn counts(&self) -> (usize, u64) {
         (
             self.kept.lock().tokens.len(),
@@ -90,16 +91,16 @@ impl Leases {
     }
 }
 
-/// A failover that pairs its leases.
+/// The lease pairing state of one FailoverRoute.
 #[derive(Debug, Clone)]
 pub(crate) struct LeasePairing {
     leases: Arc<Leases>,
-    /// Its name and how many children it has: with others a number would mean another one.
+    /// The route's name and child count. A stored child index is valid only if both are unchanged.
     route: Arc<str>,
 }
 
 impl LeasePairing {
-    /// For the failover of this name.
+    /// Creates the pairing for the FailoverRoute called `name`.
     pub(crate) fn new(name: &str, children: usize, leases: &Arc<Leases>) -> Self {
         Self {
             leases: Arc::clone(leases),
@@ -107,7 +108,7 @@ impl LeasePairing {
         }
     }
 
-    /// A token for a lease that `child` gave.
+    /// Issues a token for a lease that `child` granted.
     pub(crate) fn keep(&self, child: usize, token: u64) -> u64 {
         let lease = Lease {
             route: Arc::clone(&self.route),
@@ -117,18 +118,19 @@ impl LeasePairing {
         self.leases.keep(lease, clock::now())
     }
 
-    /// Who gave the lease that `token` stands for, and what it called it. A token is good for once.
+    /// Returns the child that granted the lease and the server's cas unique. A token can be redeemed only
+    /// once.
     pub(crate) fn redeem(&self, token: u64) -> Option<(usize, u64)> {
         self.leases.redeem(&self.route, token)
     }
 }
 
-/// What a request has to do with leases.
+/// How a request uses a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseUse {
-    /// Who misses wants to be told that it may fill in.
+    /// A get that requests a lease.
     Asks,
-    /// A store or delete that ends a lease.
+    /// The request is a store or delete that ends the lease with this token.
     Spends(u64),
 }
 
@@ -145,7 +147,7 @@ impl LeaseUse {
 }
 
 impl Reply {
-    /// The cas unique told to one who has won a lease.
+    /// Returns the cas unique if this reply grants a lease.
     pub(crate) fn lease_won(&self) -> Option<u64> {
         self.meta_flag_is_there(b'W').then(|| self.meta_flag(b'c'))?
     }
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_kept_for_a_while_and_no_more_than_so_many() {
+    fn tokens_expire_and_their_number_is_limited() {
         let leases = Leases::default();
         let lease = || Lease {
             route: "f".into(),

@@ -9,7 +9,7 @@ use servers::server::FailureReply;
 use crate::route::engine::Blueprint;
 use crate::route::pool::amounts::{TimeOrOff, Timeout};
 
-/// From these shares of a thread's requests on, a key is popular, or very popular.
+/// Thresholds, as shares of a thread's requests, above which a key is popular or very popular.
 const POPULAR: f64 = 0.0;
 const VERY_POPULAR: f64 = 0.001;
 
@@ -60,7 +60,7 @@ enum Importance {
 }
 
 impl MissLimit {
-    /// With these answers to clients that have waited too long.
+    /// Creates a limit that returns `overload` to clients whose wait times out.
     pub(crate) fn with(overload: FailureReply, serve_stale: Option<Duration>) -> Self {
         Self {
             overload: Some(overload),
@@ -84,12 +84,14 @@ impl MissLimit {
         }
     }
 
-    /// The level of a read whose value cannot be stored. It fills nothing, so it comes after all reads of equal importance that do.
+    /// The priority of a database read whose server is down. Its value cannot be cached, so it ranks one
+    /// level below a normal miss of the key.
     pub(crate) fn level_without_server(&self, key: &[u8]) -> usize {
         self.level(key, 0.0).saturating_sub(1)
     }
 
-    /// Which of the clients that wait is served first.
+    /// The priority of a waiting client, from its key's importance and popularity. Higher levels are served
+    /// first.
     pub(crate) fn level(&self, key: &[u8], share: f64) -> usize {
         let matching = self
             .priorities

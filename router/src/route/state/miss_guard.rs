@@ -1,5 +1,5 @@
-//! Limits the misses that all threads of a router give out: [`Gate`] behind a lock. It is only locked for misses, for
-//! stores, and for deletes while misses are being filled.
+//! Limits the misses that a router returns across all threads, using a [`Gate`] behind a lock. The lock is
+//! taken only for misses, for stores, and for deletes during fills.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,17 +17,17 @@ use crate::args::ProtectDatabase;
 use crate::route::engine::task::RemoteWaker;
 use crate::wire::ids::ClientId;
 
-/// The limits of this process, by the places of their routes in the configuration. What they have learned outlives a change of the
-/// configuration.
+/// The miss guards of this process, keyed by their route's path in the configuration. Their learned state
+/// survives a configuration change.
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
     known: Mutex<BTreeMap<String, Weak<Guard>>>,
-    /// The limit for all routes together, if there is one.
+    /// The limit on concurrent misses that applies to all routes together, if there is one.
     of_all_routes: Option<MissLimit>,
 }
 
 impl Guards {
-    /// Those of a router that was started so.
+    /// Creates the guards from the router's command line options.
     pub(crate) fn new(protects: ProtectDatabase, serve_stale: Option<Duration>) -> Arc<Self> {
         let overload = match protects {
             ProtectDatabase::Off if serve_stale.is_none() => None,
@@ -40,7 +40,7 @@ impl Guards {
         })
     }
 
-    /// The limit for all routes together, if there is one.
+    /// Returns the limit on concurrent misses that applies to all routes together, if there is one.
     pub(crate) fn of_all_routes(&self) -> Option<MissLimit> {
         self.of_all_routes.clone()
     }
@@ -61,7 +61,8 @@ impl Guards {
         self.known.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Servers will flush their items by `time`: none of those that they return until then may outlive that.
+    /// Announces that servers will flush by `time`. Values that they return before then are never served as
+    /// stale values.
     pub(crate) fn expect_flush(&self, time: Micros) {
         for guard in self.all() {
             guard
@@ -71,7 +72,7 @@ impl Guards {
         }
     }
 
-    /// The figures of all routes together: sums, and the longest response time.
+    /// Statistics over all routes: summed counts and the longest response time.
     pub(crate) fn figures(&self) -> Figures {
         let guards = self.all();
         let figures = guards.iter().map(|guard| guard.gate.lock().figures());
@@ -79,16 +80,16 @@ impl Guards {
     }
 }
 
-/// The misses of one route, in all threads.
+/// The miss limiter of one route, shared by all threads.
 #[derive(Debug)]
 pub(crate) struct Guard {
     gate: Mutex<Gate<Arc<Wait>>>,
-    /// Whether the next miss may have to wait for its turn.
+    /// Whether the limit of concurrent database reads is reached, so that the next miss may have to wait.
     is_full: AtomicBool,
-    /// Whether a store may be the answer to a miss.
+    /// Whether any miss was returned yet, so that a store could be a fill.
     has_fills: AtomicBool,
     hasher: RandomState,
-    /// From the first configuration on that has `serve_stale`.
+    /// The stale values, created by the first configuration that sets `serve_stale`.
     last_values: OnceLock<Arc<LastValues>>,
 }
 
@@ -96,11 +97,11 @@ pub(crate) struct Guard {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lacking<'a> {
     Missing(&'a [u64]),
-    /// The key's server does not answer.
+    /// The key's server did not reply. Holds the hash of the key.
     Unanswered(u64),
 }
 
-/// A request that waits.
+/// A request that waits for the guard's decision.
 #[derive(Debug, Default)]
 pub(crate) struct Wait(Mutex<WaitState>);
 
@@ -111,7 +112,7 @@ struct WaitState {
 }
 
 impl Wait {
-    /// What has been decided. If nothing has, `waker` is called as soon as that changes.
+    /// Returns the outcome. If it is still undecided, registers `waker` to be woken on the decision.
     pub(crate) fn outcome(&self, waker: impl FnOnce() -> RemoteWaker) -> Option<Outcome> {
         let mut state = self.0.lock();
         if state.outcome.is_none() && state.waker.is_none() {
@@ -146,7 +147,7 @@ impl Guard {
         Arc::clone(self.last_values.get_or_init(|| Arc::new(LastValues::new())))
     }
 
-    /// Whether another client reads a key from the database, or waits for its turn to.
+    /// Whether another client is reading this key from the database or waiting to do so.
     pub(crate) fn is_taken(&self, now: Micros, key: &[u8], client: Option<u64>) -> bool {
         let mut gate = self.gate.lock();
         let is_taken = gate.is_taken(now, self.hash(key), client);
@@ -158,17 +159,17 @@ impl Guard {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// What the limit knows a key by.
+    /// The hash by which the gate identifies a key.
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         self.hasher.hash_one(key)
     }
 
-    /// The same for a client of a thread.
+    /// The hash by which the gate identifies a client of a thread.
     pub(crate) fn client(&self, thread: usize, client: ClientId) -> u64 {
         self.hasher.hash_one((thread, client))
     }
 
-    /// A client asked for keys that are not there. Nothing if it gets its misses now.
+    /// Reports a client's misses to the gate. Returns the wait, or `None` if the client gets its misses now.
     pub(crate) fn missed(
         &self,
         now: Micros,
@@ -191,7 +192,8 @@ impl Guard {
         wait
     }
 
-    /// A store of a key begins. Whether somebody waits for its end, which has to be told then by [`Guard::stored`].
+    /// Reports the start of a store. Returns true if clients wait for it, and the caller must then call
+    /// [`Guard::stored`] when it completes.
     pub(crate) fn stores(&self, now: Micros, key: &[u8]) -> bool {
         if !self.has_fills.load(Ordering::Relaxed) {
             return false;
@@ -218,7 +220,7 @@ impl Guard {
         }
     }
 
-    /// Takes the decisions that are due. When the next are, in microseconds from now.
+    /// Makes the decisions that are due. Returns the microseconds until the next one.
     pub(crate) fn on_time(&self, now: Micros) -> Option<Micros> {
         let mut gate = self.gate.lock();
         gate.on_time(now);
@@ -228,7 +230,7 @@ impl Guard {
     }
 }
 
-/// Wakes those whose wait has ended, without the lock.
+/// Releases the lock, then wakes the requests whose wait has been decided.
 fn tell(mut gate: MutexGuard<'_, Gate<Arc<Wait>>>) {
     if gate.has_decided() {
         let decided: Vec<_> = gate.decided().collect();

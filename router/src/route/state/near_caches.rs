@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::write_versions::{WriteVersion, WriteVersions};
 
-/// A reply to a plain get.
+/// A cached reply to a plain get.
 #[derive(Debug, Clone)]
 pub(crate) struct Kept {
     pub(crate) reply: Bytes,
@@ -17,7 +17,7 @@ pub(crate) struct Kept {
     pub(crate) until: Instant,
 }
 
-/// What the workers share.
+/// The cache and settings of one NearCacheRoute, shared by all workers.
 pub(crate) struct Store {
     pub(crate) cache: Cache<Arc<[u8]>, Kept>,
     pub(crate) stamps: WriteVersions,
@@ -26,19 +26,19 @@ pub(crate) struct Store {
     pub(crate) max_bytes: u64,
 }
 
-/// The near caches of this process, to tell how full they are.
+/// All near caches of this process, for reporting their memory use.
 #[derive(Debug, Default)]
 pub(crate) struct NearCaches(Mutex<Vec<Weak<Store>>>);
 
 impl NearCaches {
     pub(crate) fn add(&self, store: &Arc<Store>) {
         let mut stores = self.0.lock();
-        // Those of configurations that are no longer in use.
+        // Drop the caches of configurations that are no longer in use.
         stores.retain(|store| store.strong_count() > 0);
         stores.push(Arc::downgrade(store));
     }
 
-    /// Bytes that are kept, and that may be.
+    /// Returns the bytes in use and the byte limit, summed over all near caches.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         let stores = self.0.lock();
         let sizes = stores.iter().filter_map(Weak::upgrade).map(|store| {

@@ -1,26 +1,27 @@
-//! When keys were last written, for routes that give one reading to several clients: a reading may be given to a request
-//! only if no write of its key was begun or ended since the reading began.
+//! Per-key write counters, for routes that share one read result between clients. A result may be reused only
+//! if no write of its key has started or ended since the read began.
 //!
-//! Shared by all workers. A write stamps its key before it is sent and again before it is answered, so that whoever
-//! hears of it, or sends a get behind it on the same connection, is never given an older reading.
+//! All workers share the counters. A write increments its key's counter before it is sent and again before
+//! its reply is returned. A client that saw the reply, or pipelined a get behind the write, therefore never
+//! gets an older value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ahash::RandomState;
 
-/// Stamps; keys that share one only lose a reading to each other's writes.
+/// Number of write counters. A collision is harmless: a write then also invalidates another key's shared
+/// result.
 const STAMPS: usize = 4096;
 
-/// The stamps of one route.
+/// The write counters of one route.
 #[derive(Debug)]
 pub(crate) struct WriteVersions {
     hash: RandomState,
     stamps: Box<[AtomicU64]>,
 }
 
-/// What was known of a key's writes when a reading began: how many there had been, flushes of everything included. Neither
-/// number ever falls, so their sum is the same only if both are.
+/// A key's write count plus the flush count. Both only grow, so the sum is unchanged only if both are.
 pub(crate) type WriteVersion = u64;
 
 impl WriteVersions {
@@ -36,12 +37,12 @@ impl WriteVersions {
         &self.stamps[usize::try_from(hash).unwrap_or(0)]
     }
 
-    /// The key's stamp now; `flushes` counts the process's flushes.
+    /// Returns the key's current version. `flushes` is the process-wide flush count.
     pub(crate) fn of(&self, key: &[u8], flushes: &Arc<AtomicU64>) -> WriteVersion {
         self.place(key).load(Ordering::Acquire) + flushes.load(Ordering::Acquire)
     }
 
-    /// A write begins or ends.
+    /// Increments the key's version. Call this when a write starts and when it ends.
     pub(crate) fn write(&self, key: &[u8]) {
         self.place(key).fetch_add(1, Ordering::AcqRel);
     }

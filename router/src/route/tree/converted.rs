@@ -1,4 +1,4 @@
-//! Routers start with what was converted from twemproxy's files, and ask the servers that twemproxy asked.
+//! Tests that converted twemproxy configurations are valid and send keys to the same servers as twemproxy.
 
 use config_file::twemproxy::{HASH, convert};
 use serde::Deserialize;
@@ -20,7 +20,7 @@ fn converted_files_of_twemproxy_start() {
     }
 }
 
-/// A line of the vectors that nutcracker made.
+/// One line of the key placement test vectors that were generated with twemproxy.
 #[derive(Deserialize)]
 struct Picks {
     hash: String,

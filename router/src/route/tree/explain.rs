@@ -1,5 +1,5 @@
-//! `router --explain OPERATION KEY`: which handles a request comes by, which servers it may reach, and why; without asking
-//! any of them.
+//! `router --explain OPERATION KEY` shows which handles a request passes, which servers it may reach, and
+//! why. It sends nothing to the servers.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use crate::route::engine::{Builder, Explanation};
 use crate::wire::arena::Id;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
-/// The way of a request under `config`, for a person.
+/// Describes the route of a request under `config` as readable text.
 pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, String> {
     let names = Op::ALL.map(Op::name);
     let op = Op::named(op).ok_or_else(|| config_file::error::unknown("operation", op, &names))?;
@@ -26,9 +26,9 @@ pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, St
     Ok(told)
 }
 
-/// The way of a request under `config`.
+/// Works out the route of a request under `config`.
 pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
-    // Handles are made without connections: nobody is asked.
+    // Nothing is sent, so the handles are built without connections.
     let mut connect = |_: &_, _: usize| Id::nobody();
     let mut builder = Builder {
         connect: &mut connect,

@@ -1,4 +1,4 @@
-//! Configuration: where it comes from, and what it is once checked. A [`Config`] is never wrong.
+//! Loads and validates the route configuration. A [`Config`] is always valid.
 
 pub(crate) mod explain;
 #[cfg(test)]
@@ -31,25 +31,25 @@ use super::pool::hash::ring::KeyRing;
 use crate::args::Options;
 use crate::route::config::{check, read};
 
-/// A configuration, checked: ready to be made in every worker.
+/// A validated configuration, from which each worker can build its routes.
 #[derive(Clone)]
 pub(crate) struct Config {
     pub root: Blueprint,
     pub pools: Vec<PoolView>,
-    /// Servers that hold keys of several pools, not all of them under the same ring.
+    /// The servers that belong to several pools which do not all use the same hash ring.
     mixed: AHashSet<Address>,
-    /// Pools whose servers hold every key.
+    /// The replicated pools, in which every server holds every key.
     pub replicated: Vec<ReplicatedPool>,
     pub definition: Definition,
-    /// What has to be asked about its servers.
+    /// The DNS queries needed to resolve the servers.
     pub queries: BTreeSet<Query>,
-    /// Raised at every change.
+    /// The configuration's version, incremented on every change.
     pub epoch: u64,
-    /// What was wrong with it and left out of it, because mcrouter would ignore it.
+    /// Warnings about settings that were ignored, as mcrouter would ignore them.
     pub ignored: Vec<String>,
 }
 
-/// Servers that hold keys of several of these pools, not all of them under the same ring.
+/// Returns the servers that belong to several of these pools which do not all use the same hash ring.
 fn mixed(pools: &[PoolView]) -> AHashSet<Address> {
     let mut rings: AHashMap<&Address, Option<&Arc<KeyRing>>> = AHashMap::new();
     let mut mixed = AHashSet::new();
@@ -66,9 +66,9 @@ fn mixed(pools: &[PoolView]) -> AHashSet<Address> {
     mixed
 }
 
-/// How long a configuration waits for names that it has and nobody knows yet.
+/// How long loading a configuration waits for unresolved DNS names.
 const NAMES_PATIENCE: Duration = Duration::from_secs(5);
-/// A service's members are names in turn.
+/// Maximum rounds of DNS resolution. An SRV lookup returns host names that need another round.
 const NAMES_ROUNDS: usize = 3;
 
 impl Config {
@@ -125,8 +125,8 @@ impl Config {
         })
     }
 
-    /// The same, with its names asked for; one that is not answered in time counts as one that stands for nothing, until
-    /// it is answered.
+    /// Like `check`, but first resolves DNS names. A name that is not resolved in time counts as having no
+    /// servers until its answer arrives.
     pub(crate) fn check_with_names(
         definition: &Definition,
         defaults: &Defaults,
@@ -147,14 +147,14 @@ impl Config {
         }
     }
 
-    /// Says in the log what was left out.
+    /// Logs a warning for each ignored setting.
     pub(crate) fn log_ignored(&self) {
         for what in &self.ignored {
             warn!(what, "a part of the configuration has no effect");
         }
     }
 
-    /// Every server, with its pool's name.
+    /// Returns every server of the configuration, with its pool's name.
     pub(crate) fn servers(&self) -> impl Iterator<Item = (&str, &Arc<Server>)> {
         self.pools.iter().flat_map(|view| {
             let servers = view.pool.servers.iter();
@@ -162,7 +162,7 @@ impl Config {
         })
     }
 
-    /// Whom invalidations may be pending for.
+    /// The servers and replicated pools that can have pending deletes.
     pub(crate) fn recipients(&self) -> Recipients {
         let servers = self.servers();
         Recipients {
@@ -173,7 +173,7 @@ impl Config {
         }
     }
 
-    /// Whether every pool has the same servers at the same addresses, and announced with the same weights.
+    /// Whether every pool has the same servers, addresses and SRV weights in both configurations.
     pub(crate) fn has_the_servers_of(&self, other: &Self) -> bool {
         let servers = |config: &Self| -> Vec<_> {
             let pools = config.pools.iter().map(|view| &view.pool);
@@ -184,7 +184,8 @@ impl Config {
         servers(self) == servers(other)
     }
 
-    /// Pools of which it can be said whose their keys are, here and in `new`, and which have other owners there.
+    /// Returns the old and new view of each pool that has a single ring in both configurations, if the ring
+    /// differs in `new`.
     pub(crate) fn moves<'c>(&'c self, new: &'c Self) -> Vec<(&'c PoolView, &'c PoolView)> {
         let here: HashMap<_, _> = self.pools.iter().map(|view| (&view.pool.name, view)).collect();
         let pairs = new.pools.iter().filter_map(|after| {
@@ -194,7 +195,7 @@ impl Config {
         pairs.collect()
     }
 
-    /// The names of the servers that `new` adds to pools which are here.
+    /// The names of the servers that `new` adds to existing pools.
     pub(crate) fn joining(&self, new: &Self) -> BTreeSet<String> {
         let here: HashMap<_, _> = self.pools.iter().map(|view| (&view.pool.name, view)).collect();
         let added = new.pools.iter().flat_map(|after| {
@@ -209,7 +210,7 @@ impl Config {
         added.map(|server| server.name.clone()).collect()
     }
 
-    /// What is to be said of `new` if it takes much out of a pool at once.
+    /// Returns a warning if `new` removes a large part of a pool at once.
     pub(crate) fn alarming_loss(&self, new: &Self) -> Option<String> {
         let addresses = |view: &PoolView| -> BTreeSet<String> {
             let servers = view.pool.servers.iter();
@@ -223,13 +224,13 @@ impl Config {
         })
     }
 
-    /// Whether no other pool keeps anything on this one's servers, but under the same ring.
+    /// Whether this pool has a single ring and shares servers only with pools that have the same ring.
     pub(crate) fn is_alone(&self, view: &PoolView) -> bool {
         let mut servers = view.pool.servers.iter();
         view.ring().is_some() && !servers.any(|server| self.mixed.contains(&server.address))
     }
 
-    /// Its definition with another list of servers in one pool.
+    /// Returns this configuration's definition with the server list of `pool` replaced.
     pub(crate) fn with_servers(&self, pool: &str, list: ServerList) -> Result<Definition, ConfigError> {
         if !self.definition.has_pool(pool) {
             let known: Vec<&str> = self.pools.iter().map(|view| view.pool.name.as_str()).collect();
@@ -241,7 +242,8 @@ impl Config {
         Ok(self.definition.clone().with_list(pool, list))
     }
 
-    /// A fingerprint of all placements: equal in two routers that send every key to the same server.
+    /// Returns a checksum of the key placement of all pools. It is equal in two routers that send every key
+    /// to the same server.
     pub(crate) fn checksum(&self) -> u64 {
         self.pools
             .iter()
@@ -301,11 +303,11 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     Ok(route)
 }
 
-/// A default route, and the routes of prefixes.
+/// The default route, and the route for each routing prefix.
 type Routes = (Blueprint, Vec<(Vec<u8>, Blueprint)>);
 
-/// `[{"aliases": ["/a/b/", …], "route": …}, …]` or `{"/a/b/": …}`. The default prefix's (`--route-prefix`, else `/././`,
-/// else the first) is the default route.
+/// Reads the `routes` setting: `[{"aliases": ["/a/b/", …], "route": …}, …]` or `{"/a/b/": …}`. The default
+/// route is that of `--route-prefix`, else that of `/././`, else the first one.
 fn read_routes(routes: &Value, checker: &mut Checker<'_>) -> Result<Routes, ConfigError> {
     let mut aliased: Vec<Aliased> = Vec::new();
     match routes {
@@ -340,7 +342,7 @@ fn read_routes(routes: &Value, checker: &mut Checker<'_>) -> Result<Routes, Conf
     Ok((default, prefixed))
 }
 
-/// A routing prefix, `/region/cluster/`, whose outer slashes may be missing; or what is wrong with it.
+/// Normalizes a routing prefix to `/region/cluster/`. The outer slashes are optional in the input.
 pub(crate) fn routing_prefix(prefix: &str) -> Result<Vec<u8>, String> {
     let parts: Vec<&str> = prefix.trim_matches('/').split('/').collect();
     match parts.as_slice() {
@@ -353,7 +355,7 @@ pub(crate) fn routing_prefix(prefix: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The configuration that the command line's lists of servers stand for.
+/// Builds the configuration document for a server list given on the command line.
 pub(crate) fn from_servers(options: &Options, servers: &[String]) -> Value {
     if options.replicated.is_empty() {
         let hash = match options.hash_skip_prefix.as_deref() {

@@ -1,4 +1,4 @@
-//! Configurations that are read, and mistakes with the words they earn.
+//! Tests of valid configurations and of the error messages for invalid ones.
 
 use config_file::parse;
 use serde_json::json;
@@ -7,7 +7,7 @@ use super::Config;
 use crate::route::config::defaults::Defaults;
 use crate::route::config::live_state::LiveState;
 
-/// Reads and checks: the names of the pools, or the complaint.
+/// Parses and validates `text`. Returns the pool names or the error message.
 fn check(text: &str) -> Result<String, String> {
     let source = parse(text).map_err(|error| error.to_string())?;
     let config = Config::check(source, &Defaults::default(), 1).map_err(|error| error.to_string())?;
@@ -128,7 +128,7 @@ fn files_as_mcrouter_reads_them() {
 }
 
 #[test]
-fn mistakes_are_told_with_their_place_and_the_nearest_right_word() {
+fn errors_give_their_path_and_suggest_the_nearest_valid_word() {
     let with_route =
         |route: &str| format!(r#"{{"pools": {{"A": {{"servers": ["h:1", "h:2"]}}}}, "route": {route}}}"#);
     for (text, complaint) in [
@@ -303,7 +303,7 @@ fn another_list_of_servers_changes_that_pool_and_nothing_else() {
     );
 }
 
-/// The server that owns each of some keys.
+/// Returns the server that owns each of 300 test keys under the configuration `text`.
 fn owners(text: &str) -> Vec<String> {
     let config = Config::check(parse(text).expect("JSON"), &Defaults::default(), 1).expect("good");
     let owner = |key: usize| {
@@ -331,7 +331,7 @@ fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
     let options = crate::args::Options::read(line).expect("a good line");
     let config = |source| Config::check(source, &Defaults::default(), 1).expect("good");
     let config = config(super::from_servers(&options, &servers));
-    // crates/cluster/src/hash/vectors/clients.jsonl, pymemcache-five.
+    // The expected servers come from `pymemcache-five` in `crates/cluster/src/hash/vectors/clients.jsonl`.
     for (key, server) in [("key:0", 3), ("key:4", 0), ("key:22", 2), ("key:28", 4)] {
         for key in [key.to_owned(), format!("app:{key}")] {
             let told = super::explain::explain(&config, "get", &key).expect("told");
@@ -422,7 +422,7 @@ fn the_ring_without_an_ejected_server_moves_its_keys_and_no_others() {
 }
 
 #[test]
-fn what_mcrouter_ignores_is_left_out_if_so_told_and_the_rest_is_refused_as_ever() {
+fn lenient_mode_skips_what_mcrouter_ignores_and_rejects_the_rest() {
     let lenient = Defaults {
         lenient: true,
         ..Defaults::default()

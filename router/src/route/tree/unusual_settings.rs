@@ -1,4 +1,5 @@
-//! Configurations in which one thing is odd: whatever it is, it is refused with its place, or it works. Nothing panics.
+//! Mutates valid configurations one value at a time. Each result must either work or be rejected with a path,
+//! and must never panic.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,7 @@ use super::Config;
 use crate::route::config::defaults::Defaults;
 use crate::route::handles::HANDLES;
 
-/// A handle of every kind with all its settings, over the pools `A`, of two servers, and `E`, of none.
+/// One handle of every kind with all its settings. Pool `A` has two servers and pool `E` has none.
 fn handles() -> Vec<Value> {
     let failover = json!({"rate": 0.5, "burst": 10});
     let shadow = json!({"target": "PoolRoute|A", "index_range": [0, 1], "key_fraction_range": [0, 0.5], "requests_fraction": 0.5});
@@ -86,7 +87,7 @@ fn config(route: Value) -> Value {
     })
 }
 
-/// What may stand anywhere by mistake.
+/// Unusual values to substitute at every position.
 fn odd() -> Vec<Value> {
     vec![
         Value::Null,
@@ -114,7 +115,7 @@ fn odd() -> Vec<Value> {
     ]
 }
 
-/// All places in a value, the deepest last.
+/// Collects the JSON pointers of all values in `value`, parents first.
 fn places(value: &Value, at: &str, into: &mut Vec<String>) {
     into.push(at.to_owned());
     match value {
@@ -132,7 +133,7 @@ fn places(value: &Value, at: &str, into: &mut Vec<String>) {
     }
 }
 
-/// Checks; if it is good, some requests are sent through it in mind. The complaint, if there is one.
+/// Validates a configuration and explains a few requests with it. Returns the validation error, if any.
 fn tried(source: &Value) -> Option<String> {
     match Config::check(source.clone(), &Defaults::default(), 1) {
         Ok(config) => {
@@ -164,7 +165,7 @@ fn tried(source: &Value) -> Option<String> {
 }
 
 #[test]
-fn whatever_is_odd_is_refused_with_its_place_or_works() {
+fn any_unusual_value_works_or_is_rejected_with_its_path() {
     let (mut refused, mut panicked) = (0, Vec::new());
     let mut try_it = |broken: &Value| match std::panic::catch_unwind(|| tried(broken)) {
         Ok(complaint) => refused += usize::from(complaint.is_some()),
@@ -180,7 +181,7 @@ fn whatever_is_odd_is_refused_with_its_place_or_works() {
                 *broken.pointer_mut(place).expect("a place") = value;
                 try_it(&broken);
             }
-            // Without it, and with another key beside it.
+            // Also try removing the entry, and adding an unknown key next to it.
             let (parent, name) = place.rsplit_once('/').expect("not the top");
             for beside in [false, true] {
                 let mut broken = whole.clone();
@@ -217,7 +218,7 @@ fn every_handle_is_tried_and_good_as_it_stands() {
 }
 
 #[test]
-fn a_key_with_a_letter_too_many_is_told_with_the_right_one() {
+fn a_misspelled_key_gets_a_suggestion() {
     for route in handles() {
         let fields = route.as_object().expect("a handle").clone();
         for key in fields.keys().filter(|key| *key != "type") {

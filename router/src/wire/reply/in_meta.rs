@@ -1,4 +1,4 @@
-//! The reply to a classic command, told to a client that asked by a meta command.
+//! Converts the reply to a classic command into a meta reply.
 
 use bytes::BytesMut;
 use protocol::encode::meta as encode;
@@ -9,8 +9,8 @@ use super::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, ReplyFormat};
 
 impl Reply {
-    /// This reply to the [classic form](OwnedRequest::in_classic) of `original`, as a reply to `original`. A cas unique that a classic
-    /// command does not tell is 0, as from a memcached without them.
+    /// Converts this reply to the [classic form](OwnedRequest::in_classic) of `original` into a meta reply.
+    /// If the classic reply has no cas unique, 0 is returned, as by a memcached with cas uniques disabled.
     pub(crate) fn in_meta(self, original: &OwnedRequest) -> Self {
         let Self::Said { kind, bytes } = &self else {
             return self;
@@ -36,7 +36,7 @@ impl Reply {
             .split(|byte| *byte == b'\r')
             .next()
             .unwrap_or_default();
-        // The verb, the key and, of a store, its length.
+        // Skip the tokens before the flags: the command, the key and, for a store, the length.
         let before = if original.expect == ReplyFormat::MetaSet {
             3
         } else {

@@ -1,4 +1,4 @@
-//! A reply as the router sees it: what it says, how bad that is, and its bytes.
+//! The router's reply types, with each reply's kind, severity and bytes.
 
 mod in_meta;
 mod read;
@@ -14,8 +14,8 @@ use servers::server::FailureReply;
 use crate::wire::failure::UpstreamError;
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// How bad it is, for handles that ask several servers and answer with the worst: done, then a condition that did
-/// not hold, then errors. (mcrouter counts TOUCHED worse than any error; we do not.)
+/// Ranks replies for handles that return the worst of several: success, then miss or not stored, then errors.
+/// Unlike mcrouter, this does not rank TOUCHED below errors.
 pub(crate) const fn severity(kind: Kind) -> u8 {
     match kind {
         Kind::Hit
@@ -33,7 +33,7 @@ pub(crate) const fn severity(kind: Kind) -> u8 {
     }
 }
 
-/// A reply where it lies: in the buffer it came in, or in a [`Reply`].
+/// A borrowed reply, either in the receive buffer or in a [`Reply`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReplyRef<'a> {
     Said {
@@ -47,7 +47,7 @@ pub(crate) enum ReplyRef<'a> {
 }
 
 impl ReplyRef<'_> {
-    /// See [`severity`]; a server that could not be asked is worse than one that said no.
+    /// See [`severity`]. A request without a reply ranks worse than a miss or "not stored".
     pub(crate) const fn severity(self) -> u8 {
         match self {
             Self::Said { kind, .. } => severity(kind),
@@ -55,7 +55,7 @@ impl ReplyRef<'_> {
         }
     }
 
-    /// Whether another server should be asked instead.
+    /// Whether the reply is a server error or a failure, which can trigger a failover.
     pub(crate) const fn failed(self) -> bool {
         matches!(self.kind(), Kind::ServerError)
     }
@@ -67,17 +67,17 @@ impl ReplyRef<'_> {
         }
     }
 
-    /// Whether the item was there and is told, or was deleted or touched.
+    /// Whether the item was found: it was returned, deleted or touched.
     pub(crate) const fn is_hit(self) -> bool {
         matches!(self.kind(), Kind::Hit | Kind::Deleted | Kind::Touched)
     }
 
-    /// Whether a server knows nothing under this key.
+    /// Whether the key was not found.
     pub(crate) const fn is_miss(self) -> bool {
         matches!(self.kind(), Kind::Miss | Kind::NotFound)
     }
 
-    /// The client flags that a plain hit tells.
+    /// The client flags of a classic `VALUE` reply.
     pub(crate) fn client_flags(self) -> Option<u32> {
         let Self::Said {
             kind: Kind::Hit,
@@ -102,12 +102,12 @@ impl ReplyRef<'_> {
     }
 }
 
-/// The reply of one server or of a whole route, held apart from the buffer it came in.
+/// An owned reply of one server or of a whole route.
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
-    /// A server said this.
+    /// A protocol reply, from a server or made by a route.
     Said { kind: Kind, bytes: Bytes },
-    /// No server said anything; a get may read that as a miss.
+    /// No reply arrived. `gets` decides whether a get sees this as a miss.
     Failed {
         error: UpstreamError,
         gets: FailureReply,
@@ -132,7 +132,7 @@ impl Reply {
         }
     }
 
-    /// See [`ReplyRef`]; and so for those below.
+    /// This method and the following ones delegate to [`ReplyRef`].
     pub(crate) fn severity(&self) -> u8 {
         self.as_ref().severity()
     }
@@ -153,7 +153,7 @@ impl Reply {
         self.as_ref().is_miss()
     }
 
-    /// The server, or the route, says that it cannot.
+    /// Creates the reply `SERVER_ERROR <why>`.
     pub(crate) fn server_error(why: &str) -> Self {
         Self::Said {
             kind: Kind::ServerError,
@@ -161,14 +161,15 @@ impl Reply {
         }
     }
 
-    /// The default reply of a request that goes nowhere: a miss, or "not stored".
+    /// The default reply for a request that is not sent to any server: a miss or "not stored".
     pub(crate) fn nothing(request: &Rc<OwnedRequest>) -> Self {
         RequestRef::from(request).nothing()
     }
 }
 
 impl RequestRef<'_> {
-    /// Its default reply: see [`Reply::nothing`].
+    /// Returns the reply for a request that is sent to no server: a miss, or "not stored". See
+    /// [`Reply::nothing`].
     pub(crate) fn nothing(&self) -> Reply {
         let (mut note, mut bytes) = (Vec::new(), Vec::new());
         if self.expect == ReplyFormat::MetaGet {
@@ -182,7 +183,7 @@ impl RequestRef<'_> {
     }
 }
 
-/// Appends the default reply of a request that goes nowhere, and says what it says.
+/// Appends the default reply for a request that is not sent to any server, and returns its kind.
 pub(crate) fn nothing(op: Op, expect: ReplyFormat, note: &[u8], out: &mut Vec<u8>) -> Kind {
     let (kind, line) = match expect {
         ReplyFormat::Retrieval => (Kind::Miss, lines::END),

@@ -1,4 +1,4 @@
-//! What a reply tells of an item.
+//! Extracts items and their metadata from replies.
 
 use bytes::{Bytes, BytesMut};
 use protocol::{Response, encode, meta, responses};
@@ -6,14 +6,14 @@ use protocol::{Response, encode, meta, responses};
 use super::{Kind, Reply, ReplyRef};
 use crate::wire::request::{CLAIM_FLAGS, CopiedItem, OwnedRequest};
 
-/// Whether a hit tells of a claim that an `mg` has left, which is no value.
+/// Whether a meta hit is the empty placeholder that `mg … N` creates, and not a real value.
 fn is_claim(meta: &meta::Response<'_>) -> bool {
     let has = |letter| meta.flag(letter).is_some();
     meta.data.is_none_or(<[u8]>::is_empty) && (has(b'W') || has(b'Z')) && !has(b'X')
 }
 
 impl ReplyRef<'_> {
-    /// Whether a hit tells a value without a byte.
+    /// Whether the reply is a hit with an empty value.
     pub(crate) fn is_empty_value(self) -> bool {
         let is_empty = |bytes: &[u8]| {
             memchr::memchr(b'\r', bytes).is_some_and(|end| bytes[end..].starts_with(b"\r\n\r\n"))
@@ -21,16 +21,16 @@ impl ReplyRef<'_> {
         matches!(self, Self::Said { kind: Kind::Hit, bytes } if is_empty(bytes))
     }
 
-    /// Whether a hit may tell of a claim that was stored, which is no value. A plain one does if so; that of an `mg` need not have
-    /// asked for the flags.
+    /// Whether a hit may be a claim. The result is exact for a classic reply. An `mg` reply may lack the
+    /// client flags, so an empty value counts as a possible claim.
     pub(crate) fn may_be_claim(self) -> bool {
-        // Most hits have a value, and no look at their flags.
+        // Fast path: most hits have a non-empty value, so their flags need no parsing.
         let Some(Self::Said { bytes, .. }) = self.is_empty_value().then_some(self) else {
             return false;
         };
         let line = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
         match line.strip_prefix(b"VA ") {
-            // A lease that an `mg` has left says so.
+            // The flags `W`, `Z` and `X` mark a server-side lease, which is not a claim.
             Some(told) => !told
                 .split(|byte| *byte == b' ')
                 .any(|flag| matches!(flag, b"W" | b"Z" | b"X")),
@@ -40,7 +40,7 @@ impl ReplyRef<'_> {
 }
 
 impl Reply {
-    /// A hit that tells `item` to a plain `get`.
+    /// Builds the reply that returns `item` to a plain `get`.
     pub(crate) fn hit(request: &OwnedRequest, item: &CopiedItem) -> Self {
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 48);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, None);
@@ -51,8 +51,8 @@ impl Reply {
         }
     }
 
-    /// The item that a hit tells of: `VALUE` to a retrieval, or `VA` to [`OwnedRequest::read_item`]. A plain VALUE says
-    /// nothing of its TTL, which is then "never".
+    /// Extracts the item from a hit: a `VALUE` reply, or the `VA` reply to [`OwnedRequest::read_item`]. A
+    /// `VALUE` reply has no TTL, so the item gets none.
     pub(crate) fn item(&self) -> Option<CopiedItem> {
         let Self::Said {
             kind: Kind::Hit,
@@ -77,7 +77,7 @@ impl Reply {
                     flags: number(b'f')
                         .and_then(|flags| u32::try_from(flags).ok())
                         .unwrap_or(0),
-                    // -1: never.
+                    // A TTL of -1 means that the item never expires.
                     ttl: number(b't').and_then(|ttl| u64::try_from(ttl).ok()),
                     data: bytes.slice_ref(meta.data?),
                 })
@@ -87,7 +87,7 @@ impl Reply {
         item.filter(|item| item.flags != CLAIM_FLAGS || !item.data.is_empty())
     }
 
-    /// Whether a reply to [`OwnedRequest::look`] or [`OwnedRequest::read_item`] tells of a claim.
+    /// Whether a reply to [`OwnedRequest::look`] or [`OwnedRequest::read_item`] shows a claim.
     pub(crate) fn is_claim(&self) -> bool {
         let is_empty = |reply: &meta::Response<'_>| match reply.data {
             Some(data) => data.is_empty(),
@@ -96,7 +96,7 @@ impl Reply {
         self.meta_flag(b'f') == Some(CLAIM_FLAGS.into()) && self.meta().is_some_and(|reply| is_empty(&reply))
     }
 
-    /// A meta reply without the flags of these letters.
+    /// Removes the flags named in `letters` from a meta reply.
     pub(crate) fn without_flags(self, letters: &[u8]) -> Self {
         let Self::Said { kind, bytes } = &self else {
             return self;
@@ -106,7 +106,7 @@ impl Reply {
         };
         let mut said = Vec::with_capacity(bytes.len());
         for (place, token) in bytes[..end].split(|byte| *byte == b' ').enumerate() {
-            // The code and the size of a value come first, and begin with none of the letters.
+            // Always keep the return code. The value size is kept too, because it starts with a digit.
             if place == 0 {
                 said.extend_from_slice(token);
             } else if token.first().is_none_or(|letter| !letters.contains(letter)) {
@@ -128,26 +128,26 @@ impl Reply {
         }
     }
 
-    /// The number behind a flag of a meta reply.
+    /// The numeric argument of a flag in a meta reply.
     pub(crate) fn meta_flag(&self, letter: u8) -> Option<u64> {
         std::str::from_utf8(self.meta()?.flag(letter)?).ok()?.parse().ok()
     }
 
-    /// Whether a meta reply has a flag.
+    /// Whether a meta reply contains the flag `letter`.
     pub(crate) fn meta_flag_is_there(&self, letter: u8) -> bool {
         self.meta().is_some_and(|reply| reply.flag(letter).is_some())
     }
 
-    /// What the reply to [`OwnedRequest::inspect`] tells: the item's cas unique, and the seconds it has left, which are negative if it
-    /// does not end.
+    /// Parses the reply to [`OwnedRequest::inspect`] into the cas unique and the TTL in seconds. The TTL is
+    /// negative if the item never expires.
     pub(crate) fn inspected(&self) -> Option<(u64, i64)> {
         let line = std::str::from_utf8(self.bytes()?.strip_prefix(b"ME ")?).ok()?;
-        // The key comes first.
+        // Skip the first word, which is the key.
         let told = |name: &str| line.split(' ').skip(1).find_map(|word| word.strip_prefix(name));
         Some((told("cas=")?.parse().ok()?, told("exp=")?.parse().ok()?))
     }
 
-    /// A meta reply that tells another cas unique where it tells one.
+    /// Replaces the cas unique in a meta reply, if it has one.
     pub(crate) fn with_cas(self, cas: u64) -> Self {
         let Self::Said { kind, bytes } = &self else {
             return self;
@@ -160,7 +160,7 @@ impl Reply {
             if place > 0 {
                 said.push(b' ');
             }
-            // The code, and the size of a value, begin with other letters.
+            // Only the cas flag starts with `c`. The return code and the value size do not.
             if place > 0 && token.first() == Some(&b'c') {
                 said.extend_from_slice(format!("c{cas}").as_bytes());
             } else {
@@ -174,7 +174,7 @@ impl Reply {
         }
     }
 
-    /// The cas unique of a plain hit that tells it.
+    /// The cas unique of a classic `VALUE` reply, if it has one.
     pub(crate) fn cas(&self) -> Option<u64> {
         match responses(self.bytes()?).next()? {
             Response::Value { cas, .. } => cas,
@@ -182,8 +182,8 @@ impl Reply {
         }
     }
 
-    /// An `HD` about the item that stands for another: with that one's value, its size for `s`, and without the flags
-    /// `hidden` for `f`.
+    /// Turns the `HD` reply for an index or sentinel item into the reply for the real value `data`. It sets
+    /// the return code, updates `s`, and clears the `hidden` bits in `f`.
     pub(crate) fn with_value(self, data: &[u8], code: &[u8; 2], hidden: u32) -> Self {
         let Self::Said {
             kind: Kind::Hit,
@@ -223,7 +223,7 @@ impl Reply {
         }
     }
 
-    /// The bytes of a reply that was said.
+    /// The reply's bytes, or `None` for a failure.
     pub(crate) fn bytes(&self) -> Option<&Bytes> {
         match self {
             Self::Said { bytes, .. } => Some(bytes),

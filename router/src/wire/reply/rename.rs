@@ -1,4 +1,4 @@
-//! A reply to a request whose key was changed on its way, told by the key the client asked for.
+//! Restores the client's original key in the reply to a request whose key was rewritten.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::Reply;
 use crate::wire::request::{OwnedRequest, ReplyFormat};
 
 impl Reply {
-    /// The same reply, naming the key of `original` where it names a key: on VALUE lines, and by the meta flag `k`.
+    /// Replaces the key in this reply with the key of `original`, on VALUE lines and in the meta flag `k`.
     pub(crate) fn naming(self, original: &OwnedRequest) -> Self {
         let Self::Said { kind, bytes } = self else {
             return self;
@@ -33,12 +33,13 @@ fn on_value_line(bytes: &[u8], key: &[u8]) -> Option<Bytes> {
     Some([VALUE, key, &rest[old..]].concat().into())
 }
 
-/// `k` is followed by the key as it was sent, and by `b` if that was base64.
+/// Replaces the key in a meta reply's `k` flag with the key that the client sent. Adds the flag `b` if that
+/// key was base64.
 fn on_meta_line(bytes: &[u8], original: &OwnedRequest) -> Option<Bytes> {
     let end = memchr::memchr(b'\r', bytes)?;
     let line = &bytes[..end];
     let names_key = |token: &[u8]| token.first() == Some(&b'k');
-    // The first token is the code, whatever its letters.
+    // Skip the first token, which is the reply code and not a flag.
     let mut tokens = line.split(|byte| *byte == b' ');
     let code = tokens.next()?;
     if !tokens.clone().any(names_key) {

@@ -1,8 +1,8 @@
-//! A claim on a key at a server: whoever holds it may store a copy there, unless somebody writes first. It is an item without
-//! a value, whose cas unique only its owner knows; a compare-and-swap ends it.
+//! Requests that create and end claims. A claim is an empty placeholder item on a server. Its holder knows
+//! the cas unique and replaces the claim by compare-and-swap, which fails if another write came first.
 //!
-//! Its client flags ([`CLAIM_FLAGS`]) say what it is: whoever reads through a router is told of a miss. `mg KEY … N<seconds>`
-//! would claim in one request with the look, and is not used, as it cannot set client flags.
+//! The client flags [`CLAIM_FLAGS`] mark a claim, and routers return a miss for it. `mg KEY … N<seconds>`
+//! could read and claim in one request, but it cannot set client flags.
 
 use std::time::Duration;
 
@@ -15,16 +15,17 @@ use protocol::{Store, StoreVerb, encode, meta};
 use super::rewrite::flags_with;
 use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 
-/// What an `ms` has beside its key and its value.
+/// Bytes to reserve for an `ms` in addition to its key and value.
 const AROUND_BYTES: usize = 64;
 
 impl OwnedRequest {
-    /// Claims the key, whatever there is. `None` if the key is too long to be sent so; and so for those below.
+    /// Builds a request that claims the key and replaces any existing item. Like the builders below, it
+    /// returns `None` if the key is too long to send.
     pub(crate) fn claim_over(&self) -> Option<Self> {
         self.store_claim(None, LEASE)
     }
 
-    /// Claims the key for `span` if there is nothing.
+    /// Builds a request that claims the key for `span` if it is missing.
     pub(crate) fn claim_missing(&self, span: Duration) -> Option<Self> {
         self.store_claim(Some(b"E"), span)
     }
@@ -49,7 +50,7 @@ impl OwnedRequest {
         })
     }
 
-    /// Stores a value under the claim `lease`.
+    /// Builds a request that stores a value if the claim with cas unique `lease` still exists.
     pub(crate) fn store_under(&self, lease: u64, (flags, exptime, data): &Value) -> Option<Self> {
         let mut wire = BytesMut::with_capacity(self.key.len() + data.len() + AROUND_BYTES);
         let mut scratch = Base64Scratch::new();
@@ -67,7 +68,7 @@ impl OwnedRequest {
         })
     }
 
-    /// Gives the claim `lease` back.
+    /// Builds a request that releases the claim with cas unique `lease`.
     pub(crate) fn give_back(&self, lease: u64) -> Option<Self> {
         let mut wire = BytesMut::new();
         let mut scratch = Base64Scratch::new();
@@ -83,7 +84,8 @@ impl OwnedRequest {
         })
     }
 
-    /// The same `add`, which ends the claim `lease` instead of being refused by it. `None` if this is none.
+    /// Rewrites an `add` so that it replaces the claim `lease` instead of failing on it. Returns `None` for
+    /// other commands.
     pub(crate) fn add_under(&self, lease: u64) -> Option<Self> {
         if self.op != Op::Add {
             return None;
@@ -98,7 +100,7 @@ impl OwnedRequest {
             }),
             KeyRequest::MetaSet(set) => {
                 let wire = flags_with(set.flags, b'C', lease);
-                // Without its mode: what there is, is the claim.
+                // Drop the add mode, because the claim already occupies the key.
                 let kept: Vec<&[u8]> = wire
                     .split(|byte| *byte == b' ')
                     .filter(|flag| !flag.starts_with(b"M"))
@@ -112,7 +114,8 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The same set on condition that the claim `lease` holds. `None` if this is none, or wants to hear more than that it was stored.
+    /// Rewrites a set so that it succeeds only while the claim `lease` exists. Returns `None` for other
+    /// commands, and for an `ms` that requests its key or opaque back.
     pub(crate) fn set_under(&self, lease: u64) -> Option<Self> {
         self.read(|single| match single {
             KeyRequest::Store(store) if store.verb == StoreVerb::Set => {
@@ -131,7 +134,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// Whether it makes an item where there is none, and is no store: a meta command with `N`.
+    /// Whether this is an `mg` or `ma` with `N`, which creates a missing item.
     pub(crate) fn makes_item(&self) -> bool {
         let makes = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaGet(get) => get.flags.has(b'N'),

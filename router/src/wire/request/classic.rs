@@ -1,28 +1,28 @@
-//! A meta request in the words that every memcached knows: for servers without meta commands, and for memcached 1.5.19 to 1.6.9,
-//! which spells them differently and would take the value of an `ms` for commands.
+//! Translates meta requests into classic commands. This is for servers without meta commands, and for
+//! memcached 1.5.19 to 1.6.9, whose older syntax would execute the value of an `ms` as commands.
 
 use protocol::meta::{ArithMode, SetMode};
 use protocol::{Arith, ArithVerb, Delete, Exptime, Store, StoreVerb};
 
 use super::{KeyRequest, OwnedRequest, ReplyFormat};
 
-/// Flags of `mg` that classic commands answer, or that ask for nothing.
+/// The `mg` flags that classic commands can emulate or that need no action.
 const GET_FLAGS: &[u8] = b"bcfkqsuvOTLP";
-/// The same of `ms`.
+/// The `ms` flags that classic commands can emulate.
 const SET_FLAGS: &[u8] = b"bckqsCFMOTLPS";
-/// The same of `md`.
+/// The `md` flags that classic commands can emulate.
 const DELETE_FLAGS: &[u8] = b"bkqOLP";
-/// The same of `ma`.
+/// The `ma` flags that classic commands can emulate.
 const ARITH_FLAGS: &[u8] = b"bckqvDJMNOLP";
 
-/// Whether `flags` has nothing but `known` ones.
+/// Whether every flag in `flags` is in `known`.
 fn are_among(flags: protocol::meta::Flags<'_>, known: &[u8]) -> bool {
     flags.iter().all(|flag| known.contains(&flag.letter))
 }
 
 impl OwnedRequest {
-    /// The classic command that does the same, whose reply goes through [`Reply::in_meta`](crate::wire::reply::Reply::in_meta).
-    /// `None` if there is none.
+    /// Returns the equivalent classic command, or `None` if there is none. Convert its reply with
+    /// [`Reply::in_meta`](crate::wire::reply::Reply::in_meta).
     pub(crate) fn in_classic(&self) -> Option<Self> {
         let key = self.text_key()?;
         let classic = self.read(|single| {
@@ -69,7 +69,7 @@ impl OwnedRequest {
         classic.flatten()
     }
 
-    /// The `add` of the number that an `ma` with `N` begins with where there is none, and that number.
+    /// For an `ma` with `N`, returns the `add` that creates the missing counter, and the initial value.
     pub(crate) fn first_number(&self) -> Option<(Self, u64)> {
         let key = self.text_key()?;
         let first = self.read(|single| match single {
@@ -88,7 +88,8 @@ impl OwnedRequest {
         Some((add, initial))
     }
 
-    /// `version`, on behalf of this request: if the server does not answer, it has missed this one.
+    /// Builds a `version` request on behalf of this request. If it fails, the server counts as having missed
+    /// this request.
     pub(crate) fn version(&self) -> Self {
         Self {
             expect: ReplyFormat::Version,

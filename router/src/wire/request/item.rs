@@ -1,4 +1,4 @@
-//! An item on its way from one server to another: what was read, and what has to be said to store the same elsewhere.
+//! An item that is being copied between servers, and the requests that read it.
 
 use bytes::{Bytes, BytesMut};
 use protocol::meta::{Base64Scratch, MetaKey};
@@ -9,24 +9,25 @@ use super::{Op, OwnedRequest, ReplyFormat};
 /// The longest `exptime` that means "seconds from now" (protocol.txt, "Expiration times").
 const RELATIVE_MAX_SECONDS: u64 = 60 * 60 * 24 * 30;
 
-/// A value with all that has to go with it.
+/// A value with its client flags and TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CopiedItem {
     pub flags: u32,
-    /// Seconds it has left; `None` if it stays until it is evicted.
+    /// Remaining TTL in seconds, or `None` if the item never expires.
     pub ttl: Option<u64>,
     pub data: Bytes,
 }
 
 impl CopiedItem {
-    /// The expiry to store a copy with. `None` if there is nothing left of the item.
+    /// The exptime for a copy, or `None` if the TTL has run out.
     ///
-    /// It counts from the moment in which the server gets it, whose clock may be another than ours. Only what has more than 30 days
-    /// left needs a time of day, as the protocol has no other way to say that.
+    /// The exptime is relative, because the server's clock may differ from the router's. Only TTLs above 30
+    /// days use a Unix time, as the protocol requires.
     pub(crate) fn exptime(&self, now: UnixSeconds) -> Option<Exptime> {
         match self.ttl {
             None => Some(Exptime::NEVER),
-            // Less than a second: 0 would mean "never".
+            // The item expires in less than a second. That cannot be written as an exptime, because 0 means
+            // "never".
             Some(0) => None,
             Some(ttl) if ttl <= RELATIVE_MAX_SECONDS => i64::try_from(ttl).ok().map(Exptime),
             Some(ttl) => i64::try_from(now.0.saturating_add(ttl)).ok().map(Exptime),
@@ -34,33 +35,35 @@ impl CopiedItem {
     }
 }
 
-/// What a store carries: client flags, expiry and data.
+/// The payload of a store request: client flags, exptime and data.
 pub(crate) type Value = (u32, Exptime, Bytes);
 
 impl OwnedRequest {
-    /// `mg` of the same key for all that makes an [`CopiedItem`]. `None` if the key is too long to be sent so.
+    /// Builds an `mg` that reads everything needed for a [`CopiedItem`]. Returns `None` if the key is too
+    /// long to send.
     ///
-    /// This and the requests below are told of [claims](super::claim), too, which nobody else is.
+    /// Unlike client requests, this request and those below also see [claims](super::claim).
     pub(crate) fn read_item(&self) -> Option<Self> {
         self.meta_get(b"tfv")
     }
 
-    /// The same with its cas unique.
+    /// Like `read_item`, and also reads the cas unique.
     pub(crate) fn read_with_cas(&self) -> Option<Self> {
         self.meta_get(b"tfcv")
     }
 
-    /// `mg` of the same key for its flags only: whether there is an item, and of what kind.
+    /// Builds an `mg` that reads only the client flags, to check whether an item exists and what kind it is.
     pub(crate) fn peek(&self) -> Option<Self> {
         self.meta_get(b"f")
     }
 
-    /// The same with its cas unique and its size.
+    /// Builds an `mg` that reads the client flags, cas unique and size.
     pub(crate) fn look(&self) -> Option<Self> {
         self.meta_get(b"cfs")
     }
 
-    /// `me` of the same key: which item there is. An `mg` would take from a client the right to renew a stale one.
+    /// Builds an `me` for the key. Unlike `mg`, it does not take away a client's right to recache a stale
+    /// item.
     pub(crate) fn inspect(&self) -> Option<Self> {
         let mut wire = BytesMut::new();
         let mut scratch = Base64Scratch::new();
@@ -75,7 +78,7 @@ impl OwnedRequest {
         })
     }
 
-    /// `mg` with these flags.
+    /// Builds a meta get (`mg`) for this request's key, with the given flags.
     fn meta_get(&self, letters: &[u8]) -> Option<Self> {
         let mut wire = BytesMut::new();
         let mut scratch = Base64Scratch::new();

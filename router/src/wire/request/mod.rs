@@ -1,7 +1,7 @@
-//! A request as the router sees it: what it does, to which key, what may answer it, and its plainest bytes.
+//! The router's request types, with each request's operation, key, reply format and canonical encoding.
 //!
-//! Requests are spelled anew for the server, never passed on as the client wrote them: what this router and a server
-//! of another make or age read differently would otherwise put their ideas of "the next request" apart.
+//! Requests always reach the server in canonical form. If the client's bytes were passed on unchecked, a
+//! server that parses them differently could disagree with the router about where the next request starts.
 
 mod claim;
 mod classic;
@@ -21,7 +21,7 @@ pub(crate) use item::{CopiedItem, Value};
 pub(crate) use owned::OwnedRequest;
 pub(crate) use view::RequestRef;
 
-/// What a request does, by the names of mcrouter's `operation_policies`.
+/// The operation of a request, named as in mcrouter's `operation_policies`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Op {
     Get,
@@ -40,13 +40,13 @@ pub(crate) enum Op {
     Touch,
 }
 
-/// Operations that cost a server alike: what latencies are told apart by.
+/// Groups of operations with similar cost, used to label latency metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LatencyClass {
     Read,
     Store,
     Delete,
-    /// incr, decr, touch
+    /// The latency class of `incr`, `decr` and `touch`.
     Update,
 }
 
@@ -123,13 +123,14 @@ impl Op {
         Self::ALL.into_iter().find(|op| op.name() == name)
     }
 
-    /// Whether it only reads: a lost one may read as a miss, and it may be asked of another server.
+    /// Whether this is a read. A failed read may be returned as a miss or retried on another server.
     pub(crate) const fn is_get(self) -> bool {
         matches!(self, Self::Get | Self::Gets | Self::Gat | Self::Gats)
     }
 
-    /// Whether a server that did not answer may be left with an old value: it missed the write, or it `may` carry it out behind
-    /// newer ones. What depends on the item that is there has not happened, and whoever asked knows.
+    /// Whether a failed request may leave an outdated value on the server. That happens if the server missed
+    /// the write, or may still execute it after newer writes. Conditional updates do not count, because the
+    /// client knows that they failed.
     pub(crate) const fn leaves_old(self, may_have_been_done: bool) -> bool {
         match self {
             Self::Set | Self::Replace | Self::Append | Self::Prepend | Self::Delete => true,
@@ -139,12 +140,12 @@ impl Op {
         }
     }
 
-    /// Whether it does the same whatever item there is.
+    /// Whether the operation's effect is independent of the existing item.
     pub(crate) const fn ignores_item(self) -> bool {
         matches!(self, Self::Set | Self::Delete)
     }
 
-    /// mcrouter's groups, which `failover_errors` and routing groups are told by.
+    /// The operation's mcrouter group, as used by `failover_errors` and routing groups.
     pub(crate) const fn group(self) -> OpGroup {
         match self {
             Self::Get | Self::Gets | Self::Gat | Self::Gats => OpGroup::Gets,
@@ -157,7 +158,7 @@ impl Op {
     }
 }
 
-/// Operations that configuration speaks of together.
+/// Groups of operations that share a setting in the configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OpGroup {
     Gets,
@@ -166,7 +167,7 @@ pub(crate) enum OpGroup {
     Others,
 }
 
-/// A request for one key, still borrowing from the client's bytes.
+/// A single-key request that borrows from the client's receive buffer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum KeyRequest<'a> {
     Get {
@@ -186,7 +187,7 @@ pub(crate) enum KeyRequest<'a> {
 }
 
 impl<'a> KeyRequest<'a> {
-    /// The request, if it is for exactly one key.
+    /// Converts a parsed request to a single-key request. Returns `None` unless it has exactly one key.
     pub(crate) fn of(request: &Request<'a>) -> Option<Self> {
         Some(match *request {
             Request::Get(get) if get.keys.len() == 1 => Self::Get {
@@ -231,7 +232,7 @@ impl<'a> KeyRequest<'a> {
                 ArithVerb::Decr => Op::Decr,
             },
             Self::Touch(_) => Op::Touch,
-            // A meta get that may write (vivify) or touches is still one server's answer about one key.
+            // A meta get counts as a retrieval even if it may create (vivify) or touch the item.
             Self::MetaGet(get) => retrieval_op(get.flags.has(b'c'), get.touch.is_some()),
             Self::MetaSet(set) => match set.mode {
                 _ if set.cas_compare.is_some() => Op::Cas,
@@ -250,7 +251,7 @@ impl<'a> KeyRequest<'a> {
         }
     }
 
-    /// The key itself; `scratch` holds it if it had to be decoded.
+    /// Returns the request's key. A base64 key is decoded into `scratch`.
     pub(crate) fn key<'b>(&'b self, scratch: &'b mut KeyScratch) -> &'b [u8] {
         match self {
             Self::Get { key, .. } => key.as_bytes(),
@@ -281,7 +282,7 @@ impl<'a> KeyRequest<'a> {
         }
     }
 
-    /// Whether the client asked not to hear back (`noreply`).
+    /// Whether the client sent `noreply`.
     pub(crate) const fn noreply(&self) -> bool {
         match self {
             Self::Store(store) => store.noreply,
@@ -292,7 +293,7 @@ impl<'a> KeyRequest<'a> {
         }
     }
 
-    /// Whether the client asked not to hear the ordinary answer (the meta flag `q`).
+    /// Whether the client set the meta flag `q`, which suppresses the normal reply.
     pub(crate) const fn quiet(&self) -> bool {
         match self {
             Self::MetaGet(get) => get.flags.quiet(),
@@ -303,8 +304,8 @@ impl<'a> KeyRequest<'a> {
         }
     }
 
-    /// Appends the request for a server, in its plainest spelling, always asking for a reply: `noreply` and `q` are
-    /// the client's business, and the router must see each request answered to know which reply is whose.
+    /// Appends the request in canonical form, without `noreply` and `q`. The router needs a reply to every
+    /// request in order to match replies to requests.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Get { with_cas, touch, key } => {
@@ -365,8 +366,8 @@ impl<'a> KeyRequest<'a> {
         }
     }
 
-    /// Appends what has to be remembered until the reply: for `get` the key, which the reply must name; for `mg` what
-    /// a miss would say behind its `EN`.
+    /// Appends the bytes needed to handle the reply. For `get`, that is the key that the reply must name. For
+    /// `mg`, it is the flags that follow `EN` on a miss.
     pub(crate) fn note(&self, note: &mut Vec<u8>) {
         match self {
             Self::Get { key, .. } => note.extend_from_slice(key.as_bytes()),
@@ -387,7 +388,8 @@ impl<'a> KeyRequest<'a> {
     }
 }
 
-/// The operation of a retrieval.
+/// Selects `get`, `gets`, `gat` or `gats` by whether the request wants the cas unique and whether it touches
+/// the item.
 pub(crate) const fn retrieval_op(with_cas: bool, touches: bool) -> Op {
     match (with_cas, touches) {
         (false, false) => Op::Get,
@@ -397,7 +399,8 @@ pub(crate) const fn retrieval_op(with_cas: bool, touches: bool) -> Op {
     }
 }
 
-/// Appends all flags but `q` (answered by the router) and `b` (which goes with the key).
+/// Appends all meta flags except `q`, which the router handles itself, and `b`, which is written with the
+/// key.
 fn loud_flags(out: &mut BytesMut, flags: meta::Flags<'_>) {
     for flag in flags {
         if !matches!(flag.letter, b'q' | b'b') {
@@ -407,7 +410,7 @@ fn loud_flags(out: &mut BytesMut, flags: meta::Flags<'_>) {
     }
 }
 
-/// Appends the flags a miss of `get` answers: opaque and key, in the order asked for.
+/// Appends the flags that an `mg` miss echoes: opaque and key, in request order.
 fn miss_flags(note: &mut Vec<u8>, get: &meta::Get<'_>) {
     for flag in get.flags {
         match flag.letter {
@@ -427,7 +430,7 @@ fn miss_flags(note: &mut Vec<u8>, get: &meta::Get<'_>) {
     }
 }
 
-/// The retrieval of one of several keys.
+/// Builds the single-key get for one key of a multiget.
 pub(crate) fn one_key<'a>(get: &Get<'a>, key: Key<'a>) -> KeyRequest<'a> {
     KeyRequest::Get {
         with_cas: get.with_cas,

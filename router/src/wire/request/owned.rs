@@ -1,4 +1,4 @@
-//! A request that outlives the client's bytes: what waits, and what tasks ask.
+//! A request that owns its bytes, for suspended requests and for tasks.
 
 use bytes::{Bytes, BytesMut};
 use protocol::meta::{Base64Scratch, KeyScratch, MetaKey};
@@ -6,21 +6,21 @@ use protocol::{Delete, Exptime, Get, Key, Keys, Request, Store, StoreVerb, Touch
 
 use super::{KeyRequest, Op, ReplyFormat};
 
-/// A request for one key, with bytes of its own. Cloning it copies no value.
+/// A single-key request that owns its bytes. Cloning it does not copy the value.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnedRequest {
     pub op: Op,
     pub key: Bytes,
-    /// What hashes look at: the key, or the part of it that a route says.
+    /// The bytes that are hashed: the whole key, or a part chosen by a route.
     pub hashed: Bytes,
     pub expect: ReplyFormat,
-    /// For the server, in its plainest spelling.
+    /// The request in canonical wire format, as sent to a server.
     pub wire: Bytes,
-    /// See [`KeyRequest::note`].
+    /// The data that is needed to check or build the request's reply. See [`KeyRequest::note`].
     pub note: Bytes,
-    /// A hash of the client's address, for routes that choose by it; 0 if nobody knows.
+    /// A hash of the client's address, for routes that choose by it. It is 0 if the address is unknown.
     pub from: u64,
-    /// The routing prefix that was taken off the key: some pools want it back.
+    /// The routing prefix that was removed from the key. Pools with `keep_routing_prefix` restore it.
     pub routing_prefix: Bytes,
 }
 
@@ -43,7 +43,7 @@ impl OwnedRequest {
         }
     }
 
-    /// A request of this kind for `key`, to be explained: without a value, flags or an expiry.
+    /// Builds a dummy request for explanations, without a value, flags or exptime.
     pub(crate) fn sample(op: Op, key: &[u8]) -> Self {
         let (before, behind, expect) = match op {
             Op::Get | Op::Gets => ("", "", ReplyFormat::Retrieval),
@@ -78,7 +78,7 @@ impl OwnedRequest {
         }
     }
 
-    /// `flush_all`, for every server.
+    /// Builds the `flush_all` request that is broadcast to every server.
     pub(crate) fn flush_all(flush: &protocol::FlushAll) -> Self {
         let mut wire = BytesMut::new();
         protocol::encode::request::flush_all(
@@ -91,14 +91,14 @@ impl OwnedRequest {
         Self::without_key(Op::Delete, ReplyFormat::Flush, wire)
     }
 
-    /// `stats GROUP`, for every server.
+    /// Builds the `stats GROUP` request that is broadcast to every server.
     pub(crate) fn stats(group: &[u8]) -> Self {
         let mut wire = BytesMut::new();
         protocol::encode::request::stats(&mut wire, group);
         Self::without_key(Op::Get, ReplyFormat::Stats, wire)
     }
 
-    /// A command for operators, for every server.
+    /// Builds an admin command that is broadcast to every server.
     pub(crate) fn order(admin: &protocol::Admin<'_>) -> Self {
         let mut wire = BytesMut::new();
         protocol::encode::request::admin(&mut wire, admin);
@@ -118,12 +118,12 @@ impl OwnedRequest {
         }
     }
 
-    /// Shows the request to `read`, taken apart. `None` if it is none for one key.
+    /// Parses the request and passes it to `read`. Returns `None` if it is not a single-key request.
     pub(crate) fn read<R>(&self, read: impl FnOnce(KeyRequest<'_>) -> R) -> Option<R> {
         KeyRequest::of(&protocol::request(&self.wire)?).map(read)
     }
 
-    /// Another request of the same client about the same key.
+    /// Builds another request for the same key, keeping this one's client address and routing data.
     pub(super) fn like(&self, request: &KeyRequest<'_>) -> Self {
         Self {
             from: self.from,
@@ -133,12 +133,13 @@ impl OwnedRequest {
         }
     }
 
-    /// The key, if it can stand on a line of a classic command.
+    /// The key, if it is valid in a classic command.
     pub(super) fn text_key(&self) -> Option<Key<'_>> {
         Key::new(&self.key).ok().filter(|key| key.is_text())
     }
 
-    /// The plain `set` of the value that a conditional store carries; `None` if the request carries no whole value.
+    /// Converts a conditional store to a plain `set` of the same value. Returns `None` if the request does
+    /// not carry a whole value.
     pub(crate) fn as_set(&self) -> Option<Self> {
         if !matches!(self.op, Op::Add | Op::Replace | Op::Cas | Op::Set) {
             return None;
@@ -167,8 +168,8 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// A plain command about the same key: for handles that undo or copy what one server did. `None` if no server
-    /// can have such a key.
+    /// Builds a delete of the same key, using `md` for a binary key. Returns `None` if the key cannot be sent
+    /// to a server.
     pub(crate) fn delete(&self) -> Option<Self> {
         if let Some(key) = self.text_key() {
             return Some(self.like(&KeyRequest::Delete(Delete { key, noreply: false })));
@@ -187,7 +188,7 @@ impl OwnedRequest {
         })
     }
 
-    /// Whether it is carried out only if the item has a certain cas unique, which each server counts for itself.
+    /// Whether the request is conditional on a cas unique, which is valid on one server only.
     pub(crate) fn has_condition(&self) -> bool {
         let meta = matches!(
             self.expect,
@@ -198,7 +199,7 @@ impl OwnedRequest {
         self.op == Op::Cas || meta && words.any(|word| word.first() == Some(&b'C'))
     }
 
-    /// A `get` or `gets` of a key.
+    /// Builds a `get` or `gets` request for a key.
     pub(crate) fn retrieval(with_cas: bool, key: &[u8]) -> Option<Self> {
         let key = Key::new(key).ok().filter(|key| key.is_text())?;
         Some(Self::new(&KeyRequest::Get {
@@ -208,7 +209,8 @@ impl OwnedRequest {
         }))
     }
 
-    /// A plain `get` of the same key. `None` if the key cannot be written in it; and so for those below.
+    /// Builds a plain `get` of the same key. Like the builders below, it returns `None` if the key is not
+    /// valid in a classic command.
     pub(crate) fn get(&self) -> Option<Self> {
         let keys = Keys::one(self.text_key()?)?;
         let get = Request::Get(Get {
@@ -219,7 +221,7 @@ impl OwnedRequest {
         Some(self.like(&KeyRequest::of(&get)?))
     }
 
-    /// A `gat` of the same key, likewise.
+    /// Builds a `gat` of the same key.
     pub(crate) fn get_and_touch(&self, exptime: Exptime) -> Option<Self> {
         let key = self.text_key()?;
         Some(self.like(&KeyRequest::Get {
@@ -229,7 +231,7 @@ impl OwnedRequest {
         }))
     }
 
-    /// A `touch` of the same key, likewise.
+    /// Builds a `touch` of the same key.
     pub(crate) fn touch(&self, exptime: Exptime) -> Option<Self> {
         let key = self.text_key()?;
         Some(self.like(&KeyRequest::Touch(Touch {
@@ -239,7 +241,7 @@ impl OwnedRequest {
         })))
     }
 
-    /// A store under the same key, likewise.
+    /// Builds a classic store under the same key.
     pub(crate) fn store(&self, verb: StoreVerb, flags: u32, exptime: Exptime, data: &[u8]) -> Option<Self> {
         let key = self.text_key()?;
         Some(self.like(&KeyRequest::Store(Store {
@@ -255,7 +257,7 @@ impl OwnedRequest {
 
 #[cfg(test)]
 impl OwnedRequest {
-    /// The request that `line` is, `~` ending its lines.
+    /// Parses a request from `line`, in which `~` stands for a line end.
     pub(crate) fn spelled(line: &str) -> Self {
         let bytes = line.replace('~', "\r\n");
         let request = protocol::request(bytes.as_bytes()).expect(line);

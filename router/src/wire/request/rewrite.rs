@@ -1,4 +1,4 @@
-//! The same request with another key or another expiry.
+//! Rewrites a request's key, exptime, value or flags.
 
 use bytes::Bytes;
 use protocol::meta::{self, Base64Scratch, Flags, MetaKey};
@@ -7,7 +7,7 @@ use protocol::{Exptime, Key, Store, StoreVerb, Touch};
 use super::{KeyRequest, OwnedRequest, Value};
 
 impl OwnedRequest {
-    /// The same request for another key: `None` if `key` is none, or cannot be written where the old one stood.
+    /// Returns the same request for another key, or `None` if `key` is not valid for this command.
     pub(crate) fn with_key(&self, key: &[u8]) -> Option<Self> {
         let key = Key::new(key).ok()?;
         let mut scratch = Base64Scratch::new();
@@ -31,8 +31,8 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The same request with its expiry put through `change`: of stores, `touch`, `gat`; the meta flag `T`, which `ms`
-    /// has even if it is not written. Others are as they were.
+    /// Applies `change` to the exptime of a store, `touch`, `gat` or meta flag `T`. An `ms` without `T`
+    /// counts as having exptime 0. Other requests are returned unchanged.
     pub(crate) fn with_exptime(&self, change: impl Fn(Exptime) -> Exptime) -> Self {
         self.read(|single| {
             let changed = match single {
@@ -75,7 +75,7 @@ impl OwnedRequest {
         .unwrap_or_else(|| self.clone())
     }
 
-    /// The same meta request, which compares with another cas unique.
+    /// Returns the same `ms` or `md` with its compare cas unique (`C`) set to `cas`.
     pub(crate) fn with_cas_compared(&self, cas: u64) -> Option<Self> {
         self.read(|single| {
             let of = |flags: Flags<'_>| flags_with(flags, b'C', cas);
@@ -96,7 +96,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The cas unique that a store is on condition of.
+    /// The cas unique that a conditional store compares against.
     pub(crate) fn cas_compared(&self) -> Option<u64> {
         self.read(|single| match single {
             KeyRequest::Store(Store {
@@ -124,7 +124,7 @@ impl OwnedRequest {
         }))
     }
 
-    /// The value a store carries, with its flags and expiry.
+    /// Returns the client flags, exptime and data of a store request.
     pub(crate) fn value(&self) -> Option<Value> {
         self.read(|single| match single {
             KeyRequest::Store(store) => Some((store.flags, store.exptime, self.wire.slice_ref(store.data))),
@@ -134,7 +134,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The same store of another value with other flags.
+    /// Returns the same store with another value and other client flags.
     pub(crate) fn with_value(&self, client_flags: u32, data: &[u8]) -> Option<Self> {
         self.read(|single| match single {
             KeyRequest::Store(store) => Some(self.like(&KeyRequest::Store(Store {
@@ -152,7 +152,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The same `mg`, which is told the client flags and the size, too; and which of the two it did not ask for.
+    /// Returns the same `mg` with the flags `f` and `s`, and the letters that had to be added.
     pub(crate) fn asking_for_flags(&self) -> Option<(Self, &'static [u8])> {
         self.read(|single| {
             let KeyRequest::MetaGet(get) = single else {
@@ -177,7 +177,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// A meta get without its value.
+    /// Returns the same `mg` without the flag `v`.
     pub(crate) fn without_value(&self) -> Option<Self> {
         self.read(|single| {
             let KeyRequest::MetaGet(get) = single else {
@@ -196,7 +196,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The key as it stands on the line, and whether that is base64.
+    /// The key as encoded in the request, and whether that is base64.
     pub(crate) fn written_key(&self) -> (Bytes, bool) {
         let meta_key = |key: MetaKey<'_>| (Bytes::copy_from_slice(key.wire()), key.is_base64());
         self.read(|single| match single {
@@ -211,7 +211,7 @@ impl OwnedRequest {
     }
 }
 
-/// The flags with one of them set to `number`, where it stands or else at the end.
+/// Returns `flags` with the flag `letter` set to `number`. A missing flag is appended.
 pub(super) fn flags_with(flags: Flags<'_>, letter: u8, number: impl std::fmt::Display) -> Vec<u8> {
     let mut wire = Vec::new();
     let mut put = |letter: u8, arg: &[u8]| {

@@ -1,4 +1,4 @@
-//! A request as route handles see it, whether it stands in a client's bytes or has bytes of its own.
+//! The view of a request that route handles use. It covers both borrowed and owned requests.
 
 use std::rc::Rc;
 
@@ -8,19 +8,20 @@ use protocol::{Store, StoreVerb};
 
 use super::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat};
 
-/// A request for one key on its way through the tree.
+/// A borrowed view of a single-key request as it passes through the route tree.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestRef<'a> {
     pub op: Op,
     pub expect: ReplyFormat,
-    /// The key itself, decoded if it came as base64.
+    /// The request's key, decoded if the client sent it as base64.
     pub key: &'a [u8],
-    /// What hashes look at: the key, or its beginning as far as a route says.
+    /// The bytes that are hashed: the whole key, or a prefix chosen by a route.
     pub hashed: &'a [u8],
-    /// A hash of the client's address, for routes that choose by it; 0 if nobody knows.
+    /// A hash of the client's address, for routes that choose by it. It is 0 if the address is unknown.
     pub from: u64,
     body: Body<'a>,
-    /// The client's own line, where it may be what a server is sent: nothing else says so.
+    /// The client's raw request bytes, or empty. They are forwarded directly if they are already in canonical
+    /// form.
     line: &'a [u8],
 }
 
@@ -31,13 +32,14 @@ enum Body<'a> {
 }
 
 impl<'a> RequestRef<'a> {
-    /// What a client at `from` asks about `key`: see [`KeyRequest::key`].
+    /// Creates a view of a client's request. `from` is the hash of its address, and `key` comes from
+    /// [`KeyRequest::key`].
     #[inline]
     pub(crate) fn new(single: &'a KeyRequest<'a>, key: &'a [u8], from: u64) -> Self {
         Self::spelled(single, key, from, &[])
     }
 
-    /// The same, where `line` is what the client wrote.
+    /// Like `new`, with the client's raw request bytes in `line`.
     #[inline]
     pub(crate) fn spelled(single: &'a KeyRequest<'a>, key: &'a [u8], from: u64, line: &'a [u8]) -> Self {
         Self {
@@ -51,17 +53,17 @@ impl<'a> RequestRef<'a> {
         }
     }
 
-    /// Whether it stands in a client's bytes.
+    /// Whether the request borrows from the client's read buffer.
     pub(crate) const fn is_borrowed(&self) -> bool {
         matches!(self.body, Body::KeyRequest(_))
     }
 
-    /// Whether it stands in a client's bytes and can share a line with others of its kind.
+    /// Whether this is a borrowed get that can be batched with other keys on one request line.
     pub(crate) const fn shares_a_line(&self) -> bool {
         matches!(self.body, Body::KeyRequest(KeyRequest::Get { .. }))
     }
 
-    /// The routing prefix that was taken off its key.
+    /// Returns the routing prefix that was stripped from the request's key.
     pub(crate) fn routing_prefix(&self) -> &'a [u8] {
         match self.body {
             Body::KeyRequest(_) => &[],
@@ -69,7 +71,7 @@ impl<'a> RequestRef<'a> {
         }
     }
 
-    /// The request with bytes of its own.
+    /// Returns the request as an owned request, copying it if it is borrowed.
     pub(crate) fn owned(self) -> Rc<OwnedRequest> {
         match self.body {
             Body::KeyRequest(single) => Rc::new(OwnedRequest {
@@ -80,7 +82,7 @@ impl<'a> RequestRef<'a> {
         }
     }
 
-    /// Whether it is an `mg` that is told the item's client flags.
+    /// Whether this is an `mg` that requests the client flags.
     pub(crate) fn asks_for_flags(&self) -> bool {
         let asks = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaGet(get) => get.flags.has(b'f'),
@@ -89,7 +91,7 @@ impl<'a> RequestRef<'a> {
         self.read(asks).unwrap_or(false)
     }
 
-    /// Whether it is an `mg` that takes a lease of the server's on a missing key.
+    /// Whether this is an `mg` with `N`, which takes a server-side lease on a missing key.
     pub(crate) fn asks_for_lease(&self) -> bool {
         let asks = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaGet(get) => get.vivify.is_some(),
@@ -98,7 +100,8 @@ impl<'a> RequestRef<'a> {
         self.read(asks).unwrap_or(false)
     }
 
-    /// Whether it stores a [claim](super::claim).
+    /// Whether this request stores a [claim](super::claim), the placeholder item for a key that is being
+    /// filled.
     pub(crate) fn is_claim(&self) -> bool {
         let is_claim = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaSet(set) => set.client_flags == CLAIM_FLAGS && set.data.is_empty(),
@@ -107,7 +110,7 @@ impl<'a> RequestRef<'a> {
         self.read(is_claim).unwrap_or(false)
     }
 
-    /// Shows the request to `read`, taken apart. `None` if it is none for one key.
+    /// Passes the parsed request to `read`. Returns `None` if it is not a single-key request.
     pub(crate) fn read<R>(&self, read: impl FnOnce(KeyRequest<'_>) -> R) -> Option<R> {
         match self.body {
             Body::KeyRequest(single) => Some(read(*single)),
@@ -115,7 +118,7 @@ impl<'a> RequestRef<'a> {
         }
     }
 
-    /// Appends the request for a server: see [`KeyRequest::encode`].
+    /// Appends the request to `out` in the form that is sent to a server. See [`KeyRequest::encode`].
     #[inline]
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self.body {
@@ -128,7 +131,7 @@ impl<'a> RequestRef<'a> {
                 if self.line.len() == verb.len() + self.key.len() + CRLF.len()
                     && matches!(self.line, [.., b'\r', b'\n'])
                 {
-                    // There is room for nothing but one blank: it is what we would write.
+                    // At this length the client's line can only be the canonical form, so copy it.
                     return out.extend_from_slice(self.line);
                 }
                 out.reserve(verb.len() + self.key.len() + CRLF.len());
@@ -144,8 +147,8 @@ impl<'a> RequestRef<'a> {
         }
     }
 
-    /// Appends what has to be remembered until the reply: see [`KeyRequest::note`]. Of what writes that is the key, as the server
-    /// may turn out to have missed it.
+    /// Appends the bytes needed to handle the reply: see [`KeyRequest::note`]. For a write, that is the key,
+    /// in case the server misses the write and needs a pending delete.
     #[inline]
     pub(crate) fn note(&self, note: &mut Vec<u8>) {
         match self.body {
@@ -157,8 +160,8 @@ impl<'a> RequestRef<'a> {
     }
 }
 
-/// Whether `line`, from which `store` was read, is what we would write: nothing in it can be shorter than that, so its length
-/// tells, once it is known that its lines end in CR LF.
+/// Whether `line`, from which `store` was parsed, is a `set` in canonical form. The canonical form is the
+/// shortest, so checking the length and the CR LF line ends is enough.
 fn is_plain_set(line: &[u8], store: &Store<'_>) -> bool {
     let digits = |number: u64| number.checked_ilog10().map_or(1, |log| log as usize + 1);
     let (StoreVerb::Set, Ok(exptime)) = (store.verb, u64::try_from(store.exptime.0)) else {

@@ -1,4 +1,4 @@
-//! mcrouter's `get __mcrouter__.QUESTION`: answered with a value, also when it is an error.
+//! mcrouter's admin commands, `get __mcrouter__.COMMAND`. The reply is always a value, even for an error.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::stats;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
 
-/// What keys begin with that are questions to the router.
+/// The key prefix of admin commands.
 const PREFIX: &[u8] = b"__mcrouter__.";
 
-/// What may be asked.
+/// The supported admin commands.
 const QUESTIONS: [&str; 17] = [
     "version",
     "config_age",
@@ -37,13 +37,14 @@ const QUESTIONS: [&str; 17] = [
     "commands",
 ];
 
-/// Whether a get of `key` is a question to the router. Every get comes by here, so it is compared without a call.
+/// Whether a get of `key` is an admin command. This runs for every get, so the comparison is inlined.
 #[inline]
 pub(crate) fn is_question(key: &[u8]) -> bool {
     key.get(..PREFIX.len()) == Some(PREFIX)
 }
 
-/// The answer to a get of `key`: a VALUE block. It has a cas unique, 0, if one was asked for.
+/// Builds the VALUE block that answers a get of a `__mcrouter__.` admin key. If the client wants a cas
+/// unique, it is 0.
 pub(crate) fn block(core: &Core, key: &[u8], with_cas: bool) -> Vec<u8> {
     let question = String::from_utf8_lossy(key.strip_prefix(PREFIX).unwrap_or_default()).into_owned();
     let said = answer(core, &question).unwrap_or_else(|why| format!("ERROR: {why}"));
@@ -68,10 +69,10 @@ fn answer(core: &Core, question: &str) -> Result<String, String> {
             core.settings.version_string,
             env!("CARGO_PKG_VERSION")
         ),
-        // A number, as mcrouter has it: two routers of one host have the same.
+        // A number derived from the host, as in mcrouter. Routers on the same host return the same number.
         "hostid" => (cluster::spooky64(core.settings.defaults.host_id.as_bytes()) >> 32).to_string(),
         "commands" => QUESTIONS.join("\n"),
-        // mcrouter tells the level of its log; ours is a filter that is given at the start.
+        // mcrouter returns its log level. This router returns the log filter that was set at startup.
         "verbosity" => match arguments {
             None | Some("") => std::env::var("ROUTER_LOG").unwrap_or_else(|_| "info".to_owned()),
             Some(_) => {
@@ -98,7 +99,7 @@ fn answer(core: &Core, question: &str) -> Result<String, String> {
                 servers.collect::<Vec<_>>().join("\r\n")
             }
         }
-        // Key, bucket, keyspace, tenant; nothing for keys that are in none.
+        // Returns key, bucket, keyspace and tenant, or an empty value if the key has no bucket.
         "get_bucket" => {
             let key = one("KEY")?;
             let plan = plan(core, Op::Get, key.as_bytes());
@@ -117,7 +118,7 @@ fn unknown(name: &str) -> String {
     config_file::error::unknown("command", name, &QUESTIONS)
 }
 
-/// What is asked about where the configuration comes from.
+/// Answers the admin commands about the configuration and its source.
 fn configuration(core: &Core, question: &str) -> Option<String> {
     let status = core.shared.status.lock().clone();
     let age = || clock::unix().as_secs().saturating_sub(status.last_success_unix);
@@ -151,7 +152,7 @@ fn options(core: &Core, wanted: Option<&str>) -> Result<String, String> {
     }
 }
 
-/// Each pool's servers.
+/// Formats the servers of each pool as JSON.
 fn pools(core: &Core) -> String {
     let servers = |view: &crate::route::pool::checked::PoolView| {
         let servers = view.pool.servers.iter();
@@ -190,12 +191,12 @@ fn pretty(value: &Value) -> String {
     format!("{value:#}")
 }
 
-/// The servers a request may reach, first choice first, each once.
+/// Returns the servers that a request may reach, in order of preference and without duplicates.
 pub(crate) fn destinations(core: &Core, op: Op, key: &[u8]) -> Vec<Arc<Server>> {
     plan(core, op, key).servers().to_vec()
 }
 
-/// The way of a request through the tree.
+/// Explains the route of a request through the tree.
 fn plan(core: &Core, op: Op, key: &[u8]) -> Explanation {
     let request = Rc::new(OwnedRequest::sample(op, key));
     Explanation::of(&core.root, &RequestRef::from(&request))

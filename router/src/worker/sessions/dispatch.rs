@@ -1,5 +1,5 @@
-//! From a client's bytes to servers: each request is decoded in place, routed, and written straight into its server's
-//! send buffer.
+//! Dispatches client requests to servers. Each request is decoded in place, routed, and written straight into
+//! its server's send buffer.
 
 use std::rc::Rc;
 
@@ -16,19 +16,19 @@ use crate::wire::request::{KeyRequest, RequestRef, one_key};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
 
-/// What became of a client's bytes.
+/// The result of parsing a client's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadOutcome {
-    /// So many are done with; at least so many more are needed for the next request.
+    /// `used` bytes were consumed. The next request needs at least `additional` more.
     Waiting { used: usize, additional: usize },
-    /// So many are done with; the client is ahead of its replies.
+    /// `used` bytes were consumed, and the client must pause before its next request.
     Paused { used: usize },
-    /// Nothing more is read from this client.
+    /// The client's connection is closing, so no more of its requests are read.
     Closing,
 }
 
 impl Core {
-    /// Takes the requests out of `input` and sends them on their ways.
+    /// Parses the requests in `input` and dispatches them.
     pub(crate) fn requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
         loop {
@@ -56,7 +56,7 @@ impl Core {
                     false => return ReadOutcome::Paused { used },
                 }
             }
-            // By reference: a request is large, and would be copied.
+            // Match by reference to avoid copying the large request struct.
             match &decoder.next(&input[used..]) {
                 Step::Request { request, consumed } => {
                     if !self.writers.is_empty() && self.has_to_wait(id, request) {
@@ -88,7 +88,8 @@ impl Core {
                     }
                 }
                 &Step::Close { error } => {
-                    // A browser gets no answer: it might send its form's text as commands next.
+                    // Do not reply to an HTTP request. A browser might send form data next, which must not
+                    // run as commands.
                     if let Some(error) = error
                         && error != ProtocolError::HttpRequest
                     {
@@ -102,8 +103,8 @@ impl Core {
         }
     }
 
-    /// Whether a request would overtake a write of the same client about the same key: one that reaches its servers only
-    /// after another question. A client reads what it wrote, whatever the route.
+    /// Whether a request must wait for the client's earlier write of the same key, which is still running as
+    /// a task. This gives clients read-your-writes on every route.
     fn has_to_wait(&mut self, id: ClientId, request: &Request<'_>) -> bool {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
@@ -121,9 +122,9 @@ impl Core {
         client.waits_for.is_some()
     }
 
-    /// `raw` is what the client sent.
+    /// Dispatches one request. `raw` holds the bytes that the client sent.
     fn request(&mut self, id: ClientId, request: &Request<'_>, raw: &[u8]) {
-        // What most requests are.
+        // Fast path: most requests are single-key gets.
         if let Request::Get(get) = request
             && get.keys.len() == 1
         {
@@ -153,7 +154,7 @@ impl Core {
         }
     }
 
-    /// A request for one key.
+    /// Routes a single-key request.
     #[inline]
     fn single(&mut self, id: ClientId, single: &KeyRequest<'_>, raw: &[u8]) {
         let mut scratch = None;
@@ -192,7 +193,7 @@ impl Core {
         }
         self.sessions.counters.requests.count(request.op, 1);
         self.calls.worker.hot_keys.seen(key);
-        // Whose a write is that nobody hears of is not said by whom it answers.
+        // A `noreply` write has no reply target, so record its client here.
         self.serving = single.noreply().then_some(id);
         let root = Rc::clone(&self.root);
         walk::begin(self, &root, &request, to, single.quiet());
@@ -202,15 +203,15 @@ impl Core {
         }
     }
 
-    /// `set` announced a value over the limit: what is stored under its key has to go, lest it outlive the value that
-    /// should have replaced it.
+    /// Deletes the key after a `set` with an oversized value, so that the old value does not survive the
+    /// failed write.
     fn forget(&mut self, key: Key<'_>) {
         if key.is_text() {
             self.detach(&KeyRequest::Delete(Delete { key, noreply: true }), key.as_bytes());
         }
     }
 
-    /// Has something done that no client hears of.
+    /// Routes a request in the background and discards its reply.
     pub(super) fn detach(&mut self, single: &KeyRequest<'_>, key: &[u8]) {
         let root = Rc::clone(&self.root);
         let request = RequestRef::new(single, key, 0);

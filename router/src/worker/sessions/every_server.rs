@@ -1,4 +1,5 @@
-//! Requests that are about no key: every server carries them out, once, however many pools name it.
+//! Requests without a key, such as `flush_all` and `stats`. Each server gets them once, even if it is in
+//! several pools.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -23,26 +24,26 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::Core;
 
-/// How the servers' answers become one.
+/// How the servers' replies are merged into one.
 enum Merge {
-    /// The worst. What is kept of before a flush is old once the last server has flushed.
+    /// Return the worst reply, and increment the flush count to invalidate values cached in the router.
     Flush(Arc<AtomicU64>),
-    /// The worst.
+    /// Return the worst reply.
     Order,
-    /// One list.
+    /// Merge the servers' statistics into one list.
     Lists,
-    /// The router's own statistics, with the servers' among them.
+    /// Return the router's own statistics, with the servers' totals filled in.
     General(Vec<(String, String)>),
 }
 
-/// Servers count in whole seconds, so a flush with a delay may come this much later.
+/// How late a delayed `flush_all` may take effect, because servers count time in whole seconds.
 const FLUSH_LATE_SECONDS: u64 = 2;
 
-/// What `flush_all` gets where it is not allowed: mcrouter's words. What to change is in the log.
+/// The error text for a denied `flush_all`, as in mcrouter. The log explains how to allow it.
 pub(super) const FLUSH_DENIED: &[u8] = b"Command disabled";
 
 impl Core {
-    /// Counts a wish to flush, and tells whether it is granted.
+    /// Counts a flush request and returns whether the flush policy allows it.
     pub(super) fn may_flush(&self) -> bool {
         self.sessions.counters.flushes.add(1);
         let may = self.settings.flush != FlushPolicy::Deny;
@@ -74,9 +75,9 @@ impl Core {
         self.flush(id, flush, to);
     }
 
-    /// Has every server flushed.
+    /// Sends `flush_all` to every server.
     pub(super) fn flush(&mut self, id: ClientId, flush: &protocol::FlushAll, to: ReplyTo) {
-        // What is kept of before is not to be given away, from now on and once more when the last server has flushed.
+        // Invalidate the values cached in the router now, and again when the last server has flushed.
         self.shared.flushes.fetch_add(1, Ordering::AcqRel);
         let now = UnixSeconds(clock::unix().as_secs());
         if let Some(Expiry::At(UnixSeconds(due))) = flush.delay.map(|delay| delay.expiry(now)) {
@@ -87,7 +88,7 @@ impl Core {
         self.ask_all(id, OwnedRequest::flush_all(flush), merge, to);
     }
 
-    /// `stats` and its groups, as far as they are about the servers.
+    /// Handles `stats` and the stats groups that need data from the servers.
     pub(super) fn stats_of_servers(&mut self, id: ClientId, group: &[u8], to: ReplyTo) {
         let merge = if group.is_empty() {
             Merge::General(stats::general(&self.shared))
@@ -97,7 +98,8 @@ impl Core {
         self.ask_all(id, OwnedRequest::stats(group), merge, to);
     }
 
-    /// `cache_memlimit MB`: the limit of all servers together, so that `stats` tells the same. Each has its share.
+    /// Handles `cache_memlimit MB`. The limit is divided equally among the servers, so that `stats` reports
+    /// the requested total.
     pub(super) fn cache_memlimit(&mut self, id: ClientId, admin: &Admin<'_>) {
         let limit = std::str::from_utf8(admin.args)
             .ok()
@@ -121,7 +123,7 @@ impl Core {
         self.ask_all(id, OwnedRequest::order(&share), Merge::Order, to);
     }
 
-    /// The next place in a client's queue.
+    /// Reserves the next slot in a client's reply queue.
     pub(super) fn place(&mut self, id: ClientId) -> ReplyTo {
         let place = self.sessions.reserve_reply_slot(id, 0);
         place.map_or(ReplyTo::Nobody, |seq| ReplyTo::Client { id, seq })

@@ -1,33 +1,34 @@
-//! How many large replies may be on their way at a time. Sans-io.
+//! Limits the large replies in flight. This module does no I/O.
 //!
-//! All clients share the connections to the servers. If everything that clients want were asked for at once, a set would wait behind
-//! all of it, and all of it would wait here for its readers. So a client that gets large replies waits for its turn while too much is
-//! on its way: with the next portion of a retrieval, or with its next request.
+//! All clients share the server connections. Without a limit, a set would queue behind all large reads, and
+//! their replies would pile up in the router. While too much is in flight, a client that gets large replies
+//! waits for its turn before its next request or multiget portion.
 
 use std::collections::VecDeque;
 
 use crate::wire::ids::ClientId;
 
-/// What the large replies to one worker's clients may come to at a time, in bytes.
+/// Limit on the expected total size of one worker's large replies in flight, in bytes.
 const EXPECTED_MAX_BYTES: usize = 2 * 1024 * 1024;
-/// Smaller ones are not counted, and nobody waits for them.
+/// Replies below this size are not counted and never wait.
 const COUNTED_MIN_BYTES: usize = 256 * 1024;
 
-/// Whether a reply is large.
+/// Whether a reply is large enough to count against the worker's limit on reply bytes in flight.
 pub(crate) const fn is_large(len_bytes: usize) -> bool {
     len_bytes >= COUNTED_MIN_BYTES
 }
 
-/// The large replies on their way, and the clients whose next has to wait.
+/// The large replies in flight, and the clients that wait to request one.
 #[derive(Debug, Default)]
 pub(crate) struct Flight {
-    /// What is on its way, in bytes, as far as it can be told before it is there.
+    /// Estimated total size of the large replies in flight, in bytes.
     expected: usize,
     waiting: VecDeque<(ClientId, usize)>,
 }
 
 impl Flight {
-    /// Whether a reply of about `len_bytes` may be asked for now. Whoever is not alone waits behind those who came before.
+    /// Whether a reply of about `len_bytes` may be requested now. A large one must also wait behind clients
+    /// that are already queued.
     pub(crate) fn takes(&self, len_bytes: usize) -> bool {
         !is_large(len_bytes) || self.waiting.is_empty() && self.has_room(len_bytes)
     }
@@ -36,7 +37,7 @@ impl Flight {
         self.expected == 0 || self.expected + len_bytes <= EXPECTED_MAX_BYTES
     }
 
-    /// It has been asked for; what [`Flight::end`] has to be told when it is over.
+    /// Counts a requested reply. Pass the result to [`Flight::end`] when the reply has arrived.
     pub(crate) fn begin(&mut self, len_bytes: usize) -> usize {
         let counted = if is_large(len_bytes) { len_bytes } else { 0 };
         self.expected += counted;
@@ -47,18 +48,18 @@ impl Flight {
         self.expected -= counted;
     }
 
-    /// Has a client wait for its turn.
+    /// Queues a client to wait for its turn.
     pub(crate) fn wait(&mut self, client: ClientId, len_bytes: usize) {
         self.waiting.push_back((client, len_bytes));
     }
 
-    /// Whether it is somebody's turn.
+    /// Whether the first waiting client may proceed.
     pub(crate) fn has_next(&self) -> bool {
         let mut waiting = self.waiting.iter().take(1);
         waiting.any(|(_, len_bytes)| self.has_room(*len_bytes))
     }
 
-    /// The next client whose turn it is.
+    /// Returns the next client that was waiting to request a large reply and may now proceed.
     pub(crate) fn next(&mut self) -> Option<ClientId> {
         if !self.has_next() {
             return None;

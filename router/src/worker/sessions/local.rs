@@ -1,4 +1,4 @@
-//! What the router answers by itself: `version`, `stats`, commands for operators.
+//! The commands that the router answers itself: `version`, `stats` and admin commands.
 
 use protocol::encode::response as lines;
 use protocol::{AdminVerb, Request};
@@ -10,10 +10,11 @@ use crate::server_lists::VersionBy;
 use crate::stats;
 use crate::worker::Core;
 
-/// The answer to a command that no server is asked about.
+/// Returns the reply to a command that needs no server.
 pub(crate) fn answer(core: &Core, request: &Request<'_>) -> Vec<u8> {
     match request {
-        // One word: clients take all of the line for a number. (`get __mcrouter__.version` tells of the router.)
+        // Return a single word, because clients parse the whole line as a version number.
+        // `get __mcrouter__.version` identifies the router.
         Request::Version => format!("VERSION {}\r\n", core.settings.version_string).into_bytes(),
         Request::Verbosity(_) => lines::OK.to_vec(),
         Request::Stats(group) => stats(core, group),
@@ -24,7 +25,7 @@ pub(crate) fn answer(core: &Core, request: &Request<'_>) -> Vec<u8> {
     }
 }
 
-/// `shutdown` is answered by the end of the connection, if it is obeyed.
+/// Handles `shutdown`. On success there is no reply, and the connection just closes.
 fn shutdown(core: &Core) -> Vec<u8> {
     if !core.settings.shutdown_enabled {
         return b"ERROR: shutdown not enabled\r\n".to_vec();
@@ -35,7 +36,7 @@ fn shutdown(core: &Core) -> Vec<u8> {
     }
 }
 
-/// Certificates are read again: the operator's word for what happens by itself a moment later.
+/// Reloads the TLS certificates now, without waiting for the automatic reload.
 fn refresh_certs(core: &Core) -> Vec<u8> {
     match core.settings.tls.reread(ReloadMode::Always) {
         Ok(()) => lines::OK.to_vec(),
@@ -43,7 +44,8 @@ fn refresh_certs(core: &Core) -> Vec<u8> {
     }
 }
 
-/// `config get cluster`, by which clients of ElastiCache find servers: a version, and all servers of the configuration.
+/// Handles `config get cluster`, ElastiCache's auto discovery. It returns a version and all configured
+/// servers.
 fn cluster(core: &Core, args: &[u8]) -> Vec<u8> {
     if args != b"get cluster" {
         return lines::ERROR.to_vec();
@@ -73,9 +75,9 @@ pub(super) fn stats(core: &Core, group: &[u8]) -> Vec<u8> {
             all.extend(stats::servers(&core.shared, stats::ServerFilter::All));
             all
         }
-        // What went wrong, by kind. (mcrouter has nothing in this group.)
+        // Error counts by kind. mcrouter leaves this group empty.
         Some(b"cmd-error") => stats::errors(&core.shared),
-        // For statistics that a program around mcrouter adds: there are none.
+        // In mcrouter, an embedding program can add statistics here. This router has none.
         Some(b"external") => Vec::new(),
         Some(b"servers") => stats::servers(&core.shared, stats::ServerFilter::All),
         Some(b"suspect_servers") => stats::servers(&core.shared, stats::ServerFilter::Suspect),

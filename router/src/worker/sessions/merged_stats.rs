@@ -1,4 +1,4 @@
-//! What every server answers to `stats`, made one answer, as if the cluster were one memcached.
+//! Merges the servers' `stats` replies, so that the cluster looks like one memcached.
 
 use ahash::AHashMap;
 use protocol::encode::response as lines;
@@ -8,7 +8,7 @@ use crate::route::handles::all::worst;
 use crate::stats::OF_SERVERS;
 use crate::wire::reply::{Kind, Reply};
 
-/// Whether these are statistics of servers, and not of the router.
+/// Whether a `stats` group must be collected from the servers, instead of being answered by the router.
 pub(super) fn is_of_servers(group: &[u8]) -> bool {
     let group = group.split(|byte| *byte == b' ').next();
     matches!(
@@ -17,16 +17,16 @@ pub(super) fn is_of_servers(group: &[u8]) -> bool {
     )
 }
 
-/// How the numbers of two servers become one.
+/// How two servers' values of a statistic are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StatMerge {
     Sum,
-    /// A size that all have alike, or an age: the sum would mean nothing.
+    /// For chunk sizes and ages, whose sum would be meaningless.
     Maximum,
 }
 
 impl StatMerge {
-    /// By the last part of a name: `items:5:age`, `1:chunk_size`.
+    /// Chooses by the last part of the statistic's name, as in `items:5:age` or `1:chunk_size`.
     fn of(name: &[u8]) -> Self {
         match name.rsplit(|byte| *byte == b':').next().unwrap_or_default() {
             b"age" | b"age_hot" | b"age_warm" | b"chunk_size" | b"chunks_per_page" | b"active_slabs" => {
@@ -44,14 +44,15 @@ impl StatMerge {
     }
 }
 
-/// A word behind a name. Of words that are no numbers the first server's stand.
+/// A word that follows a statistic's name. For non-numeric words, the first server's value is kept.
 #[derive(Debug)]
 enum Word {
     Number(u64),
     Text(Vec<u8>),
 }
 
-/// Lines in the order of the first server that has each: `STAT name 5`, `PREFIX name get 5 hit 2 set 1 del 0`.
+/// The merged lines in order of first appearance, such as `STAT name 5` or
+/// `PREFIX name get 5 hit 2 set 1 del 0`.
 #[derive(Debug, Default)]
 struct List {
     lines: Vec<(Vec<u8>, Vec<Word>)>,
@@ -129,8 +130,8 @@ impl List {
     }
 }
 
-/// The servers' answers in one. Servers that did not answer are left out, as a retrieval leaves out their keys; if none
-/// gave a list, the worst of what they said.
+/// Merges the servers' replies and skips failed servers. If no server returned a list, returns the worst
+/// reply.
 pub(super) fn merged(replies: Vec<Reply>) -> Reply {
     let list = List::of(&replies);
     match (list, worst(replies)) {
@@ -139,7 +140,7 @@ pub(super) fn merged(replies: Vec<Reply>) -> Reply {
     }
 }
 
-/// The router's own statistics, with what its servers hold.
+/// Returns the router's own statistics, with the servers' totals filled in.
 pub(super) fn general(mut own: Vec<(String, String)>, replies: &[Reply]) -> Reply {
     let servers = List::of(replies).unwrap_or_default();
     for (name, value) in &mut own {
@@ -153,7 +154,7 @@ pub(super) fn general(mut own: Vec<(String, String)>, replies: &[Reply]) -> Repl
     }
 }
 
-/// Statistics as `stats` writes them.
+/// Formats statistics as a `stats` reply.
 pub(super) fn listed(stats: Vec<(String, String)>) -> Vec<u8> {
     let lines = stats
         .into_iter()

@@ -1,7 +1,7 @@
-//! Clients in, replies out in the order of their requests.
+//! Client sessions: reads requests and returns the replies in request order.
 //!
-//! [`Sessions`] is what answers are put together for: clients, and retrievals of several keys. It never asks a server anything
-//! itself; that is `dispatch`'s business.
+//! [`Sessions`] assembles the replies for clients and multigets. It sends nothing to servers, which is the
+//! job of `dispatch`.
 
 pub(crate) mod admin_gets;
 mod binary;
@@ -40,33 +40,34 @@ use binary::reply;
 use flight::Flight;
 use session::{Buffers, TypicalSize};
 
-/// All that waits for answers in one worker.
+/// One worker's clients and their outstanding replies.
 pub(crate) struct Sessions {
     pub clients: Arena<Client, ClientTag>,
     pub multigets: Arena<Multiget, MultigetTag>,
-    /// What clients of the binary protocol wait for.
+    /// The outstanding replies of binary protocol clients.
     pub awaited: Arena<PendingFrame, FrameTag>,
-    /// Used retrievals, whose room is used again.
+    /// Finished multigets, kept to reuse their buffers.
     pub spare_multigets: Vec<Multiget>,
-    /// Clients with something to be sent.
+    /// The clients that have unsent replies.
     pub dirty: Vec<ClientId>,
     pub buffers: Buffers,
-    /// The usual size of the values that retrievals of several keys get.
+    /// The typical size of a value in a multiget.
     pub usual_value: TypicalSize,
-    /// The usual size of the first reply to a client.
+    /// The typical size of the first reply on a new client connection.
     pub first_reply: TypicalSize,
-    /// The large replies on their way.
+    /// Limits the large replies in flight.
     pub flight: Flight,
     pub counters: Arc<WorkerCounters>,
-    /// Deletes that miss a server are acknowledged when this has kept them, if it stands for that.
+    /// Set if a failed delete may be acknowledged once its pending delete is saved.
     keeps: Option<(Arc<Invalidations>, Arc<AckQueue>)>,
     /// The flags `O` and `k` of each unanswered `ms`, for an `NS` that the router writes itself.
     set_echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
 }
 
-/// Values gathered for a client count as its memory from here on: those of most are gone before anybody could look.
+/// Size above which a multiget's buffered values count as client memory. Smaller multigets finish too quickly
+/// to matter.
 const GATHERED_COUNTED_BYTES: usize = 64 * 1024;
-/// Used retrievals that are kept.
+/// Maximum number of finished multigets kept for reuse.
 const SPARE_MULTIGETS: usize = 64;
 
 impl Sessions {
@@ -92,13 +93,13 @@ impl Sessions {
         }
     }
 
-    /// A place in a client's queue. `None` if the client is gone.
+    /// Reserves the next slot in a client's reply queue. Returns `None` if the client is gone.
     #[inline]
     pub(crate) fn reserve_reply_slot(&mut self, client: ClientId, cost: usize) -> Option<u32> {
         Some(self.clients.get_mut(client)?.queue.reserve_reply_slot(cost))
     }
 
-    /// Fills a place in a client's queue with a reply of about `len_bytes`.
+    /// Fills a slot in a client's reply queue with a reply of about `len_bytes`.
     pub(crate) fn answer(
         &mut self,
         (id, seq): (ClientId, u32),
@@ -124,7 +125,7 @@ impl Sessions {
         }
     }
 
-    /// Whether a client that gets large replies may ask for something now. If not, it waits for its turn.
+    /// Whether a client that gets large replies may send a request now. If not, it is queued for its turn.
     #[cold]
     pub(crate) fn is_its_turn(&mut self, id: ClientId) -> bool {
         let Some(client) = self.clients.get_mut(id) else {
@@ -139,7 +140,7 @@ impl Sessions {
         client.has_turn
     }
 
-    /// Counts the large reply that a client has just been given a place for.
+    /// Counts the client's newest reply slot as a large reply in flight.
     #[cold]
     pub(crate) fn expect_reply(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id) {
@@ -149,7 +150,7 @@ impl Sessions {
         }
     }
 
-    /// Answers a request that needs nobody else, in its turn.
+    /// Queues a reply that needs no server, behind the client's outstanding replies.
     pub(crate) fn answer_now(&mut self, id: ClientId, write: impl FnOnce(&mut Vec<u8>)) {
         let Some(client) = self.clients.get_mut(id) else {
             return;
@@ -161,14 +162,14 @@ impl Sessions {
         mark(&mut self.dirty, client, id);
     }
 
-    /// Has a client looked at in the next round of sending, whatever there is to send.
+    /// Schedules a client for the next flush, even if it has no output.
     pub(crate) fn mark(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id) {
             mark(&mut self.dirty, client, id);
         }
     }
 
-    /// Gives a client its answer.
+    /// Delivers a reply to a text protocol client.
     pub(crate) fn answer_client(
         &mut self,
         (id, seq): (ClientId, u32),
@@ -212,7 +213,7 @@ impl Sessions {
         }
     }
 
-    /// Whether the client of a delete is answered later, when what a server missed of it is kept.
+    /// Defers the reply to a failed delete until its pending delete is saved. Returns whether it did.
     fn waits_until_kept(
         &self,
         target: &ReplyTarget<'_>,
@@ -241,8 +242,8 @@ impl Sessions {
         is_kept
     }
 
-    /// Says why a request was not carried out, or that it was a miss if the pool has it so. Hidden by quiet mode only
-    /// as far as the miss would be.
+    /// Replies to a failed request with an error, or with a miss if the pool's `get_errors` says so. Quiet
+    /// mode suppresses only the miss.
     fn refuse(
         &mut self,
         (id, seq): (ClientId, u32),
@@ -266,7 +267,7 @@ impl Sessions {
         }
     }
 
-    /// Gives a client of the binary protocol its answer.
+    /// Delivers a reply to a binary protocol client.
     pub(crate) fn answer_frame(&mut self, id: FrameId, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         if let ReplyRef::Failed { error, gets } = reply
             && self.waits_until_kept(target, (error, gets))
@@ -295,7 +296,7 @@ impl Sessions {
         });
     }
 
-    /// Gives one key of a retrieval its answer.
+    /// Delivers the reply for one key of a multiget.
     pub(crate) fn answer_key(&mut self, id: MultigetId, key: u32, reply: ReplyRef<'_>) {
         let Some(retrieval) = self.multigets.get_mut(id) else {
             return;
@@ -325,7 +326,7 @@ impl Sessions {
         self.finish_multiget(id);
     }
 
-    /// A reply that nobody waits for.
+    /// Counts a reply that has no recipient.
     pub(crate) fn unheard(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match reply {
             ReplyRef::Said { kind, .. } => count(&self.counters, target.op, kind),
@@ -336,7 +337,7 @@ impl Sessions {
         }
     }
 
-    /// Sends a retrieval's answer off if it is complete.
+    /// Sends a multiget's reply to its client if it is complete.
     pub(crate) fn finish_multiget(&mut self, id: MultigetId) {
         if !self.multigets.get(id).is_some_and(Multiget::is_complete) {
             return;
@@ -380,7 +381,7 @@ impl Sessions {
         }
     }
 
-    /// Counts the values that wait for others as their client's memory. Nobody keeps them for a client that is gone.
+    /// Counts a multiget's buffered values as its client's memory, or discards them if the client is gone.
     pub(crate) fn count_gathered(&mut self, id: MultigetId) {
         let Some(retrieval) = self.multigets.get_mut(id) else {
             return;
@@ -422,7 +423,7 @@ fn mark(dirty: &mut Vec<ClientId>, client: &mut Client, id: ClientId) {
     }
 }
 
-/// Whether the request only reads, so that its failure may be told as a miss.
+/// Whether the request is a read, whose failure may be returned as a miss.
 const fn reads(expect: ReplyFormat) -> bool {
     matches!(
         expect,
@@ -430,7 +431,7 @@ const fn reads(expect: ReplyFormat) -> bool {
     )
 }
 
-/// Takes note of a reply to a client, in memcached's terms.
+/// Updates memcached's hit and miss counters for a reply to a client.
 #[inline]
 pub(crate) fn count(counters: &WorkerCounters, op: Op, kind: Kind) {
     counters.replies.count(kind);

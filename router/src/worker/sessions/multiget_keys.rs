@@ -1,21 +1,21 @@
-//! The keys of a retrieval that are on their way to servers, and those that wait for it.
+//! The state of a multiget's keys: those being routed, and those left for later portions.
 
 use protocol::{Exptime, KeysBuf};
 
 use crate::wire::ids::MultigetId;
 use crate::wire::request::Op;
 
-/// The retrieval whose keys are being sent on their ways: those for one server share a line.
+/// The multiget whose keys are being routed. Keys for the same server share one request line.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Batch {
     pub(super) id: MultigetId,
     pub(super) op: Op,
     pub(super) touch: Option<Exptime>,
-    /// The key at hand.
+    /// Index of the key being routed.
     pub(super) key: u32,
 }
 
-/// The keys of a retrieval that are still to be asked for.
+/// The keys of a multiget that have not been requested yet.
 #[derive(Debug)]
 pub(crate) struct Rest {
     pub(super) with_cas: bool,
@@ -24,7 +24,7 @@ pub(crate) struct Rest {
 }
 
 impl Rest {
-    /// Whether it changes nothing at the servers: nobody misses it when its client is gone.
+    /// Whether the remaining keys are plain reads, which can be dropped if the client disconnects.
     pub(crate) const fn only_reads(&self) -> bool {
         self.touch.is_none()
     }

@@ -1,8 +1,8 @@
-//! A retrieval of several keys, put together from the answers of several servers. Sans-io.
+//! Assembles the reply to a multiget from the replies of several servers. This module does no I/O.
 //!
-//! Each server is asked once for all its keys: a *part*. Values come in whatever order servers answer and leave in
-//! the order the client asked. A part that fails is so many misses, or an error, as its pool says; keys that handles wait
-//! for have their own ways on.
+//! Each server gets one request for all its keys, called a *part*. Values arrive in any order and are
+//! returned in the client's order. A failed part yields misses or an error, depending on the pool's
+//! `get_errors`. Keys with waiting handles go back to those handles.
 
 use client::ValueAt;
 use protocol::binary::Tag;
@@ -13,47 +13,47 @@ use crate::wire::ids::{CallId, ClientId, Watcher};
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::wire::request::Op;
 
-/// Room a used one keeps for the next.
+/// The buffer capacity that a finished multiget may keep for reuse.
 const DATA_KEPT_BYTES: usize = 64 * 1024;
 
-/// A retrieval under way.
+/// A multiget in progress.
 #[derive(Debug)]
 pub(crate) struct Multiget {
     pub client: ClientId,
     pub seq: u32,
     pub op: Op,
-    /// For a client of the binary protocol, whose frame each key came in.
+    /// For a binary protocol client, the tag of each key's request frame.
     pub tags: Vec<Tag>,
-    /// The VALUE blocks that have come, one behind the other.
+    /// The VALUE blocks received so far, concatenated.
     data: Vec<u8>,
-    /// Per key of the client, where its VALUE block is: start and length; length 0 is a miss.
+    /// For each requested key, the offset and length of its VALUE block. A length of 0 means a miss.
     blocks: Vec<(usize, usize)>,
-    /// What each line asks for. Kept for reuse beyond `parts_used`.
+    /// The keys of each request line. Entries beyond `parts_used` are kept for reuse.
     parts: Vec<Part>,
     parts_used: usize,
-    /// Keys without an answer.
+    /// Number of keys without a reply yet.
     waiting: usize,
-    /// More keys may come.
+    /// Whether more keys may still be added.
     open: bool,
-    /// Nobody waits for it any more, and not all of its keys will be answered.
+    /// Whether the multiget was abandoned after a panic. Some keys will never get a reply.
     abandoned: bool,
     pub hits: usize,
-    /// Whether another portion of the same retrieval follows.
+    /// Whether the client's multi-get was split into portions and another portion follows this one.
     pub continues: bool,
-    /// What its client was counted to hold for it, in bytes.
+    /// Bytes of this multiget that are counted as its client's memory.
     pub counted: usize,
-    /// What it counts for in [`Flight`](super::flight::Flight).
+    /// Bytes of this multiget that are counted in [`Flight`](super::flight::Flight).
     pub expected: usize,
-    /// Who wants to know of its misses.
+    /// The handle to notify of misses.
     pub watcher: Watcher,
     missing: Missing,
     error: Option<Failure>,
 }
 
-/// Watched keys that are missing.
+/// The keys of a multi-get that missed, collected for a route handle that watches for misses.
 #[derive(Debug, Default)]
 pub(crate) struct Missing {
-    /// The client's number of each key, and where it ends in `keys`.
+    /// For each key, its index in the client's request and its end offset in `keys`.
     places: Vec<(u32, usize)>,
     keys: Vec<u8>,
 }
@@ -69,7 +69,7 @@ impl Missing {
         self.keys.clear();
     }
 
-    /// The client's number of the first, if there is one.
+    /// The index of the first missing key in the client's request.
     pub(crate) fn first(&self) -> Option<u32> {
         self.places.first().map(|(number, _)| *number)
     }
@@ -85,13 +85,13 @@ impl Missing {
 
 #[derive(Debug, Default)]
 struct Part {
-    /// The client's keys, in the order of the line.
+    /// The indexes of the client's keys, in the order of the request line.
     keys: Vec<u32>,
-    /// Those for which handles wait, by their place on the line.
+    /// The keys with waiting handles, by position on the request line.
     calls: Vec<(u32, CallId)>,
 }
 
-/// Why the whole retrieval fails.
+/// The error that makes a whole multi-get fail.
 #[derive(Debug, Clone)]
 enum Failure {
     ServerConnection(UpstreamError),
@@ -125,7 +125,7 @@ impl Multiget {
         }
     }
 
-    /// Makes a used one ready for another retrieval; its room is used again.
+    /// Resets a finished multiget for reuse, keeping its buffers.
     pub(crate) fn renew(&mut self, client: ClientId, seq: u32, op: Op) {
         self.client = client;
         self.seq = seq;
@@ -149,19 +149,19 @@ impl Multiget {
         self.error = None;
     }
 
-    /// The next key of the client.
+    /// Registers the client's next key and returns its index.
     pub(crate) fn key(&mut self) -> u32 {
         self.blocks.push((0, 0));
         self.waiting += 1;
         u32::try_from(self.blocks.len() - 1).expect("a line has fewer than four thousand million keys")
     }
 
-    /// All keys have come.
+    /// Marks that no more keys will be added.
     pub(crate) fn close(&mut self) {
         self.open = false;
     }
 
-    /// Another part, which will have to answer.
+    /// Starts a new part and returns its index.
     pub(crate) fn open_part(&mut self) -> u32 {
         if self.parts_used == self.parts.len() {
             self.parts.push(Part::default());
@@ -173,7 +173,7 @@ impl Multiget {
         u32::try_from(self.parts_used - 1).expect("fewer parts than keys")
     }
 
-    /// Adds a key to a part, and whoever waits for it.
+    /// Adds a key to a part. `call` is the suspended request that waits for the key, if any.
     pub(crate) fn add(&mut self, part: u32, key: u32, call: Option<CallId>) {
         let part = &mut self.parts[part as usize];
         if let Some(call) = call {
@@ -183,17 +183,17 @@ impl Multiget {
         part.keys.push(key);
     }
 
-    /// Whether one line asks for all there is, and nobody waits but the client.
+    /// Whether one request line covers all keys and no handle waits for any of them.
     pub(crate) fn is_one_line(&self) -> bool {
         self.parts_used == 1 && self.waiting == self.parts[0].keys.len() && self.parts[0].calls.is_empty()
     }
 
-    /// A part is over: whoever waits for keys of it, by their places on the line. The others have no answer yet.
+    /// Takes the suspended requests that wait for keys of a finished part, with their positions on the line.
     pub(crate) fn take_calls(&mut self, part: u32) -> Vec<(u32, CallId)> {
         std::mem::take(&mut self.parts[part as usize].calls)
     }
 
-    /// A part has answered with these VALUE blocks of `body`. Keys that handles wait for are passed over.
+    /// Stores a part's reply, given as the VALUE blocks in `body`. Keys with waiting handles are skipped.
     pub(crate) fn answered(&mut self, part: u32, values: &[ValueAt], body: &[u8]) {
         let part = &self.parts[part as usize];
         if let (Some(first), Some(last)) = (values.first(), values.last()) {
@@ -216,12 +216,12 @@ impl Multiget {
         self.waiting -= part.keys.len() - part.calls.len();
     }
 
-    /// How many keys a part asks for.
+    /// Returns the number of keys in one server's part of a multi-get.
     pub(crate) fn keys_of(&self, part: u32) -> usize {
         self.parts[part as usize].keys.len()
     }
 
-    /// Notes which of the `keys` on the line of a part have none of the `values`. Only the client waits for them.
+    /// Records which of a part's `keys` are missing from `values`. Keys with waiting handles are skipped.
     pub(crate) fn note_missing(&mut self, part: u32, values: &[ValueAt], keys: &[u8]) {
         let part = &self.parts[part as usize];
         let mut values = values.iter().map(|value| value.key).peekable();
@@ -233,18 +233,18 @@ impl Multiget {
         }
     }
 
-    /// The missing keys, if all keys have been answered and somebody watches them.
+    /// Takes the watched keys that missed, once all keys have replies and the multiget has not failed.
     pub(crate) fn take_missing(&mut self) -> Option<Missing> {
         let is_told = self.waiting == 0 && !self.open && !self.abandoned && self.error.is_none();
         (is_told && !self.missing.places.is_empty()).then(|| std::mem::take(&mut self.missing))
     }
 
-    /// Waits for one more answer about a missing key.
+    /// Expects one more reply, for a missed key whose client must wait.
     pub(crate) fn wait_again(&mut self) {
         self.waiting += 1;
     }
 
-    /// One key has its answer: its VALUE block, or nothing.
+    /// Stores the reply for one key: its VALUE block, or an empty block for a miss.
     pub(crate) fn answered_one(&mut self, key: u32, block: &[u8]) {
         if !block.is_empty() {
             self.blocks[key as usize] = (self.data.len(), block.len());
@@ -254,23 +254,23 @@ impl Multiget {
         self.waiting -= 1;
     }
 
-    /// How many keys of a part only the client waits for.
+    /// Number of a part's keys that have no waiting handle.
     pub(crate) fn misses_of(&self, part: u32) -> usize {
         let part = &self.parts[part as usize];
         part.keys.len() - part.calls.len()
     }
 
-    /// A part has failed: the keys that only the client waits for are misses.
+    /// Counts the keys of a failed part as misses, except those with waiting handles.
     pub(crate) fn missed(&mut self, part: u32) {
         self.waiting -= self.misses_of(part);
     }
 
-    /// The whole retrieval fails.
+    /// Fails the whole multiget with `error`.
     pub(crate) fn fail(&mut self, error: UpstreamError) {
         self.error.get_or_insert(Failure::ServerConnection(error));
     }
 
-    /// The same, with a line that a server or route gave.
+    /// Fails the whole multiget with an error line from a server or route.
     pub(crate) fn fail_with_line(&mut self, line: &[u8]) {
         self.error.get_or_insert_with(|| Failure::Line(line.to_vec()));
     }
@@ -279,7 +279,7 @@ impl Multiget {
         self.waiting == 0 && !self.open || self.abandoned && !self.has_calls()
     }
 
-    /// Nobody waits for it any more but handles, for keys of theirs.
+    /// Abandons the multiget. It stays alive only until waiting handles have the replies for their keys.
     pub(crate) fn abandon(&mut self) {
         self.abandoned = true;
         self.open = false;
@@ -291,13 +291,13 @@ impl Multiget {
         parts.into_iter().any(|part| !part.calls.is_empty())
     }
 
-    /// Forgets the values that have come.
+    /// Discards the values received so far.
     pub(crate) fn discard(&mut self) {
         self.data = Vec::new();
         self.blocks.fill((0, 0));
     }
 
-    /// The values that have come, in bytes.
+    /// Total size of the values received so far, in bytes.
     pub(crate) fn len_bytes(&self) -> usize {
         self.data.len()
     }
@@ -310,7 +310,7 @@ impl Multiget {
         self.error.is_some()
     }
 
-    /// Why the whole retrieval fails, if it does.
+    /// Returns the error that makes the whole multi-get fail, if there is one.
     pub(crate) fn failure(&self) -> Option<ReplyRef<'_>> {
         self.error.as_ref().map(|error| match error {
             Failure::ServerConnection(error) => ReplyRef::Failed {
@@ -324,13 +324,13 @@ impl Multiget {
         })
     }
 
-    /// The VALUE block of each key in the order asked; an empty one is a miss.
+    /// Returns the VALUE block of each key, in request order. An empty block is a miss.
     pub(crate) fn blocks(&self) -> impl Iterator<Item = &[u8]> {
         let blocks = self.blocks.iter();
         blocks.map(|&(start, length)| &self.data[start..start + length])
     }
 
-    /// Appends the answer: the values in the order asked, and END if they are the last; or why not.
+    /// Appends the reply: the values in request order, with END after the last portion, or the error.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match &self.error {
             Some(Failure::ServerConnection(error)) => out.extend_from_slice(error.line()),
@@ -356,7 +356,8 @@ mod tests {
     use crate::wire::arena::Id;
     use crate::wire::request::Op;
 
-    /// Asks for keys 0.. in parts given as digits, answers the parts in `order` with the keys that hit.
+    /// Runs a multiget. Each string in `parts` lists a part's keys as digits. `order` gives the order of the
+    /// parts' replies and the keys that hit.
     fn gathered(parts: &[&str], order: &[(usize, &str)]) -> String {
         let mut retrieval = Multiget::new(Id::nobody(), 0, Op::Get);
         let keys = parts.iter().map(|part| part.len()).sum::<usize>();

@@ -1,7 +1,8 @@
-//! A retrieval of several keys: one `get` per server, whatever the order of the keys.
+//! Sends a multiget as one `get` per server, whatever the order of the keys.
 //!
-//! One of very many keys, or of large values, goes in portions, the next when the client has read the one before. So
-//! it does not hold up what others ask of the same servers, and no more waits here than a portion.
+//! A multiget with many keys or large values is sent in portions, each after the client has read the previous
+//! one. It then does not block other clients' requests to those servers, and the router buffers only one
+//! portion.
 
 use std::rc::Rc;
 
@@ -18,18 +19,19 @@ use crate::wire::ids::{CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher}
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
 
-/// Keys of a portion, at most.
+/// Maximum keys per portion.
 const PORTION_KEYS_MAX: usize = 256;
-/// What the values of a portion come to, in bytes, if they are as usual.
+/// Target size of a portion's values in bytes, based on the typical value size.
 const PORTION_LEN_BYTES: usize = 512 * 1024;
-/// What a value is taken for, at least, that a client asks for which has not had any yet.
+/// The minimum value size assumed for a client that has not received any value yet.
 const NEW_CLIENTS_VALUE_LEN_BYTES: usize = 16 * 1024;
-/// The longest line of a `gat` or `gats`: memcached hangs up on a longer one. (Only for `get` and `gets` it waits.)
+/// Maximum line length for `gat` and `gats`. memcached closes the connection on a longer line, which it
+/// allows only for `get` and `gets`.
 const TOUCH_LINE_LEN_BYTES: usize = 2048;
-/// What stands on such a line beside its keys, and one more key.
+/// Bytes to reserve on a `gat` line for the command, the exptime and one more key.
 const TOUCH_LINE_ROOM_BYTES: usize = "gats -9223372036854775808 \r\n".len() + Key::MAX_LEN + 1;
 
-/// Begins a retrieval of several keys.
+/// Starts handling a client's get of several keys.
 pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize) {
     let client = core.sessions.clients.get(id);
     if get.touch.is_none() && client.is_none_or(|client| client.hung_up) {
@@ -63,7 +65,7 @@ pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize
     }
 }
 
-/// Asks for the next portion, or has it wait for its turn.
+/// Requests the next portion of a client's multiget, or queues the client for its turn.
 pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     let value = usual_value(core, id);
     let Some(client) = core.sessions.clients.get_mut(id) else {
@@ -82,7 +84,7 @@ pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     portion(core, id, rest, value);
 }
 
-/// Asks for as much of the rest of a retrieval as may be on its way at a time.
+/// Requests the next portion from the remaining keys of a multiget.
 fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
     let Rest {
         with_cas,
@@ -112,30 +114,31 @@ fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
     ask_for(core, id, &get, portion);
 }
 
-/// The size of the values that a client may be expected to get.
+/// Estimates the size of the values that a client will get, from its earlier values or else from those of
+/// other clients.
 pub(super) fn usual_value(core: &Core, id: ClientId) -> TypicalSize {
     let others = core.sessions.usual_value.at_least(NEW_CLIENTS_VALUE_LEN_BYTES);
     let client = core.sessions.clients.get(id);
     client.map_or(others, |client| client.value.or(others))
 }
 
-/// Keys that a retrieval may have on their ways at a time, if its values are of this size.
+/// Number of keys per portion for values of this typical size.
 pub(super) fn portion_keys(value: TypicalSize) -> usize {
     value.fitting(PORTION_LEN_BYTES).clamp(1, PORTION_KEYS_MAX)
 }
 
-/// What there is to know of a portion beside its keys.
+/// The properties of a multiget portion other than its keys.
 #[derive(Debug, Clone, Copy)]
 struct Portion {
-    /// The length of its request, in bytes.
+    /// The length of the client's request for this portion of the multi-get, in bytes.
     cost: usize,
-    /// What its values may come to, in bytes.
+    /// The expected total size of its values, in bytes.
     expected: usize,
-    /// Another follows.
+    /// Whether another portion follows.
     continues: bool,
 }
 
-/// Sends each server its part of a portion. The answer is put together by [`Multiget`].
+/// Sends each server its keys from one portion of a multi-get. [`Multiget`] assembles the reply.
 fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
     let Portion {
         cost,
@@ -171,16 +174,16 @@ fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
     close(core, id);
 }
 
-/// A retrieval that takes more keys.
+/// A multiget to which keys can still be added.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Opened {
     pub id: MultigetId,
     seq: u32,
-    /// Its client's [address](super::Client::from).
+    /// The hash of the requesting client's [address](super::Client::from).
     from: u64,
 }
 
-/// Begins a retrieval without keys.
+/// Creates an empty multi-get for a client and reserves its reply slot. Keys are added later.
 pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Option<Opened> {
     let seq = core.sessions.reserve_reply_slot(client, cost)?;
     let from = core.sessions.clients.get(client).map_or(0, |client| client.from);
@@ -195,7 +198,7 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
     Some(Opened { id, seq, from })
 }
 
-/// Sends keys on their ways: those for one server share a line, which stands open.
+/// Routes the keys. Keys for the same server are appended to one unfinished request line.
 pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_>) {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
     core.sessions.counters.requests.count(op, get.keys.len() as u64);
@@ -229,7 +232,7 @@ pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_
     core.batch = None;
 }
 
-/// No more keys come: what stands open is sent.
+/// Closes a multiget to new keys and completes its unfinished request lines.
 pub(super) fn close(core: &mut Core, id: MultigetId) {
     if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
         retrieval.close();
@@ -240,18 +243,18 @@ pub(super) fn close(core: &mut Core, id: MultigetId) {
     core.sessions.finish_multiget(id);
 }
 
-/// A bug has ended the asking for a retrieval. The lines that stand open are sent, as servers may have been asked for keys that
-/// handles wait for; the client is closed.
+/// Cleans up after a panic while routing a multiget, and closes the client. Unfinished lines are still sent,
+/// because handles may wait for their keys.
 pub(crate) fn abandon(core: &mut Core, batch: Batch) {
     close(core, batch.id);
     core.abandon_retrieval(batch.id);
 }
 
 impl Core {
-    /// Has the clients go on whose turn it is.
+    /// Resumes the waiting clients whose turn has come.
     pub(crate) fn take_turns(&mut self) {
         while let Some(id) = self.sessions.flight.next() {
-            // It may have left.
+            // The client may have disconnected.
             if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.awaits_turn = false;
                 if let Some(rest) = client.rest.take() {
@@ -265,7 +268,7 @@ impl Core {
         }
     }
 
-    /// Adds the key at hand to its server's line, beginning one if there is none.
+    /// Adds the current key to its server's request line, and starts a line if needed.
     pub(crate) fn add_to_line(&mut self, server: ServerId, key: &[u8], batch: Batch, call: Option<CallId>) {
         let (Some(retrieval), Some(upstream)) = (
             self.sessions.multigets.get_mut(batch.id),
@@ -294,7 +297,7 @@ impl Core {
         }
     }
 
-    /// Ends the line that stands open at the end of what is queued for a server, if one does: something else follows.
+    /// Completes a server's unfinished multiget line, if any, so that another request can follow.
     pub(crate) fn close_line(&mut self, server: ServerId) {
         let open = self.servers.get(server).and_then(|upstream| upstream.open_line);
         if let Some(OpenLine { of: id, part, .. }) = open {
@@ -329,7 +332,7 @@ impl Core {
     }
 }
 
-/// Begins a line for a part of a retrieval, up to its first key.
+/// Writes the start of a get line, up to its first key, for one server's part of a multi-get.
 fn begin_line(upstream: &mut ServerConnection, batch: Batch, part: u32) -> OpenLine {
     let verb: &[u8] = match batch.op {
         Op::Gats => b"gats",

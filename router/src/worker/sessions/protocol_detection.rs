@@ -1,5 +1,5 @@
-//! Clients that are not in the middle of talking text: those that have said nothing yet, those that have to say who they are,
-//! and those of the binary protocol.
+//! Handles clients outside the normal text protocol state: new clients, clients that must authenticate, and
+//! binary protocol clients.
 
 use login::text::{self, Attempt};
 use protocol::RequestDecoder;
@@ -12,7 +12,7 @@ use crate::wire::ids::ClientId;
 use crate::worker::Core;
 
 impl ReadOutcome {
-    /// The same where `before` bytes had been done with already.
+    /// Adds `before` to the number of consumed bytes.
     fn after(self, before: usize) -> Self {
         match self {
             Self::Waiting { used, additional } => Self::Waiting {
@@ -26,7 +26,7 @@ impl ReadOutcome {
 }
 
 impl Core {
-    /// [`Core::requests`] for them.
+    /// The counterpart of [`Core::requests`] for new, unauthenticated and binary protocol clients.
     pub(super) fn other_requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return ReadOutcome::Closing;
@@ -58,7 +58,7 @@ impl Core {
         }
     }
 
-    /// What a client speaks whose first byte is this. `None`: not here.
+    /// Detects a client's protocol from its first byte. Returns `None` if that protocol is not allowed.
     fn greet(&self, first: u8) -> Option<ClientProtocol> {
         let must_log_in = self.shared.users.is_some();
         let limits = self.settings.limits;
@@ -73,7 +73,7 @@ impl Core {
         }
     }
 
-    /// Serves a client of the text protocol that has not said who it is.
+    /// Handles a text protocol client that has not authenticated yet.
     fn log_in_by_text(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
         loop {

@@ -1,5 +1,5 @@
-//! Commands for operators whose answers have no bound: dumps of all keys, and watching. They have connections of their own
-//! to the servers, so that nobody else waits behind them, and go on as fast as the client reads.
+//! Streams the unbounded replies of admin commands: key dumps and `watch`. They use separate server
+//! connections, so that they block no other request, and run at the speed at which the client reads.
 
 use std::future::Future;
 use std::io;
@@ -20,27 +20,28 @@ use crate::old_values::own_keys::lists_router_state;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
 
-/// What is handed on at a time, in bytes.
+/// Size of the chunks that are passed to the client, in bytes.
 const CHUNK_LEN_BYTES: usize = 16 * 1024;
-/// Chunks that may wait for a client.
+/// Maximum number of chunks queued for a client.
 const CHUNKS_MAX: usize = 4;
-/// Sent to a client and not read by it, in bytes, before it gets more.
+/// Unsent bytes in a client's output buffer at which the relay pauses.
 const UNREAD_MAX_BYTES: usize = 64 * 1024;
 
-/// What comes for a client. Letting go of it ends the conversations with the servers.
+/// The stream of chunks for a client. Dropping it closes the relay's server connections.
 #[derive(Debug)]
 pub(crate) struct Relay {
     chunks: mpsc::Receiver<Bytes>,
-    /// It goes on until the client closes: what the client sends behind it is never answered.
+    /// Whether the stream runs until the client disconnects. Later requests from the client are then never
+    /// answered.
     pub is_endless: bool,
 }
 
-/// Whether this is for [`Core::relay`].
+/// Whether this command is handled by [`Core::relay`].
 pub(super) fn is_relayed(admin: &Admin<'_>) -> bool {
     admin.verb == AdminVerb::Watch || admin.verb == AdminVerb::LruCrawler && dump_end(admin.args).is_some()
 }
 
-/// How a dump ends, if that is what is asked for.
+/// Returns the end marker of the dump that `args` requests, or `None` if it is not a dump.
 fn dump_end(args: &[u8]) -> Option<&'static [u8]> {
     match args.split(|byte| *byte == b' ').next()? {
         b"metadump" => Some(b"END"),
@@ -50,7 +51,7 @@ fn dump_end(args: &[u8]) -> Option<&'static [u8]> {
 }
 
 impl Core {
-    /// Asks every server that is not out of order, and has the client get what they say.
+    /// Sends the command to every server that is not TKO and streams the replies to the client.
     pub(super) fn relay(&mut self, id: ClientId, admin: &Admin<'_>) {
         let mut seen = ahash::AHashSet::new();
         let upstreams = self.servers.iter().map(|(_, upstream)| upstream);
@@ -97,7 +98,7 @@ impl Core {
         }
     }
 
-    /// Gives a client what has come for it, as far as it reads.
+    /// Moves relayed chunks to a client's output buffer, as fast as the client reads.
     pub(crate) fn go_on_relaying(&mut self, id: ClientId) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -116,7 +117,7 @@ impl Core {
     }
 }
 
-/// Lists what every server has, one after the other, as one list.
+/// Dumps the keys of each server in turn, as one list.
 async fn dump(
     servers: Vec<Arc<Server>>,
     tls: Tls,
@@ -133,7 +134,7 @@ async fn dump(
         }
     }
     let last = failed.map_or_else(|| [end, encode::CRLF].concat(), String::into_bytes);
-    // An error here and below: the client is gone.
+    // A send error, here and below, only means that the client is gone.
     let _ = tell.send(last.into()).await;
 }
 
@@ -144,8 +145,8 @@ async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, tell: mpsc::Sender<By
     }
 }
 
-/// Goes on with a conversation until it ends or the client is gone. A server may say nothing for hours, and its connection
-/// would stay open as long.
+/// Runs `conversation` until it ends or the client disconnects. Otherwise a silent server could keep its
+/// connection open for hours.
 async fn while_heard<T>(tell: &mpsc::Sender<Bytes>, conversation: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -154,7 +155,7 @@ async fn while_heard<T>(tell: &mpsc::Sender<Bytes>, conversation: impl Future<Ou
     }
 }
 
-/// Hands on the lines of one server's answer, up to its `end`, or for ever.
+/// Forwards the lines of one server's reply until the marker `end`, or forever if there is none.
 async fn relay(
     server: &Server,
     tls: &Tls,
@@ -162,7 +163,7 @@ async fn relay(
     end: Option<&[u8]>,
     tell: &mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
-    // Who is watched may have nothing to tell for hours.
+    // Use no read timeout, because a watched server may be silent for hours.
     let mut connection = connection(server, tls, Duration::MAX).await?;
     connection.ask_for_lines(line).await?;
     let mut chunk = BytesMut::new();
@@ -179,13 +180,13 @@ async fn relay(
         if refused {
             return Err(io::Error::other(String::from_utf8_lossy(&said).into_owned()));
         }
-        // Some begin with an OK, which the client has had, or does not expect.
+        // Drop a leading `OK`. The client has already received one or does not expect it.
         if !over && !lists_router_state(&said) && (begun || said != lines::OK.trim_ascii_end()) {
             chunk.extend_from_slice(&said);
             chunk.extend_from_slice(encode::CRLF);
         }
         begun = true;
-        // Whoever watches wants to see what happens now.
+        // Forward `watch` lines immediately instead of filling a chunk.
         let full = chunk.len() >= CHUNK_LEN_BYTES || end.is_none() || over;
         if full && !chunk.is_empty() && tell.send(chunk.split().freeze()).await.is_err() || over {
             return Ok(());
@@ -193,7 +194,7 @@ async fn relay(
     }
 }
 
-/// Words by which servers say that they will not: BUSY while another dumps.
+/// Whether a reply's first word means that the server refused. `BUSY` means that another dump is running.
 fn is_refusal(word: &[u8]) -> bool {
     matches!(
         word,

@@ -1,28 +1,30 @@
-//! A client's replies in the order of its requests. Sans-io.
+//! Orders a client's replies by request. This module does no I/O.
 //!
-//! A request parks a place; its reply fills it, in whatever order servers answer. What fills the first place goes
-//! straight to the output, with everything behind it that was ready; what comes early is put by in one side buffer.
+//! Each request reserves a slot, which its reply fills in any order. A reply for the first slot goes straight
+//! to the output, followed by any ready replies behind it. Replies that arrive early wait in a side buffer,
+//! the stash.
 
 use std::collections::VecDeque;
 
-/// Room the side buffer keeps when nothing is put by.
+/// The capacity that an empty stash may keep.
 const STASH_KEPT_BYTES: usize = 16 * 1024;
-/// Places whose room is kept when nothing is owed.
+/// The slot capacity that an empty queue may keep.
 const PLACES_KEPT: usize = 256;
-/// A side buffer is tidied when it is longer than this and less than half of it is still needed.
+/// The stash is compacted when it is longer than this and less than half of it is in use.
 const STASH_TIDY_BYTES: usize = 256 * 1024;
 
-/// The replies still owed to one client, oldest first.
+/// One client's outstanding replies, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyQueue {
     places: VecDeque<ReplySlot>,
-    /// The number of the first place. Numbers wrap.
+    /// The sequence number of the first slot. Sequence numbers wrap.
     first: u32,
     stash: Vec<u8>,
     stashed: usize,
-    /// Bytes of the requests that wait.
+    /// Total size of the outstanding requests, in bytes.
     cost: usize,
-    /// What the large replies count for that are owed, or have been given since [`ReplyQueue::take_arrived`].
+    /// The expected bytes of large replies, and the part of them that was delivered since the last
+    /// [`ReplyQueue::take_arrived`].
     expected: usize,
     arrived: usize,
 }
@@ -30,13 +32,13 @@ pub(crate) struct ReplyQueue {
 #[derive(Debug)]
 struct ReplySlot {
     cost: u32,
-    /// What a large reply counts for, in bytes.
+    /// The expected size in bytes if the reply is large, otherwise 0.
     expected: u32,
     ready: Option<(usize, usize)>,
 }
 
 impl ReplyQueue {
-    /// Places without a reply sent yet.
+    /// Number of slots whose reply has not reached the output yet.
     pub(crate) fn len(&self) -> usize {
         self.places.len()
     }
@@ -45,17 +47,17 @@ impl ReplyQueue {
         self.places.is_empty()
     }
 
-    /// Bytes of replies put by because an earlier one is missing.
+    /// Bytes of replies that wait for an earlier reply.
     pub(crate) fn stashed(&self) -> usize {
         self.stashed
     }
 
-    /// Bytes of the requests that wait for their replies.
+    /// Returns the total size of the client's requests that are waiting for replies, in bytes.
     pub(crate) fn cost(&self) -> usize {
         self.cost
     }
 
-    /// A place for the reply to a request of `cost` bytes.
+    /// Reserves a slot for the reply to a request of `cost` bytes, and returns its sequence number.
     #[inline]
     pub(crate) fn reserve_reply_slot(&mut self, cost: usize) -> u32 {
         let cost = u32::try_from(cost).unwrap_or(u32::MAX);
@@ -70,7 +72,7 @@ impl ReplyQueue {
         self.first.wrapping_add(at)
     }
 
-    /// The reply parked for last is large, and counts for so many bytes.
+    /// Marks the newest slot as expecting a large reply of `len_bytes`.
     pub(crate) fn expect(&mut self, len_bytes: usize) {
         if let Some(place) = self.places.back_mut() {
             place.expected = u32::try_from(len_bytes).unwrap_or(u32::MAX);
@@ -78,7 +80,7 @@ impl ReplyQueue {
         }
     }
 
-    /// What the large replies count for that have been given since this was last asked.
+    /// Returns the expected bytes of the large replies that were delivered since the last call.
     #[inline]
     pub(crate) fn take_arrived(&mut self) -> usize {
         let arrived = std::mem::take(&mut self.arrived);
@@ -86,19 +88,19 @@ impl ReplyQueue {
         arrived
     }
 
-    /// What the large replies count for that are still owed.
+    /// The expected bytes of the outstanding large replies.
     pub(crate) fn expected(&self) -> usize {
         self.expected
     }
 
-    /// Fills the place `number` with what `write` appends. True if bytes reached the output.
+    /// Fills slot `number` with the bytes that `write` appends. Returns true if the reply went to the output.
     #[inline]
     pub(crate) fn fill(&mut self, number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let at = number.wrapping_sub(self.first) as usize;
         if at == 0 && !self.places.is_empty() {
             write(out);
             self.pop();
-            // Mostly nothing was put by, and the next is still to come.
+            // Usually the stash is empty and the next reply has not arrived.
             let next_is_ready = self.places.front().is_some_and(|next| next.ready.is_some());
             if next_is_ready || !self.stash.is_empty() || self.places.capacity() > PLACES_KEPT {
                 self.release(out);
@@ -117,7 +119,7 @@ impl ReplyQueue {
         false
     }
 
-    /// A reply that is there at once.
+    /// Adds a reply that is available immediately.
     pub(crate) fn push(&mut self, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         if self.places.is_empty() {
             write(out);
@@ -135,7 +137,7 @@ impl ReplyQueue {
         }
     }
 
-    /// Moves everything at the head that is ready to the output.
+    /// Moves the completed replies at the front of the queue to the client's output buffer.
     fn release(&mut self, out: &mut Vec<u8>) {
         while let Some(ReplySlot {
             ready: Some((start, length)),
@@ -151,7 +153,7 @@ impl ReplyQueue {
             if self.stash.capacity() > STASH_KEPT_BYTES {
                 self.stash = Vec::new();
             }
-            // Places that are ready and empty keep no bytes.
+            // The stash was cleared, so reset the offsets of empty replies that are ready.
             for place in &mut self.places {
                 if let Some(ready) = &mut place.ready {
                     *ready = (0, 0);
@@ -182,7 +184,8 @@ impl ReplyQueue {
 mod tests {
     use super::ReplyQueue;
 
-    /// `p` parks the next place, a digit fills that place with its own digit, `=` pushes an `=` that is ready at once.
+    /// Runs a script and returns the output. `p` reserves a slot, a digit fills that slot with the digit, and
+    /// `=` pushes an immediate reply.
     fn sent(story: &str) -> String {
         let mut queue = ReplyQueue {
             first: u32::MAX - 1,
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_by_does_not_pile_up_on_a_client_that_never_idles() {
+    fn the_stash_stays_bounded_for_a_client_that_never_idles() {
         let mut queue = ReplyQueue::default();
         let mut out = Vec::new();
         let mut blocked = queue.reserve_reply_slot(0);

@@ -1,4 +1,4 @@
-//! One client: its socket, what it has begun to say, and the replies it is owed. Knows nothing of routing.
+//! One client connection: its socket, partial input and outstanding replies. This module does no routing.
 
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -17,29 +17,29 @@ use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::ids::ClientId;
 
-/// Requests of one client that may wait for replies before it is not read for a while.
+/// Maximum outstanding requests per client. At the limit, the client is paused.
 const PLACES_MAX: usize = 4096;
-/// Places that are allowed however large its replies are.
+/// Outstanding requests that are always allowed, however large the client's replies are.
 const PLACES_MIN: usize = 2;
-/// Replies it may be expected to be owed, in bytes: what its replies' usual size makes of the places.
+/// Limit on a client's expected reply bytes, estimated as outstanding requests times typical reply size.
 const OWED_MAX_BYTES: usize = 1024 * 1024;
-/// Replies it has not read, in bytes, before it is not read itself.
+/// Unread reply bytes above which a client is paused.
 const UNREAD_MAX_BYTES: usize = 1024 * 1024;
-/// Bytes of its requests that may wait for replies.
+/// Limit on the total size of a client's outstanding requests, in bytes.
 const COST_MAX_BYTES: usize = 8 * 1024 * 1024;
-/// A buffer above this is not kept for the next client.
+/// Output buffers with a larger capacity are not reused.
 const BUFFER_KEPT_BYTES: usize = 64 * 1024;
-/// Buffers kept for clients that are about to be answered.
+/// Maximum number of spare output buffers.
 const BUFFERS_KEPT: usize = 256;
 
-/// How a client is talked to. Its first byte decides, for as long as it is there.
+/// A client's protocol. Its first byte decides this for the whole connection.
 #[derive(Debug, Default)]
 pub(crate) enum ClientProtocol {
-    /// It has said nothing yet.
+    /// The client has sent nothing yet.
     #[default]
     New,
     Text(RequestDecoder),
-    /// Text, once it has said who it is.
+    /// A text protocol client that must authenticate first.
     Unauthenticated,
     Binary(Box<Conversation>),
 }
@@ -52,49 +52,51 @@ pub(crate) struct Client {
     pub ready: Arc<SocketWaker>,
     pub waker: Waker,
     pub speaks: ClientProtocol,
-    /// The beginning of a request whose rest has not come; or, while paused, requests not looked at yet.
+    /// The start of an incomplete request or, while the client is paused, its unprocessed requests.
     pub input: BytesMut,
     pub writes: Writes,
-    /// Its next request waits for those of them to this key; an empty one stands for all.
+    /// The key whose in-flight writes block the client's next request. An empty key means all writes.
     pub waits_for: Option<Bytes>,
-    /// Since when it has taken memory worth counting.
+    /// Since when the client has held a large amount of memory.
     pub holds_since: Option<Micros>,
-    /// A long retrieval that is asked for in portions: nothing behind it is looked at before its end.
+    /// The remaining keys of a multiget that is sent in portions. Later requests wait until it ends.
     pub rest: Option<Rest>,
-    /// An answer without bound that it is getting: nothing behind it is looked at before its end.
+    /// The streamed reply that the client is receiving. Later requests wait until it ends.
     pub relay: Option<Relay>,
     pub queue: ReplyQueue,
-    /// Replies not sent yet; the first `sent` bytes are. Holds no memory when empty.
+    /// The output buffer, of which the first `sent` bytes are already written. It holds no memory when empty.
     pub out: Vec<u8>,
     pub sent: usize,
-    /// Stands in the list of those that have something to be sent.
+    /// Whether the client is in the list of clients to flush.
     pub dirty: bool,
-    /// Is not read, because it does not read or is far ahead of its replies.
+    /// Whether reading is paused, for example because the client has too many unread or outstanding replies.
     pub paused: bool,
-    /// The window in which it last sent something: see `batch_delay`.
+    /// The measurement window of `batch_delay` in which this client last sent a request.
     pub sent_in: u32,
-    /// Will not be read any more: closes when everything it is owed has been sent.
+    /// Whether reading has stopped for good. The connection closes once all replies are sent.
     pub closing: bool,
-    /// It takes no replies any more, as it has closed its connection: they are dropped. What it had sent before is still
-    /// carried out.
+    /// Whether the client has closed its connection. Its replies are dropped, but writes that it already sent
+    /// are still executed.
     pub hung_up: bool,
-    /// A hash of its address, for routes that choose by it.
+    /// A hash of the client's address, for routes that choose a child by it.
     pub from: u64,
-    /// It has sent a request before it had the reply to the last: there may be many users behind it.
+    /// Whether the client has pipelined requests, so that it may serve many users.
     pub multiplexes: bool,
-    /// The usual size of its replies.
+    /// The typical size of the replies to this client.
     pub usual: TypicalSize,
-    /// The same of the values that its retrievals of several keys get.
+    /// The typical size of a value in the client's multigets.
     pub value: TypicalSize,
-    /// The next portion of its retrieval, or its next request, waits for its turn: see [`Flight`](super::flight::Flight).
+    /// Whether the client's next request or multiget portion waits for its turn: see
+    /// [`Flight`](super::flight::Flight).
     pub awaits_turn: bool,
-    /// It sends more than servers take: see [`crowding`](crate::worker::crowding).
+    /// Whether the client is paused because it sends faster than the servers accept: see
+    /// [`crowding`](crate::worker::crowding).
     pub is_held_up: bool,
-    /// It is the turn of its next request.
+    /// Whether the client's next request has been admitted under the limit on large replies.
     pub has_turn: bool,
-    /// Values gathered for it that cannot be sent yet, in bytes, as far as they are worth counting.
+    /// Bytes of values buffered for the client's large unfinished multigets.
     pub gathered: usize,
-    /// What it was last counted to hold, in bytes.
+    /// The client's memory use as last added to the worker's total, in bytes.
     pub counted: usize,
 }
 
@@ -132,58 +134,60 @@ impl Client {
         }
     }
 
-    /// Replies it has been given and has not read, in bytes.
+    /// Bytes of replies that are buffered for the client and not yet sent.
     pub(crate) fn unread(&self) -> usize {
         self.out.len() - self.sent + self.queue.stashed()
     }
 
-    /// The memory that it takes, in bytes.
+    /// The client's buffer memory, in bytes.
     pub(crate) fn holds(&self) -> usize {
         let rest = self.rest.as_ref().map_or(0, Rest::len_bytes);
         self.input.capacity() + self.out.capacity() + self.queue.stashed() + self.gathered + rest
     }
 
-    /// How large its next reply may be, in bytes. `first` is the usual size of the first reply to a client.
+    /// The expected size of the client's next reply in bytes. `first` is the estimate for a client that has
+    /// had no reply yet.
     pub(crate) fn next_reply(&self, first: TypicalSize) -> usize {
         self.usual.or(first).len_bytes()
     }
 
-    /// How many of its requests may wait for replies.
+    /// Returns how many of this client's requests may be waiting for replies at the same time.
     fn places_max(&self) -> usize {
         self.usual.fitting(OWED_MAX_BYTES).clamp(PLACES_MIN, PLACES_MAX)
     }
 
-    /// Whether it is too far ahead to be read on.
+    /// Whether the client must pause, because it is over a limit or has an unfinished multiget or relay.
     pub(crate) fn is_ahead(&self) -> bool {
         self.rest.is_some()
             || self.relay.is_some()
             || self.is_held_up
-            // So many are always allowed: most clients wait for one reply at a time.
+            // Check the minimum first as a fast path, because most clients have only one outstanding request.
             || self.queue.len() >= PLACES_MIN && self.queue.len() >= self.places_max()
             || self.unread() > UNREAD_MAX_BYTES
             || self.queue.cost() > COST_MAX_BYTES
     }
 
-    /// Whether a paused client may go on: well below the bounds, so that it does not stutter.
+    /// Whether a paused client may resume. It must be at half the limits or below, so that it does not pause
+    /// again immediately.
     pub(crate) fn may_go_on(&self) -> bool {
         if self.is_held_up || self.waits_for.is_some() || self.awaits_turn || self.relay.is_some() {
             return false;
         }
         let places = self.places_max() / 2;
-        // A portion may fail the whole retrieval: the next is asked for when it has been answered.
+        // A portion can fail the whole multiget, so request the next one only after its reply.
         self.queue.len() <= if self.rest.is_some() { 0 } else { places }
             && self.unread() <= UNREAD_MAX_BYTES / 2
             && self.queue.cost() <= COST_MAX_BYTES / 2
     }
 
-    /// Whether nothing is owed to it.
+    /// Whether the client has no outstanding or unsent replies.
     pub(crate) fn is_settled(&self) -> bool {
         self.relay.is_none()
             && self.queue.is_empty()
             && (self.hung_up || self.out.len() == self.sent && !self.socket.holds_back())
     }
 
-    /// Sends what there is, as far as the socket takes it; how many bytes that was.
+    /// Writes as much output as the socket accepts and returns the number of bytes written.
     pub(crate) fn flush(&mut self, spares: &mut Buffers) -> usize {
         let mut cx = Context::from_waker(&self.waker);
         let written = if self.hung_up {
@@ -212,7 +216,7 @@ impl Client {
         written
     }
 
-    /// Its connection takes nothing any more. There may still be requests of it to be read.
+    /// Marks the client as unable to receive. Requests that it already sent may still be read.
     fn hang_up(&mut self) {
         self.hung_up = true;
         self.relay = None;
@@ -223,15 +227,15 @@ impl Client {
     }
 }
 
-/// The usual size of something, in bytes: a moving average that learns large ones at once and forgets them slowly.
+/// A size estimate in bytes. It rises immediately with a larger sample and decays slowly.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TypicalSize(usize);
 
 impl TypicalSize {
-    /// Before anything has told: rather large, so that little is asked for at first.
+    /// The estimate before the first sample. It is large, so that a new client starts with small batches.
     pub(crate) const UNKNOWN: Self = Self(256 * 1024);
 
-    /// What it is, or `otherwise` if nothing has told yet.
+    /// Returns this estimate, or `otherwise` if there is no sample yet.
     pub(crate) fn or(self, otherwise: Self) -> Self {
         if self.is_unknown() { otherwise } else { self }
     }
@@ -244,12 +248,12 @@ impl TypicalSize {
         self.0 == Self::UNKNOWN.0
     }
 
-    /// At least `len_bytes`.
+    /// Raises the estimate to at least `len_bytes`.
     pub(crate) fn at_least(self, len_bytes: usize) -> Self {
         Self(self.0.max(len_bytes))
     }
 
-    /// What so many of them come to, in bytes.
+    /// The estimated total size of `count` items, in bytes.
     pub(crate) const fn times(self, count: usize) -> usize {
         self.0.saturating_mul(count)
     }
@@ -263,13 +267,13 @@ impl TypicalSize {
         .max(64);
     }
 
-    /// How many of them fit into so many bytes.
+    /// How many items of this size fit into `len_bytes`.
     pub(crate) const fn fitting(self, len_bytes: usize) -> usize {
         len_bytes / self.0
     }
 }
 
-/// Output buffers that nobody uses at the moment: idle clients hold none.
+/// A pool of spare output buffers, so that idle clients hold none.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers(Vec<Vec<u8>>);
 

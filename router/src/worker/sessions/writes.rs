@@ -1,14 +1,15 @@
-//! A client's writes that do not reach their servers at once. No later request about their keys may overtake them.
+//! Tracks a client's writes that are not sent to their servers immediately. The client's later requests for
+//! the same keys must not overtake them.
 
 use ahash::AHashMap;
 use bytes::Bytes;
 
-/// Room that is kept when no write is left.
+/// The map capacity that is kept when no write is in flight.
 const KEPT: usize = 64;
 
-/// The keys of the writes under way, and how many write each. A flush has no key and writes all of them.
+/// The number of in-flight writes per key. A flush uses the empty key and counts as a write of all keys.
 ///
-/// Each request of a pipeline asks here, so a look must not depend on how many writes there are.
+/// Every pipelined request is checked here, so a lookup must take constant time.
 #[derive(Debug, Default)]
 pub(crate) struct Writes(AHashMap<Bytes, u32>);
 
@@ -33,7 +34,8 @@ impl Writes {
         }
     }
 
-    /// Whether what waits for the writes to `waited` still has to; an empty key stands for all of them.
+    /// Whether a request that waits for the writes to `waited` must keep waiting. An empty key means all
+    /// writes.
     pub(crate) fn hold_up(&self, waited: &[u8]) -> bool {
         if waited.is_empty() {
             !self.is_empty()
@@ -42,7 +44,7 @@ impl Writes {
         }
     }
 
-    /// Whether a write under way may be about `key`.
+    /// Whether an in-flight write may affect `key`.
     pub(crate) fn include(&self, key: &[u8]) -> bool {
         !self.0.is_empty() && (self.0.contains_key(key) || self.0.contains_key(&[][..]))
     }

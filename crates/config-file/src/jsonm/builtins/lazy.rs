@@ -1,11 +1,11 @@
-//! Built-ins that look only at those of their arguments that are taken.
+//! Built-ins that expand only the arguments that they need.
 
 use serde_json::{Value, json};
 
 use super::super::{Expanded, Expander, Failed, Scope};
 use super::place;
 
-/// Built-ins that expand their arguments themselves: what is not taken is not looked at.
+/// A built-in that expands its own arguments, and skips unused ones.
 type RunLazy = fn(&mut Expander<'_, '_>, Vec<Option<Value>>, &Scope<'_>) -> Expanded;
 
 pub(in super::super) const LAZY: &[(&str, &[&str], RunLazy)] = &[

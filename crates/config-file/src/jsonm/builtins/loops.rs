@@ -1,4 +1,4 @@
-//! Built-ins that go over a list or an object.
+//! Built-in macros that iterate over a list or an object.
 
 use serde_json::{Map, Value, json};
 
@@ -13,7 +13,7 @@ pub(in super::super) const LOOPS: &[(&str, RunLoop)] = &[
     ("foreach", foreach),
 ];
 
-/// What is gone through, with the names of key and item.
+/// The (key, item) pairs of a list or object, and whether it is an object.
 fn entries(value: Value) -> Result<(Vec<(Value, Value)>, bool), Failed> {
     match value {
         Value::Array(list) => {
@@ -80,7 +80,7 @@ fn transform(
             Some(transform) => expander.value(transform.clone(), &scope)?,
             None => key,
         };
-        // A key may become several, or none.
+        // The key transform may return a list, which maps one key to several keys or to none.
         let keys = if let Value::Array(keys) = keys {
             keys
         } else {

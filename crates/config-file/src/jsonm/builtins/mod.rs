@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 pub(super) use lazy::LAZY;
 pub(super) use loops::LOOPS;
 
-/// Arguments, expanded, as many as the built-in has parameters.
+/// The expanded arguments of a built-in macro, one for each of its parameters.
 pub(super) struct Arguments(pub Vec<Value>);
 
 type Run = fn(&Arguments) -> Result<Value, String>;
@@ -43,7 +43,7 @@ impl Arguments {
             .ok_or_else(|| format!("{} is no object", self.0[at]))
     }
 
-    /// The bits of a number, moved; what comes in is 0.
+    /// Applies a logical bit shift, which fills with zeros.
     fn shifted(&self, shift: impl FnOnce(u64, u32) -> Option<u64>) -> Result<Value, String> {
         let by = u32::try_from(self.int(1)?).ok();
         let moved = by.and_then(|by| shift(self.int(0).ok()?.cast_unsigned(), by));
@@ -59,7 +59,7 @@ impl Arguments {
     }
 }
 
-/// How many values a range may have.
+/// Maximum number of values that the `range` macro may produce.
 const RANGE_MAX: i64 = 100_000;
 
 pub(super) const BUILTINS: &[(&str, &[&str], Run)] = &[
@@ -188,7 +188,7 @@ pub(super) const BUILTINS: &[(&str, &[&str], Run)] = &[
     ("define", &["result"], |a| Ok(a.0[0].clone())),
 ];
 
-/// The place in a list that a number means; negative ones count from the end.
+/// Converts an index to a position in a list. A negative index counts from the end.
 fn place(at: i64, len: usize) -> Option<usize> {
     let len = i64::try_from(len).ok()?;
     let at = if at < 0 { at + len } else { at };

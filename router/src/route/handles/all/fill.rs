@@ -1,5 +1,5 @@
-//! Copies of items for every server that lacks them, where a write goes to several. A claim on a key is one server's: each of them is
-//! claimed and given its copy by itself, and those that have the item keep it.
+//! Copies items to a route that writes to several servers. A claim exists on one server only, so each server
+//! is claimed and filled separately. Servers that already have the item keep it.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -13,15 +13,15 @@ use crate::route::pool::copy::{CopyRoute, past_claims};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
-/// Copies the item under a request's key, whatever the request is.
+/// Copies the item with the request's key to every destination that lacks it, whatever the command is.
 pub(crate) struct FillRoute {
     pub from: Handle,
     pub to: Handle,
-    /// The expiry that copies get instead of the one they have.
+    /// If set, copies get this exptime instead of the original's.
     pub exptime: Option<Exptime>,
 }
 
-/// The routes below `to` that a value under the request's key is written to.
+/// Returns the routes under `to` that a write of the request's key would reach.
 pub(crate) fn places(to: &Handle, request: &Rc<OwnedRequest>) -> Vec<Handle> {
     let add = Rc::new(OwnedRequest {
         op: Op::Add,
@@ -29,7 +29,7 @@ pub(crate) fn places(to: &Handle, request: &Rc<OwnedRequest>) -> Vec<Handle> {
     });
     let mut places = Vec::new();
     collect(to, &RequestRef::from(&add), &mut places);
-    // One place needs no handle but the whole route.
+    // With a single destination, use the whole route unchanged.
     match places.len() {
         0 | 1 => vec![Rc::clone(to)],
         _ => places,
@@ -68,7 +68,7 @@ impl Route for FillRoute {
     }
 }
 
-/// `target` for writes of clients: a claim never looks like an item to them, on however many servers one is.
+/// Wraps `target` so that client writes treat a claim as a missing key, even if they go to several servers.
 pub(crate) fn writes(target: &Handle) -> Handle {
     Rc::new(WritesRoute {
         past_claims: past_claims(target),
@@ -78,11 +78,11 @@ pub(crate) fn writes(target: &Handle) -> Handle {
 
 struct WritesRoute {
     target: Handle,
-    /// The same where a write goes to one server.
+    /// The route to use when a write goes to only one server.
     past_claims: Handle,
 }
 
-/// Ends the claim on the key at one place, if there is one. Its owner notices.
+/// Deletes the key's claim at one destination, if there is one. The claim holder's store then fails.
 async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
     let Some(look) = request.look() else { return };
     let found = cx.ask(&at, &Rc::new(look)).await;
@@ -95,7 +95,7 @@ async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
 impl Route for WritesRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
-            // These do the same whatever there is, or know the item by its cas unique.
+            // Claims do not affect these commands: they ignore the existing item or match its cas unique.
             Op::Set | Op::Cas | Op::Delete => Step::Forward(&self.target),
             _ if self.target.written_to(cx.request).is_none() => Step::Forward(&self.past_claims),
             _ => Step::Task,

@@ -1,12 +1,12 @@
-//! The handles that ask all of their children: they differ in whose reply is the answer.
+//! The handles that send a request to all their children. They differ in which reply they return:
 //!
-//! - AllAsyncRoute: nobody's: the client hears the default reply at once.
-//! - AllInitialRoute: the first child's; the others go on by themselves.
-//! - AllSyncRoute: the worst, when all have answered.
-//! - AllFastestRoute: the first that is worth something. A hit is, and a write that was done; a miss only when nobody has
-//!   better, an error only when all have failed.
-//! - AllMajorityRoute: what more than half of them say; without such a majority, when all have answered, the most frequent,
-//!   and of equally frequent ones the worse.
+//! - AllAsyncRoute: the default reply, immediately.
+//! - AllInitialRoute: the first child's. The others run in the background.
+//! - AllSyncRoute: the worst, after all children have replied.
+//! - AllFastestRoute: the first hit or successful write. Otherwise a miss, or an error if all children
+//!   failed.
+//! - AllMajorityRoute: the result of more than half of the children. Without a majority, the most frequent
+//!   result, with ties going to the worse one.
 
 pub(crate) mod fill;
 
@@ -22,7 +22,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// Whose reply is the answer.
+/// Which child's reply is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pick {
     Nobodys,
@@ -32,7 +32,7 @@ pub(crate) enum Pick {
     Majority,
 }
 
-/// `children`, asked all.
+/// Builds a handle that sends to all `children` and selects the reply by `pick`.
 pub(crate) fn over(pick: Pick, children: Children) -> Built {
     Ok(Blueprint::new(move |builder| {
         Rc::new(AllRoute {
@@ -100,24 +100,25 @@ impl Route for AllRoute {
     }
 }
 
-/// How bad a reply is beside those of other children. A failed delete is acknowledged once it is pending for the server that
-/// missed it. A failure that leaves nothing pending is therefore worse: it must not be hidden behind another child's.
+/// Ranks a child's reply, with worse replies higher. A failed delete is acknowledged if a pending delete
+/// covers the server. A failure without a pending delete therefore ranks worse, so that another child's
+/// failure cannot hide it.
 pub(crate) fn badness(reply: &Reply) -> (u8, bool) {
     (reply.severity(), reply.failed() && !is_pending(reply))
 }
 
-/// Whether a server missed a write, so that a delete of the key is pending for it.
+/// Whether a reply says that a server missed the write, and that a delete of the key is now pending for it.
 pub(crate) fn is_pending(reply: &Reply) -> bool {
     matches!(reply, Reply::Failed { error, .. } if error.leaves_pending())
 }
 
-/// Whether a child has the item. A claim, which another handle's copy has left there, is none.
+/// Whether a reply is a hit on a real item, and not on a claim left by a copy in progress.
 pub(crate) fn has_item(reply: ReplyRef<'_>) -> bool {
     let is_claim = || reply.may_be_claim() && (reply.client_flags().is_some() || reply.to_reply().is_claim());
     reply.is_hit() && !is_claim()
 }
 
-/// The worst of the replies; of equally bad ones the first.
+/// Returns the worst reply, or the first of them in a tie.
 pub(crate) fn worst(replies: Vec<Reply>) -> Option<Reply> {
     replies.into_iter().reduce(|worst, reply| {
         if badness(&reply) > badness(&worst) {
@@ -128,7 +129,7 @@ pub(crate) fn worst(replies: Vec<Reply>) -> Option<Reply> {
     })
 }
 
-/// The worst failure if any child failed, else the first reply.
+/// Returns the worst failure if any child failed, and otherwise the first reply.
 pub(crate) fn worst_failure_or_first(replies: Vec<Reply>) -> Option<Reply> {
     if replies.iter().any(Reply::failed) {
         return worst(replies);
@@ -136,7 +137,7 @@ pub(crate) fn worst_failure_or_first(replies: Vec<Reply>) -> Option<Reply> {
     replies.into_iter().next()
 }
 
-/// The requests that nobody waits for any more go on to their ends.
+/// Returns the first good reply. The remaining requests complete in the background.
 async fn fastest(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
     let good = |reply: &Reply| {
         let is_claim = reply.is_hit() && !has_item(reply.as_ref());
@@ -156,7 +157,7 @@ async fn fastest(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
     }
 }
 
-/// How often each result was answered.
+/// Counts how many children returned each kind of result, to find the majority.
 #[derive(Default)]
 struct Votes {
     said: [usize; Kind::ALL.len()],
@@ -184,7 +185,7 @@ async fn majority(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
         Ok(reply) => reply,
         Err(replies) => replies
             .into_iter()
-            // Of equal ones the first stays.
+            // `max_by_key` keeps the last maximum, so reverse to let the first reply win a tie.
             .rev()
             .max_by_key(|reply| (*votes.of(reply), badness(reply)))
             .unwrap_or_else(|| Reply::nothing(&request)),
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_goes_on_to_its_end() {
+    fn remaining_requests_complete_in_the_background() {
         let route = r#"{"type": "AllFastestRoute", "children": ["PoolRoute|A",
                         {"type": "FailoverRoute", "children": ["PoolRoute|B", "PoolRoute|R"]}]}"#;
         let story = tree(route).play(

@@ -1,15 +1,16 @@
-//! What stands under the key of a split value: mcrouter's `1-CHUNKS-SUFFIX`, marked by a flag.
+//! The index that is stored under the key of a split value. It uses mcrouter's format, `1-CHUNKS-SUFFIX`, and
+//! is marked by a client flag.
 
-/// mcrouter's flag of an index.
+/// The client flag with which mcrouter marks an index.
 pub(super) const BIG: u32 = 0x8000;
-/// The most chunks a value may have: what a reader has to ask for is bounded whatever an index says.
+/// Maximum chunks per value. This bounds the requests that a corrupt index can cause.
 pub(super) const CHUNKS_MAX: usize = 16_384;
 
-/// Where the chunks of a value are.
+/// The index of a split value: the number of chunks and the suffix of their keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Index {
     pub chunks: usize,
-    /// Drawn anew for each value, so that chunks of two values are never taken for one.
+    /// A random number per value, so that chunks of different values are never mixed.
     pub suffix: u32,
 }
 
@@ -33,7 +34,7 @@ impl Index {
         format!("1-{}-{}", self.chunks, self.suffix)
     }
 
-    /// The key of one chunk.
+    /// Returns the key under which one chunk of a large value is stored.
     pub(super) fn chunk_key(self, key: &[u8], chunk: usize) -> Vec<u8> {
         [key, format!(":{chunk}:{}", self.suffix).as_bytes()].concat()
     }

@@ -1,9 +1,9 @@
-//! BigValueRoute: values above a threshold are stored in chunks, `key:0:SUFFIX`, `key:1:SUFFIX`, …, found by an index
-//! under the key itself.
+//! BigValueRoute stores values above a threshold in chunks, `key:0:SUFFIX`, `key:1:SUFFIX` and so on. An
+//! index under the original key points to them.
 //!
-//! Chunks are written before their index and deleted after it, so a reader finds a whole value or none. Whoever deletes a
-//! split value, or stores another in its place, reads its index first and deletes its chunks behind it. Small values are
-//! stored without a question: what they replace may leave chunks, which go when their time is up. (mcrouter leaves all.)
+//! Chunks are written before their index and deleted after it, so a reader gets a whole value or a miss. A
+//! delete or a large store first reads the old index and afterwards deletes the old chunks. A small store
+//! skips that read, so old chunks may remain until they expire. mcrouter never deletes chunks.
 
 mod index;
 mod read;
@@ -44,7 +44,7 @@ pub(crate) fn build(settings: BigValue, _: &mut Checker<'_>) -> Built {
     Ok(blueprint(settings.target, terms))
 }
 
-/// `target`, with large values in chunks.
+/// Wraps `target` so that large values are stored in chunks.
 pub(crate) fn blueprint(target: Blueprint, terms: BigValues) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(BigValueRoute {
@@ -64,13 +64,13 @@ impl BigValueRoute {
         cx.ask(&self.target, request).await
     }
 
-    /// The index of a split value, if that is what the key has.
+    /// Reads the key's index. Returns `None` if the key does not hold a split value.
     async fn index(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Index> {
         let peek = request.peek()?;
         let reply = self.ask(&Rc::new(peek), cx).await;
         let marked = match reply.meta_flag(b'f') {
             Some(flags) => flags & u64::from(BIG) != 0,
-            // A server too old for `mg` has to be asked for all of it.
+            // A server without `mg` cannot return only the flags, so the whole item must be read.
             None => !reply.is_miss(),
         };
         if !marked {
@@ -80,7 +80,7 @@ impl BigValueRoute {
         Index::read(item.flags, &item.data)
     }
 
-    /// The requests for all chunks of a value.
+    /// Builds one request for each chunk of a large value.
     fn chunks(
         request: &OwnedRequest,
         index: Index,
@@ -95,7 +95,8 @@ impl BigValueRoute {
             .collect()
     }
 
-    /// Asks for chunks, so many at a time, as long as `good`.
+    /// Sends the chunk requests in batches. Stops at the first reply that `good` rejects and returns it as
+    /// the error.
     async fn in_batches(
         &self,
         requests: Vec<Rc<OwnedRequest>>,
@@ -115,7 +116,7 @@ impl BigValueRoute {
         Ok(replies)
     }
 
-    /// Deletes the chunks of a value; nobody waits for it.
+    /// Deletes the chunks of a value in the background.
     fn forget(&self, request: &OwnedRequest, index: Index, cx: &TaskContext) {
         let deletes = Self::chunks(request, index, |named, _| named.delete());
         for delete in deletes.into_iter().flatten() {
@@ -125,7 +126,8 @@ impl BigValueRoute {
 }
 
 impl BigValueRoute {
-    /// What has to be known of a value that is to be stored.
+    /// Routes a store by its value: small values pass through, large ones are split, and ones that look like
+    /// an index are rejected.
     fn store_step(&self, request: &RequestRef<'_>) -> Step<'_> {
         let (could_be_index, is_small) = request
             .read(|single| {

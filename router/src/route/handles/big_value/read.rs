@@ -1,4 +1,4 @@
-//! Reading a value that may be split.
+//! The read operations of BigValueRoute, which reassemble a value that was split into chunks.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{KeyRequest, OwnedRequest};
 
 impl BigValueRoute {
-    /// The whole value behind an index; `Err` if a chunk is gone or cannot be had.
+    /// Reads and joins all chunks of an index. Returns `Err` if a chunk misses or fails.
     async fn whole(
         &self,
         request: &Rc<OwnedRequest>,
@@ -35,7 +35,7 @@ impl BigValueRoute {
         Ok(data.freeze())
     }
 
-    /// A miss, if a chunk is gone; the chunk's error, if it cannot be had.
+    /// Returns the client's reply for an unreadable chunk: the chunk's error if it failed, otherwise a miss.
     fn lost(request: &Rc<OwnedRequest>, chunk: Reply) -> Reply {
         if chunk.failed() {
             chunk
@@ -44,7 +44,7 @@ impl BigValueRoute {
         }
     }
 
-    /// `found` is what the key itself has: most likely an index.
+    /// Continues a get whose reply, `found`, is probably an index.
     pub(super) async fn get(
         self: Rc<Self>,
         found: Option<Reply>,
@@ -75,7 +75,8 @@ impl BigValueRoute {
         }
     }
 
-    /// `mg`: what is asked for besides the value is the index's own, but its size and flags.
+    /// Handles `mg`. For a split value, all returned metadata except size and flags comes from the index
+    /// item.
     pub(super) async fn meta_get(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let Some(index) = self.index(&request, &cx).await else {
             return self.ask(&request, &cx).await;

@@ -1,4 +1,4 @@
-//! Values in chunks: written whole, read whole, and nothing left behind.
+//! Tests that split values are written and read whole, and that their chunks are cleaned up.
 
 use crate::route::tree::testing::tree;
 
@@ -90,7 +90,7 @@ fn no_chunk_is_left_behind() {
         ["a: set k 0 0 1~x~", "=> STORED~"],
         "a small value is stored without a question"
     );
-    // A store that fails half way takes back what it stored.
+    // A store that fails midway deletes its chunks.
     let value = "x".repeat(130);
     let told = play(
         &format!("add k 0 0 130~{value}~"),
@@ -102,7 +102,7 @@ fn no_chunk_is_left_behind() {
         "{told:?}"
     );
     assert!(told.contains(&"=> SERVER_ERROR full~".to_owned()));
-    // An index that is refused takes its chunks with it.
+    // If the index is not stored, its chunks are deleted.
     let told = play(
         &format!("add k 0 0 70~{}~", "x".repeat(70)),
         &["EN~", "STORED~", "STORED~", "NOT_STORED~", "DELETED~"],

@@ -1,4 +1,4 @@
-//! Changing a value that may be split.
+//! The write operations of BigValueRoute, for values that may be split into chunks.
 
 use std::rc::Rc;
 
@@ -36,7 +36,7 @@ impl BigValueRoute {
         let stored = |reply: &Reply| reply.kind() == Kind::Stored;
         if let Err(failed) = self.in_batches(split, &cx, stored).await {
             self.forget(&request, index, &cx);
-            // As memcached has it: what a set could not replace is gone.
+            // As in memcached, a failed set deletes the old value.
             if request.op == Op::Set
                 && let Some(delete) = request.delete()
             {
@@ -59,7 +59,7 @@ impl BigValueRoute {
         reply
     }
 
-    /// The chunks of the old value go with it.
+    /// Deletes the old value's chunks if `reply` shows that the value was replaced or deleted.
     fn replaced(&self, request: &OwnedRequest, old: Option<Index>, reply: &Reply, cx: &TaskContext) {
         if let Some(old) = old
             && matches!(reply.kind(), Kind::Stored | Kind::Deleted)
@@ -71,7 +71,7 @@ impl BigValueRoute {
     pub(super) async fn delete(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let old = self.index(&request, &cx).await;
         let reply = self.ask(&request, &cx).await;
-        // `md` may only have marked it stale.
+        // `md` with the `I` flag only marks the item stale, so its chunks must stay.
         let gone = request.read(|single| match single {
             KeyRequest::MetaDelete(delete) => !delete.invalidate,
             _ => true,
@@ -91,7 +91,7 @@ impl BigValueRoute {
             && let Some(index) = self.index(&request, &cx).await
             && let Some(touches) = Self::chunks(&request, index, |named, _| named.touch(exptime))
         {
-            // Chunks first: an index must not outlive them.
+            // Touch the chunks first, because the index item must not expire later than they do.
             if let Err(lost) = self
                 .in_batches(touches, &cx, |reply| reply.kind() == Kind::Touched)
                 .await
@@ -102,7 +102,7 @@ impl BigValueRoute {
         self.ask(&request, &cx).await
     }
 
-    /// `append`, `incr` and their like work on values that are whole.
+    /// Handles `append`, `incr` and similar commands, which are rejected for split values.
     pub(super) async fn change(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         if self.index(&request, &cx).await.is_some() {
             return Reply::server_error("a split value cannot be appended to or counted with");

@@ -1,4 +1,4 @@
-//! Which failures make a failover try the next child.
+//! Defines which errors make a failover route try its next child.
 
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, ReplyRef};
@@ -22,7 +22,7 @@ pub(super) enum FailoverError {
 }
 
 impl FailoverError {
-    /// Whether that is what went wrong.
+    /// Whether `reply` is this kind of failure.
     fn is(self, reply: ReplyRef<'_>) -> bool {
         let error = match reply {
             ReplyRef::Failed { error, .. } => error,
@@ -44,7 +44,7 @@ impl FailoverError {
     }
 }
 
-/// Whether a reply is one of `listed`.
+/// Whether a reply is one of the errors in `listed`.
 pub(super) fn are(listed: &[FailoverError], reply: ReplyRef<'_>) -> bool {
     listed.iter().any(|error| error.is(reply))
 }
@@ -60,7 +60,7 @@ pub(super) struct FailoverErrors {
 }
 
 impl FailoverErrors {
-    /// Whether the next child is asked after this reply.
+    /// Whether this reply triggers a failover to the next child.
     pub(super) fn next_after(&self, reply: ReplyRef<'_>, group: OpGroup) -> bool {
         let listed = match group {
             OpGroup::Gets => &self.gets,

@@ -1,5 +1,5 @@
-//! FailoverWithExptimeRoute: what goes to the failover children (the *gutter*) stays there for a short while only, so that
-//! it is not found stale when the normal child is back.
+//! FailoverWithExptimeRoute gives items a short TTL on the failover children (the gutter), so that stale
+//! values there expire soon.
 
 use protocol::Exptime;
 
@@ -8,7 +8,7 @@ use crate::route::config::check::{Checker, Children};
 use crate::route::engine::{Blueprint, Built};
 use crate::route::handles::modify_exptime;
 
-/// mcrouter's default, in seconds.
+/// mcrouter's default for `failover_exptime`, in seconds.
 const GUTTER_EXPTIME: i64 = 60;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -43,7 +43,7 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn what_falls_into_the_gutter_does_not_stay_there() {
+    fn items_in_the_gutter_get_a_short_ttl() {
         let route = r#"{"type": "FailoverWithExptimeRoute", "normal": "PoolRoute|A", "failover": "PoolRoute|B",
                         "failover_exptime": 10}"#;
         let tree = tree(route);

@@ -1,10 +1,11 @@
-//! `failover_limit`: which share of the requests may fail over, so that one dead pool does not drown the next.
+//! `failover_limit` limits the share of requests that may fail over, so that a dead pool does not overload
+//! the next one.
 
 use std::cell::Cell;
 
 use crate::route::pool::amounts::Share;
 
-/// mcrouter's default.
+/// mcrouter's default for the `burst` of a failover limit.
 const BURST: f64 = 1000.0;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -16,7 +17,7 @@ struct WrittenLimit {
 }
 
 /// Limit for requests that fail over. Example: `{"rate": 0.1}`
-// A token bucket that requests fill, not time.
+// A token bucket that is refilled per request instead of over time.
 #[derive(Debug, Clone, serde::Deserialize, schemars::JsonSchema)]
 #[serde(from = "WrittenLimit")]
 #[schemars(with = "WrittenLimit")]
@@ -39,12 +40,12 @@ impl From<WrittenLimit> for FailoverLimit {
 }
 
 impl FailoverLimit {
-    /// A request came by.
+    /// Adds the tokens for one incoming request.
     pub(super) fn request(&self) {
         self.tokens.set((self.tokens.get() + self.rate).min(self.burst));
     }
 
-    /// Whether it may fail over.
+    /// Takes a token for one failover. Returns false if none is left.
     pub(super) fn allows(&self) -> bool {
         let left = self.tokens.get() - 1.0;
         if left >= 0.0 {

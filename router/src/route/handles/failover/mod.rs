@@ -1,8 +1,10 @@
-//! FailoverRoute: the children in turn until one does not fail; else the last reply. Which failures count, in which
-//! order, how many children and how many requests: `errors`, `policy`, `limit`.
+//! FailoverRoute tries its children in turn until one does not fail, and otherwise returns the last reply.
+//! `errors` defines which failures count, `policy` the order and number of children, and `limit` the share of
+//! requests.
 //!
-//! What is written to another child than the first is a stray: it is deleted there before the next write of the first one is
-//! answered, so that no later failover finds it. See [`gutter_writes`].
+//! A key written to a child other than the first is recorded as a stray. The next write to the first child
+//! deletes it from the others before replying, so that a later failover cannot find the old value. See
+//! [`gutter_writes`].
 
 mod errors;
 mod exptime;
@@ -72,7 +74,8 @@ pub(crate) struct SaltedFailover {
     failover: Failover,
 }
 
-/// SaltedFailoverRoute: a pool by its hash, then its servers in the key's own order.
+/// Builds a SaltedFailoverRoute. It tries the key's server in the pool first, then fails over to the pool's
+/// servers.
 pub(crate) fn build_salted(
     SaltedFailover { pool, failover }: SaltedFailover,
     checker: &mut Checker<'_>,
@@ -84,7 +87,7 @@ pub(crate) fn build_salted(
     over(children, failover, checker)
 }
 
-/// The children in turn.
+/// Builds a FailoverRoute over `children`.
 pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<'_>) -> Built {
     let leases = &checker.defaults().live.leases;
     let pairing = match given.name {
@@ -109,7 +112,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<
     if children.len() < 2 {
         return Ok(children.into_iter().next().unwrap_or_else(null::blueprint));
     }
-    // Its bucket is counted down in each worker by itself.
+    // Each worker clones the settings and so has its own token bucket for the failover limit.
     let settings = parking_lot::Mutex::new(settings);
     Ok(Blueprint::new(move |builder| {
         let children = builder.all(&children);
@@ -121,23 +124,23 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<
     }))
 }
 
-/// How a failover goes on.
+/// The validated settings of a FailoverRoute.
 #[derive(Debug, Clone)]
 struct Settings {
     errors: FailoverErrors,
     policy: Policy,
     limit: Option<FailoverLimit>,
-    /// Timeouts in a row after which a server is not asked any more.
+    /// Consecutive timeouts after which a server is marked TKO.
     timeouts_until_tko: u32,
-    /// Requests that fail over say so by `:failover=1` behind keys with a hash stop.
+    /// Whether to append `:failover=1` to keys with a hash stop when a request fails over.
     tag: bool,
-    /// Who won a lease stores where it was won.
+    /// If set, a lease holder's store goes to the child that granted the lease.
     pairing: Option<LeasePairing>,
 }
 
 struct FailoverRoute {
     children: Box<[Handle]>,
-    /// Failures in a row, per child.
+    /// The number of consecutive failures of each child.
     failures: Box<[Cell<u32>]>,
     settings: Settings,
 }
@@ -152,8 +155,9 @@ impl FailoverRoute {
         });
     }
 
-    /// Whether one more request may go on after `child` gave `reply`. What nobody was sent costs nothing. A server that is not asked
-    /// because deletes are pending for it has timed out before: that costs as much as its timeouts would, until it is TKO.
+    /// Whether the failover limit allows another try after `child` returned `reply`. A request that was never
+    /// sent uses no token. The exception is a server skipped for its pending deletes: it uses tokens as
+    /// timeouts would, until it would be TKO.
     fn within_limit(&self, child: usize, reply: ReplyRef<'_>) -> bool {
         let is_free = match reply {
             ReplyRef::Failed {
@@ -165,20 +169,21 @@ impl FailoverRoute {
         is_free || self.settings.limit.as_ref().is_none_or(FailoverLimit::allows)
     }
 
-    /// Whether the children behind the first are simply the next ones, and the last reply is the answer.
+    /// Whether the fast path applies: try the children in list order and return the last reply.
     fn is_simple(&self, op: Op) -> bool {
         let settings = &self.settings;
         settings.policy.is_in_order() && !settings.tag && settings.limit.is_none() && op != Op::Delete
     }
 
-    /// The failure domain of the server that a child would ask.
+    /// The failure domain of the server to which a child would send the request.
     fn domain_of(&self, child: usize, request: &Rc<OwnedRequest>) -> Option<FailureDomain> {
         Explanation::of(&self.children[child], &request.into())
             .domain()
             .cloned()
     }
 
-    /// With leases paired: what was won from another child than the first goes back there.
+    /// Handles a request that acquires or uses a lease. The store returns to the child that granted the
+    /// lease.
     async fn paired(
         self: Rc<Self>,
         pairing: LeasePairing,
@@ -189,7 +194,8 @@ impl FailoverRoute {
         if let LeaseUse::Spends(token) = used {
             let (child, request) = match pairing.redeem(token) {
                 Some((child, token)) => (child, request.with_cas_compared(token).map_or(request, Rc::new)),
-                // Won from the first child, or too long ago: no other child knows this token.
+                // The lease came from the first child, or its token has expired. No other child knows this
+                // token.
                 None => (0, request),
             };
             return cx.ask(&self.children[child], &request).await;
@@ -203,7 +209,8 @@ impl FailoverRoute {
         }
     }
 
-    /// The reply, and which child gave it. `last` is the first child's, if it has been asked.
+    /// Runs the failover loop and returns the index of the replying child with its reply. `first` is the
+    /// first child's reply, if it was already tried.
     async fn ask(
         self: Rc<Self>,
         first: Option<Reply>,
@@ -218,7 +225,8 @@ impl FailoverRoute {
         let mut errors = 0;
         let mut failed_domains: Vec<FailureDomain> = Vec::new();
         let mut last: Option<(usize, Reply)> = None;
-        // What the client hears where the last reply says only that nobody was asked, or hides a worse one.
+        // The reply to return instead of the last one, if that was for an unsent request or would hide a
+        // worse failure.
         let mut told: Option<(usize, Reply)> = None;
         let mut first = first;
         loop {
@@ -274,7 +282,8 @@ impl FailoverRoute {
 }
 
 impl FailoverRoute {
-    /// `child` has carried out the request: whatever a write leaves at the others is a stray, or was one.
+    /// Updates the stray keys after `child` executed a write. A failover write is recorded. A write to the
+    /// first child deletes a recorded key from the other children.
     async fn keep_track(&self, child: usize, request: &OwnedRequest, cx: &TaskContext) {
         let strays = cx.strays();
         if request.op.is_get() {
@@ -289,14 +298,15 @@ impl FailoverRoute {
             return;
         }
         if let (Some(since), Some(delete)) = (strays.find(&request.key), request.delete()) {
-            // One that cannot be reached has it pending.
+            // An unreachable child gets a pending delete, so failures can be ignored.
             join_all(cx.ask_all(&self.children[1..], &Rc::new(delete))).await;
             strays.remove(&request.key, since);
         }
     }
 }
 
-/// Whether nobody was sent anything: the server is out of use, is not read yet, or does not let itself be connected to.
+/// Whether the request was never sent, because the server is TKO, unreachable, drained or has pending
+/// deletes.
 const fn unsent(reply: ReplyRef<'_>) -> bool {
     matches!(
         reply,
@@ -310,7 +320,8 @@ const fn unsent(reply: ReplyRef<'_>) -> bool {
     )
 }
 
-/// The request with a mark behind its hash stop, where it has one and room.
+/// Returns the request with `:failover=1` appended to its key. Returns `None` if the key has no hash stop or
+/// would be too long.
 fn tagged(request: &OwnedRequest) -> Option<Rc<OwnedRequest>> {
     if cluster::hashed_part(&request.key).len() == request.key.len() {
         return None;
@@ -404,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_children_are_tried_as_the_policy_says() {
+    fn the_policy_limits_how_many_children_are_tried() {
         for (policy, tries) in [
             (r#"{"type": "InOrderPolicy"}"#, 3),
             (r#"{"type": "InOrderPolicy", "max_tries": 2}"#, 2),
@@ -469,7 +480,8 @@ mod tests {
 
     #[test]
     fn servers_that_are_out_of_use_spend_none_of_the_limit() {
-        // One that is not asked because deletes are pending for it costs as much as the three timeouts that would make it TKO.
+        // A server that is skipped for its pending deletes uses as many tokens as the three timeouts that
+        // would make it TKO.
         for (first, may_go_on) in [("tko", 5), ("pending", 3), ("timeout", 1)] {
             let tree = tree(&replicas(r#", "failover_limit": {"rate": 0.0, "burst": 1}"#));
             let went_on = (0..5)
@@ -530,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_together_is_asked_last() {
+    fn servers_in_a_failed_domain_are_tried_last() {
         let policy = r#"{"type": "DeterministicOrderPolicy", "max_tries": 4, "max_error_tries": 4,
                          "enable_failure_domains": true}"#;
         let tree = Recording::of(&format!(

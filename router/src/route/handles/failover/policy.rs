@@ -1,4 +1,4 @@
-//! In which order a failover asks its children after the first, and how many of them.
+//! Failover policies: the order in which children are tried after the first, and how many.
 
 use std::cell::Cell;
 use std::num::NonZeroUsize;
@@ -55,30 +55,31 @@ pub(super) struct OrderSettings {
     tags: Option<Vec<String>>,
 }
 
-/// `failover_policy`. The first child is always the first.
+/// A validated `failover_policy`. Every policy tries the first child first.
 #[derive(Debug, Clone)]
 pub(super) struct Policy {
     order: Order,
-    /// Children that are asked at most.
+    /// Maximum number of children to try.
     max_tries: usize,
-    /// Failures after which it gives up; TKO, and those excluded, do not count.
+    /// Number of errors after which the failover stops. TKO and excluded errors do not count.
     max_error_tries: usize,
     excluded: Vec<FailoverError>,
-    /// What is not asked fails together with one that could not be asked.
+    /// Whether to avoid children in the same failure domain as an unreachable one.
     pub failure_domains: bool,
-    /// The child that a hash below the first one chose may be asked again.
+    /// Whether the server that the first child's hash chose may be tried again.
     again: bool,
 }
 
 #[derive(Debug, Clone)]
 enum Order {
-    /// As they are listed.
+    /// In list order.
     ErrorList,
-    /// Those with the fewest failures in a row first.
+    /// The children with the fewest consecutive failures are tried first.
     LeastFailures,
-    /// By the key's hash with one salt after another: each key its own order, the same in every router.
+    /// By hashing the key with successive salts. Each key has its own order, which is the same in every
+    /// router.
     Deterministic(Box<Placement>),
-    /// By rendezvous with these tags, highest first.
+    /// The children are tried in the order of their rendezvous hash scores with these tags, highest first.
     Rendezvous(Vec<String>),
 }
 
@@ -94,14 +95,14 @@ impl Policy {
         }
     }
 
-    /// Whether it asks one child after the other, however many fail.
+    /// Whether the policy tries all children in list order, with no limit on tries or errors.
     pub(super) const fn is_in_order(&self) -> bool {
         matches!(self.order, Order::ErrorList)
             && self.max_tries == usize::MAX
             && self.max_error_tries == usize::MAX
     }
 
-    /// For a handle with so many children.
+    /// Validates a policy for a handle with `children` children.
     pub(super) fn new(
         given: PolicySettings,
         order: OrderSettings,
@@ -164,8 +165,9 @@ impl Policy {
         })
     }
 
-    /// Whom to ask for this key, in turn; `failures` are those in a row, per child, and `chosen` is what a hash under the
-    /// first child chose among the servers that are the others.
+    /// Returns the order in which to try the children for `key`. `failures` holds each child's consecutive
+    /// failures. `chosen` is the server index that the first child's hash picked, when the other children are
+    /// those servers.
     pub(super) fn turns<'t>(
         &'t self,
         key: &'t [u8],
@@ -221,7 +223,7 @@ impl Policy {
     }
 }
 
-/// The children in the order in which they are asked.
+/// An iterator over a failover route's children, in the order in which they are tried.
 pub(super) struct Turns<'t> {
     left: usize,
     order: Rest<'t>,
@@ -232,25 +234,26 @@ enum Rest<'t> {
     Salted(Salted<'t>),
 }
 
-/// The first child, then those that the key's hash names with the salts 2, 3, …, each once.
+/// Yields the first child, then the children that the key hashes to with the salts 2, 3 and so on, each once.
 struct Salted<'t> {
     placement: &'t Placement,
     key: &'t [u8],
     salt: u32,
     asked: Vec<usize>,
-    /// What has been asked by way of the first child.
+    /// The child whose server was already tried through the first child.
     passed_by: Option<usize>,
 }
 
-/// mcrouter's: the key itself is for the first child.
+/// The first salt, as in mcrouter. The first child uses the unsalted key.
 const FIRST_SALT: u32 = 2;
-/// Salts that are tried to find one more child.
+/// Maximum number of salts to try when searching for the next child.
 const SALTS_MAX: u32 = 100;
-/// Of these so many that look for a child of another failure domain: when all have failed, any child will do.
+/// Number of salts that accept only a child in another failure domain. After that, any untried child is
+/// accepted.
 const SALTS_FOR_A_DOMAIN: u32 = 75;
 
 impl Turns<'_> {
-    /// The next child; one that `shunned` says is taken only if no other is found.
+    /// Returns the next child to try. A child for which `shunned` is true is used only if no other is found.
     pub(super) fn next(&mut self, mut shunned: impl FnMut(usize) -> bool) -> Option<usize> {
         self.left = self.left.checked_sub(1)?;
         match &mut self.order {
@@ -280,7 +283,7 @@ impl Salted<'_> {
     }
 }
 
-/// Whether a child failed, for the count of failures in a row.
+/// Whether a reply counts towards a child's consecutive failures.
 pub(super) const fn is_error(reply: ReplyRef<'_>) -> bool {
     reply.failed() || matches!(reply.kind(), Kind::UnknownCommand)
 }

@@ -50,7 +50,7 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef, Value};
 use read::{LeaderRoute, ReadRoute};
 
-/// The share of gets that ask another server than the leader first, unless the route says otherwise: enough to find missing copies.
+/// Default share of gets that try a non-leader first. It is enough to find missing copies.
 const READ_OTHERS: f64 = 0.03;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -73,8 +73,8 @@ enum ReadFrom {
     Nearest,
 }
 
-/// Servers are as near as the nearest if a packet takes no longer than half as much again, and this many microseconds, which
-/// estimates may be off: those of one site share its keys.
+/// A server counts as nearby if its round trip is at most 1.5 times the shortest plus this many microseconds.
+/// The margin covers estimation errors, so that the servers of one site share the reads.
 const NEARBY_MICROS: u32 = 2000;
 
 pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
@@ -104,7 +104,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
         checker.replicated.push(replicated);
     }
     if pool.servers.is_empty() {
-        // As in a pool whose keys are spread over its servers.
+        // Treat an empty pool as PoolRoute does.
         return checker.place(&pool, None, None);
     }
     let servers = pool.servers.clone();
@@ -142,13 +142,13 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
     Ok(super::lease::of_pool(route, &pool, checker))
 }
 
-/// A server of the pool.
+/// One server of a replicated pool.
 struct ReplicaServer {
     handle: Handle,
     replica: Arc<ServerBacklog>,
     gets: FailureReply,
     round_trip: RoundTrip,
-    /// It was found to know the meta commands when so many of the worker's connections had ended.
+    /// The worker's count of closed connections when this server was found to support meta commands.
     knows_meta: Cell<Option<u64>>,
 }
 
@@ -157,7 +157,7 @@ impl ReplicaServer {
         cx.ask(&self.handle, request)
     }
 
-    /// What a server says that something is pending for, and that is therefore not read.
+    /// The failure reply for a server that is not read because it has pending deletes.
     fn behind(&self) -> Reply {
         Reply::Failed {
             error: UpstreamError::Enqueued,
@@ -165,13 +165,13 @@ impl ReplicaServer {
         }
     }
 
-    /// Ends its copy, and claims its place for the next; an error if the server did not hear of it. One that does not know the
-    /// meta commands is left without.
+    /// Replaces this server's copy with a claim. On a server without claims, deletes the copy and returns
+    /// `None`. Fails if the server does not reply.
     async fn claim(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<Option<Claim>, Reply> {
         if self.knows_meta.get() != Some(cx.connections_ended())
             && let Some(peek) = request.peek()
         {
-            // It would take the rest of an `ms` that it does not know for other commands.
+            // Probe first, because a server without `ms` would execute its data block as commands.
             match self.ask(&regardless(peek), cx).await {
                 failed if failed.failed() => return Err(failed),
                 reply if reply.kind() == Kind::UnknownCommand => {}
@@ -190,7 +190,8 @@ impl ReplicaServer {
         self.delete(request, cx).await.map(|()| None)
     }
 
-    /// Puts the copy there that `claim` is for. What somebody else has put there by now is nobody's copy any more.
+    /// Stores the copy under `claim`. If another write has replaced the claim, deletes the key, because that
+    /// value may differ from the leader's.
     async fn store(
         &self,
         claim: Claim,
@@ -209,7 +210,7 @@ impl ReplicaServer {
         self.delete(request, cx).await
     }
 
-    /// Ends its copy.
+    /// Deletes this server's copy.
     async fn delete(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<(), Reply> {
         let Some(delete) = request.delete() else {
             return Ok(());
@@ -218,7 +219,8 @@ impl ReplicaServer {
         if reply.failed() { Err(reply) } else { Ok(()) }
     }
 
-    /// What it has. A claim that is left from when another server led is given back.
+    /// Inspects the key on this server. Releases a claim that is left from when another server was the
+    /// leader.
     async fn look(&self, request: &OwnedRequest, cx: &TaskContext) -> Result<Found, Reply> {
         let Some(inspect) = request.inspect() else {
             return Ok(Found::Unknown);
@@ -243,37 +245,37 @@ impl ReplicaServer {
     }
 }
 
-/// The same request as one that does not depend on the item that is there. A server with pending deletes gets it, too: it is not read,
-/// but a write that it is left out of would be one more pending delete.
+/// Marks a request as independent of the existing item, so that it also goes to a server with pending
+/// deletes. Skipping that server would only add another pending delete.
 fn regardless(mut request: OwnedRequest) -> Rc<OwnedRequest> {
     request.op = Op::Set;
     Rc::new(request)
 }
 
-/// Whether a server was not asked because it is not read while deletes are pending for it. It takes deletes.
+/// Whether a server was skipped because it has pending deletes. Such a server still accepts deletes.
 fn is_left_out(reply: &Reply) -> bool {
     let error = UpstreamError::Enqueued;
     matches!(reply, Reply::Failed { error: why, .. } if *why == error)
 }
 
-/// Whether an increment or an append makes the item where there is none.
+/// Whether an arithmetic or append request creates the item if it is missing.
 fn creates_item(request: &OwnedRequest) -> bool {
     let creates = |single: KeyRequest<'_>| matches!(single, KeyRequest::MetaSet(set) if set.flags.has(b'N'));
     request.makes_item() || request.read(creates).unwrap_or(false)
 }
 
-/// What a server has under a key.
+/// Whether a replica has an item under a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Found {
     Nothing,
-    /// An item with this cas unique.
+    /// The replica has an item with this cas unique.
     Item(u64),
-    /// It cannot say.
+    /// The server cannot report the key's state.
     Unknown,
 }
 
 impl Found {
-    /// Whether a server that has this is sure to refuse the request.
+    /// Whether a server in this state is certain to refuse the request.
     fn refuses(self, request: &OwnedRequest) -> bool {
         match (request.op, self) {
             (_, Self::Unknown) => false,
@@ -285,21 +287,22 @@ impl Found {
     }
 }
 
-/// The servers of a pool, and whom a key prefers.
+/// The servers of a pool, and each key's order of preference.
 struct Replicas {
     members: Box<[ReplicaServer]>,
     preference: Preference,
 }
 
 impl Replicas {
-    /// The server that `key` prefers of those that may be read and that it prefers less than `below`; and how much.
+    /// Returns the readable server with the highest preference score for `key` that is less than `below`, and
+    /// that score.
     fn next(&self, key: &[u8], below: u64) -> Option<(u64, &ReplicaServer)> {
         let draws = self.preference.draws(key).zip(&self.members);
         let readable = draws.filter(|(draw, member)| *draw < below && member.replica.is_readable());
         readable.max_by_key(|(draw, _)| *draw)
     }
 
-    /// All servers in the key's order, those that may not be read last.
+    /// All servers in the key's order of preference, with unreadable ones last.
     fn order(&self, key: &[u8]) -> Vec<&ReplicaServer> {
         let mut ranks: Vec<(bool, u64, &ReplicaServer)> = self
             .preference
@@ -311,8 +314,8 @@ impl Replicas {
         ranks.into_iter().map(|(_, _, member)| member).collect()
     }
 
-    /// Whether all may be read. Then every router that copies anything has the same leader for a key: copies that were made both
-    /// ways could bring back what was deleted.
+    /// Whether all servers are readable. Copying requires this, so that all routers agree on a key's leader.
+    /// Copies in both directions could restore a deleted item.
     fn are_all_readable(&self) -> bool {
         self.members.iter().all(|member| member.replica.is_readable())
     }
@@ -320,17 +323,17 @@ impl Replicas {
 
 struct ReplicatedPoolRoute {
     replicas: Rc<Replicas>,
-    /// Asks the leader first.
+    /// The route for reads that start at the leader.
     reads: Handle,
-    /// Gives each server what it lacks and the leader has.
+    /// One route per server that copies a missing item to it from the leader.
     copies: Box<[Handle]>,
     read_others: f64,
     read: ReadFrom,
-    /// What is pending survives this process.
+    /// Whether pending deletes survive a restart.
     durable: bool,
 }
 
-/// Whether a server that gave this reply may have done what it was asked, or may yet.
+/// Whether a failed request may have been executed, or may still be.
 fn may_have_done(reply: &Reply) -> bool {
     match reply {
         Reply::Failed { error, .. } => error.may_have_been_done(),
@@ -338,7 +341,7 @@ fn may_have_done(reply: &Reply) -> bool {
     }
 }
 
-/// Whether the leader has done it, so that the others have to follow.
+/// Whether the leader executed the command, so that the other servers must follow.
 fn is_done(reply: &Reply) -> bool {
     matches!(
         reply.kind(),
@@ -347,7 +350,7 @@ fn is_done(reply: &Reply) -> bool {
 }
 
 impl ReplicatedPoolRoute {
-    /// Leaves a delete pending for those that missed something. An error if that cannot be kept.
+    /// Queues a pending delete for each server in `missed`. Fails if one cannot be recorded.
     async fn enqueue(
         &self,
         request: &OwnedRequest,
@@ -362,7 +365,8 @@ impl ReplicatedPoolRoute {
         kept.into_iter().find(Reply::failed).map_or(Ok(()), Err)
     }
 
-    /// The leader first: what is copied from it meanwhile would be found at the others after their delete.
+    /// Deletes on the leader first. Otherwise a concurrent copy from the leader could restore the item on the
+    /// other servers.
     async fn delete(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let members = self.replicas.order(&request.key);
         let Some((leader, others)) = members.split_first() else {
@@ -371,12 +375,14 @@ impl ReplicatedPoolRoute {
         let led = leader.ask(request, cx).await;
         let has_condition = request.has_condition();
         if has_condition && !is_done(&led) {
-            // A cas unique is the leader's alone. Nobody is told of a success: whether that is kept changes nothing.
+            // Only the leader can check the cas unique. No success is reported here, so it does not matter if
+            // the pending delete cannot be recorded.
             let missed = if may_have_done(&led) { &members[..1] } else { &[] };
             let _ = self.enqueue(request, missed, cx).await;
             return led;
         }
-        // What cannot be deleted there must not be copied from there any more, either.
+        // If the delete failed on the leader, queue a pending delete now, so that the item is no longer
+        // copied from there.
         let mut kept = match led.failed() {
             true => self.enqueue(request, &[leader], cx).await,
             false => Ok(()),
@@ -395,7 +401,7 @@ impl ReplicatedPoolRoute {
         kept = kept.and(self.enqueue(request, &missed, cx).await);
         let (failed, said): (Vec<Reply>, Vec<Reply>) =
             std::iter::once(led).chain(replies).partition(Reply::failed);
-        // It is deleted if any had it; the answer to a condition is the leader's.
+        // Report "deleted" if any server had the item. A conditional delete returns the leader's reply.
         let rank = |reply: &Reply| match reply.kind() {
             Kind::NotFound => 0,
             Kind::Deleted => 1,
@@ -406,14 +412,16 @@ impl ReplicatedPoolRoute {
             false => said.into_iter().max_by_key(rank),
         };
         match (failed.into_iter().next(), kept) {
-            // Without a spool the reason is the server's, with one it is the spool's.
+            // Without a state folder, return the server's error. With one, return the error from saving the
+            // pending delete.
             (Some(failed), Err(_)) if !self.durable => failed,
             (Some(_), Err(not_kept)) => not_kept,
             _ => said.unwrap_or_else(|| Reply::nothing(request)),
         }
     }
 
-    /// `said`, unless the client would be told of a success that some servers are durably to hear of and will not.
+    /// Returns `said`, unless it is a success whose pending deletes should have been saved durably and were
+    /// not. Then returns that error.
     fn answer(&self, said: Reply, kept: Result<(), Reply>) -> Reply {
         match kept {
             Err(not_kept) if self.durable && is_done(&said) => not_kept,
@@ -421,10 +429,11 @@ impl ReplicatedPoolRoute {
         }
     }
 
-    /// What changes no value: all at once, and the leader's answer.
+    /// Handles `touch`, `gat` and `gats`. They go to all servers at once, and the client gets the leader's
+    /// reply.
     async fn touch(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let members = self.replicas.order(&request.key);
-        // Those that may be read come first. No value is taken from the others.
+        // Readable servers are sorted first. Only they may supply a value.
         let may_answer = match request.op {
             Op::Touch => members.len(),
             _ => members
@@ -441,7 +450,7 @@ impl ReplicatedPoolRoute {
         let answered = replies[..may_answer].iter().position(|reply| !reply.failed());
         let said = replies[answered.unwrap_or(0)].clone();
         if answered.is_some() {
-            // A copy that keeps its old expiry could outlive the others.
+            // Delete the copy on servers that skipped the touch, because it could outlive the other copies.
             let left_out: Vec<usize> = (0..members.len())
                 .filter(|place| is_left_out(&replies[*place]))
                 .collect();
@@ -465,7 +474,7 @@ impl ReplicatedPoolRoute {
         said
     }
 
-    /// What the first of `members` has that answers; those before it are `missed`.
+    /// Inspects the key on the first of `members` that replies. Servers that fail are moved to `missed`.
     async fn look<'m>(
         &self,
         members: &mut Vec<&'m ReplicaServer>,
@@ -487,7 +496,8 @@ impl ReplicatedPoolRoute {
         Err(failed.unwrap_or_else(|| Reply::server_error("a pool without servers")))
     }
 
-    /// What the leader will refuse by all appearances. It is asked alone, and says so in its own words.
+    /// Sends a write that the leader is expected to refuse to the leader only, so that the client gets the
+    /// server's own reply.
     async fn write_alone<'m>(
         &self,
         members: &[&'m ReplicaServer],
@@ -497,7 +507,8 @@ impl ReplicatedPoolRoute {
     ) -> Reply {
         let said = members[0].ask(request, cx).await;
         if is_done(&said) {
-            // Somebody was faster. No other server may keep what there was before.
+            // The item changed after the inspection and the write succeeded. Delete the old copies on the
+            // other servers.
             let deletes = members[1..]
                 .iter()
                 .map(|member| Box::pin(member.delete(request, cx)));
@@ -511,10 +522,10 @@ impl ReplicatedPoolRoute {
         self.answer(said, kept)
     }
 
-    /// Whatever gives the key a value.
+    /// Handles every command that stores or changes a value.
     async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let mut members = self.replicas.order(&request.key);
-        // Those that do not hear of what the others do.
+        // Servers that miss this write and need a pending delete.
         let mut missed: Vec<&ReplicaServer> = Vec::new();
         if request.op != Op::Set {
             match self.look(&mut members, &mut missed, request, cx).await {
@@ -538,7 +549,7 @@ impl ReplicatedPoolRoute {
         let said = loop {
             let said = leader.ask(request, cx).await;
             unsure.extend(may_have_done(&said).then_some(leader));
-            // Another can take its place with a value, but not with what it would need the old one for.
+            // Only a set can fail over to another leader, because other commands depend on the old value.
             if !said.failed() || request.op != Op::Set || others.is_empty() {
                 break said;
             }
@@ -558,7 +569,8 @@ impl ReplicatedPoolRoute {
             let kept = self.enqueue(request, &unsure, cx).await;
             return self.answer(said, kept);
         }
-        // Before the copies are stored: until then somebody may copy from these what is old now.
+        // Queue the pending deletes before storing the copies. Until then, the old value could be copied from
+        // the servers that missed the write.
         let kept = self.enqueue(request, &missed, cx).await;
         let value = match request.op {
             Op::Set | Op::Add | Op::Replace | Op::Cas => request.value(),
@@ -576,7 +588,8 @@ impl ReplicatedPoolRoute {
         self.answer(said, kept)
     }
 
-    /// The server that the key prefers of those nearby, or any of them if it is hot; nothing if that is its leader.
+    /// Returns the key's preferred nearby server, or a random nearby server if the key is hot. Returns `None`
+    /// if that is the leader.
     fn nearest(&self, key: &[u8], is_hot: bool) -> Option<usize> {
         let members = &self.replicas.members;
         let micros = |member: &ReplicaServer| match member.replica.is_readable() {
@@ -592,8 +605,8 @@ impl ReplicatedPoolRoute {
         (!std::ptr::eq(&raw const members[place], leader)).then_some(place)
     }
 
-    /// A server other than the key's leader, if this get is one of those that ask another first: a few do, so that no copy is
-    /// forgotten, and those of keys that would be too much for one server.
+    /// Returns a non-leader to read first, if this get should use one. A small share of gets does, to keep
+    /// copies from being evicted. Gets of hot keys do, to spread the load.
     fn another(&self, cx: &RouteContext<'_>) -> Option<usize> {
         let members = &self.replicas.members;
         if cx.explains || members.len() < 2 {
@@ -620,7 +633,7 @@ impl ReplicatedPoolRoute {
     }
 }
 
-/// Those whose outcome is a failure.
+/// Returns the members whose outcome is an error.
 fn failed<'m, T>(members: &[&'m ReplicaServer], outcomes: Vec<Result<T, Reply>>) -> Vec<&'m ReplicaServer> {
     let both = members.iter().zip(outcomes);
     both.filter_map(|(member, outcome)| outcome.is_err().then_some(*member))
@@ -630,7 +643,7 @@ fn failed<'m, T>(members: &[&'m ReplicaServer], outcomes: Vec<Result<T, Reply>>)
 impl Route for ReplicatedPoolRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         if stale_flags::is_reserved(cx.request.key) {
-            // By it a client could have every replica taken for stale.
+            // Reject the keys reserved for notices, with which a client could make every replica look stale.
             return match cx.request.op.is_get() {
                 true => Step::Nothing,
                 false => Step::Reply(Reply::server_error("the key is reserved for routers")),
@@ -638,7 +651,7 @@ impl Route for ReplicatedPoolRoute {
         }
         match (cx.request.op, cx.request.expect) {
             (Op::Get, ReplyFormat::Retrieval) => {}
-            // A cas unique has to be the leader's.
+            // A cas unique must come from the leader.
             (Op::Get | Op::Gets, _) => return Step::Forward(&self.reads),
             _ => return Step::Task,
         }

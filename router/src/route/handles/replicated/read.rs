@@ -1,4 +1,4 @@
-//! Reads of a replicated pool: from the key's leader, and on from there.
+//! Reads of a replicated pool, which start at the key's leader and fall back to the other servers.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -9,10 +9,12 @@ use crate::route::pool::copy::without_claim;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 
-/// Asks the leader, and the next server if it fails. A get that finds nothing there asks one more.
+/// Reads from the leader and fails over to the next server. After a miss, a classic get tries one more
+/// server.
 pub(super) struct ReadRoute(pub Rc<Replicas>);
 
-/// In the memo, beside how much the key prefers the server asked last: one has answered that it has nothing.
+/// A memo bit that is set once a server has missed. The other bits hold the preference score of the last
+/// server tried.
 const MISSED: u64 = 1;
 
 impl Route for ReadRoute {
@@ -53,7 +55,7 @@ impl Route for ReadRoute {
         }
     }
 
-    /// What an `mg` was told may be a claim.
+    /// Checks whether the reply to an `mg` is a claim.
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             match (tried.last, self.0.next(&request.key, u64::MAX)) {
@@ -68,7 +70,8 @@ impl Route for ReadRoute {
     }
 }
 
-/// The leader and nobody else: what copies are made from. Nothing, while routers may not agree on who that is.
+/// The source route for copies, which reads only the leader. It misses while any server is unreadable,
+/// because routers may then disagree on the leader.
 pub(super) struct LeaderRoute(pub Rc<Replicas>);
 
 impl Route for LeaderRoute {

@@ -1,4 +1,5 @@
-//! Who is asked what, in which order: a pool of three, of which `l` leads the key and `f` and `g` follow.
+//! Tests of the request order in a replicated pool of three. `l` is the key's leader, and `f` and `g` are
+//! followers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use crate::route::config::defaults::Defaults;
 use crate::route::tree::testing::{Recording, tree};
 
-/// The pool, and its servers in the order of key `k`: which one leads is the hash's business.
+/// Returns the pool and its server names in the preference order of key `k`.
 fn pool() -> (Recording, [String; 3]) {
     let tree = tree(r#"{"type": "ReplicatedPoolRoute", "pool": "R", "read_others": 0}"#);
     let plan = tree.plan("get k~");
@@ -15,7 +16,8 @@ fn pool() -> (Recording, [String; 3]) {
     (tree, names.try_into().expect("three servers"))
 }
 
-/// Plays `line` where the leader and the others say this, once the others are known to take claims.
+/// Plays `line` with the given replies of the leader and followers, and checks the transcript. A first write
+/// establishes that the followers support claims.
 #[track_caller]
 fn check(line: &str, [l, f, g]: [&[&str]; 3], story: &str) {
     let (tree, names) = pool();
@@ -45,7 +47,7 @@ fn a_set_claims_leads_and_stores() {
 }
 
 #[test]
-fn whoever_does_not_hear_of_a_set_is_owed_a_delete() {
+fn a_server_that_misses_a_set_gets_a_pending_delete() {
     check(
         "set k 0 0 1~x~",
         [&["STORED~"], &["timeout"], &["HD c9~", "timeout"]],
@@ -80,7 +82,7 @@ fn what_the_leader_cannot_keep_the_next_one_is_asked_to() {
 }
 
 #[test]
-fn a_delete_has_ended_at_the_leader_before_others_hear_of_it() {
+fn a_delete_completes_on_the_leader_before_it_reaches_the_others() {
     check(
         "delete k~",
         [&["NOT_FOUND~"], &["DELETED~"], &["NOT_FOUND~"]],
@@ -162,7 +164,8 @@ fn what_the_leader_makes_of_its_item_is_read_from_it() {
     );
 }
 
-/// A write that it was left out of would be one more pending delete, which other routers would mark it for: it would never be read again.
+/// Each skipped write would add a pending delete and a notice to other routers, so the server would never
+/// become readable again.
 #[test]
 fn a_server_that_is_not_read_still_gets_every_write() {
     let (tree, names) = pool();
@@ -268,7 +271,7 @@ fn without_servers_every_request_is_an_error() {
 }
 
 #[test]
-fn a_claim_is_nothing() {
+fn a_claim_counts_as_a_missing_key() {
     check(
         "add k 0 0 1~x~",
         [

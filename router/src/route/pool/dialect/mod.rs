@@ -1,17 +1,18 @@
-//! What a server understands, found out once per connection, in this one place. What is not known to be understood is not sent.
+//! Detects which commands a server supports, once per connection. A command is sent only if the server is
+//! known to support it.
 //!
-//! Classic commands go out at once: every memcached reads them alike. The first meta command on a connection waits for the reply to
-//! `version`:
+//! Classic commands are sent immediately, because every memcached supports them. The first meta command on a
+//! connection waits for the reply to `version`:
 //!
 //! | server | meta commands of clients | claims |
 //! |---|---|---|
-//! | memcached 1.6.10 or newer, cache-node | as they are | yes, unless it has no cas uniques (`-C`): the first claim tells |
-//! | anything else | as [classic commands](OwnedRequest::in_classic), or refused | refused at once, with `ERROR` |
+//! | memcached 1.6.10 or newer, cache-node | sent unchanged | yes, unless cas uniques are off (`-C`), which the first claim detects |
+//! | anything else | sent as [classic commands](OwnedRequest::in_classic), or rejected | rejected immediately with `ERROR` |
 //!
-//! memcached 1.5.19 to 1.6.9 would refuse today's `ms` and run the value as commands.
+//! memcached 1.5.19 to 1.6.9 would reject the current `ms` syntax and execute the value as commands.
 //!
-//! Here, too, [claims](crate::wire::request::CLAIM_FLAGS) are kept from clients that ask for an item without its client flags. Replies
-//! with flags need no look at the request.
+//! This module also hides [claims](crate::wire::request::CLAIM_FLAGS) from clients that request an item
+//! without its client flags. If a reply includes the flags, a claim can be recognized from the reply alone.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -28,29 +29,30 @@ use crate::wire::ids::ServerId;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 
-/// How often `version` is asked if connections end meanwhile.
+/// Maximum attempts to send `version` when connections keep closing in between.
 const TRIES: usize = 5;
-/// The longest that a claim may stand, in seconds.
+/// The longest TTL of a claim, in seconds.
 const CLAIM_MAX: i64 = 10;
 
-/// One of a worker's connections to a server, and what was found out over it.
+/// One of a worker's connections to a server, with the dialect detected on it.
 pub(crate) struct Lane {
     pub connection: ServerId,
-    /// How many of the worker's connections had ended then: as long as that is so, this is still the same.
+    /// The detected dialect, with the worker's count of closed connections at that time. It is valid while
+    /// that count is unchanged.
     known: Cell<Option<(u64, Dialect)>>,
 }
 
-/// What a server understands.
+/// The command set that a server supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dialect {
     Classic,
     Meta(Claims),
-    /// For tests of route handles, which say for themselves what a server answers.
+    /// Accepts every command. Used by handle tests, which script the server's replies.
     #[cfg(test)]
     Any,
 }
 
-/// Whether a server can hold claims, which takes cas uniques.
+/// Whether a server can hold claims, which requires cas uniques.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Claims {
     Untried,
@@ -59,7 +61,7 @@ enum Claims {
 }
 
 impl Dialect {
-    /// By what a server says to `version`.
+    /// Derives the dialect from a server's reply to `version`.
     fn of(reply: &Reply) -> Self {
         let line = reply.bytes().and_then(|line| line.strip_prefix(b"VERSION "));
         match line.and_then(Version::read) {
@@ -68,7 +70,7 @@ impl Dialect {
         }
     }
 
-    /// Whether a meta request can be sent as it is, and its reply be told as it comes.
+    /// Whether a meta request and its reply can both pass unchanged.
     fn takes(self, request: &RequestRef<'_>) -> bool {
         let claims = match self {
             Self::Classic => return false,
@@ -96,7 +98,8 @@ impl Lane {
         }
     }
 
-    /// Whether a meta request can be sent now as it is. Otherwise it goes through [`Lane::ask`].
+    /// Whether the server is known to support this meta request, so that it can be sent unchanged. Otherwise
+    /// it goes through [`Lane::ask`].
     pub(crate) fn takes(&self, request: &RequestRef<'_>, worker: &WorkerContext) -> bool {
         let known = self.known(worker.connections_ended.get());
         known.is_some_and(|dialect| dialect.takes(request))
@@ -107,7 +110,7 @@ impl Lane {
         (then == ended).then_some(dialect)
     }
 
-    /// What the server understands, asked on behalf of `request`; an error if it does not answer.
+    /// Returns the server's dialect, sending `version` if it is unknown. Fails if the server does not reply.
     async fn learn(
         &self,
         direct: &Handle,
@@ -124,7 +127,7 @@ impl Lane {
             if matches!(reply, Reply::Failed { .. }) {
                 return Err(reply);
             }
-            // If a connection has ended since, it may be another server that is asked next.
+            // If a connection has closed meanwhile, the next request may reach a different server process.
             if cx.connections_ended() == ended {
                 let dialect = Dialect::of(&reply);
                 limited::learn(server, Lack::MetaCommands, dialect == Dialect::Classic);
@@ -137,7 +140,7 @@ impl Lane {
         })
     }
 
-    /// Has the server carry out a meta request that it may not understand as it is.
+    /// Executes a meta request, adapting it to the server's dialect.
     pub(crate) async fn ask(&self, server: &Server, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let direct: Handle = Rc::new(Direct(self.connection));
         let dialect = match self.learn(&direct, server, request, cx).await {
@@ -155,7 +158,7 @@ impl Lane {
         }
     }
 
-    /// Asks for a claim where it is not known yet whether there can be any.
+    /// Creates a claim, and detects from the reply whether the server supports claims.
     async fn claim(
         &self,
         claims: Claims,
@@ -188,15 +191,15 @@ impl Lane {
     }
 }
 
-/// What a server says to a command that it does not know.
+/// The reply of a server to an unknown command.
 fn unknown_command() -> Reply {
     Reply::said(Kind::UnknownCommand, b"ERROR\r\n")
 }
 
-/// Carries a meta request out by classic commands.
+/// Emulates a meta request with classic commands.
 async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     if request.expect == ReplyFormat::MetaPeek || RequestRef::from(request).is_claim() {
-        // Whoever asks so has another way.
+        // These requests are the router's own, and their senders have a fallback for `ERROR`.
         return unknown_command();
     }
     let Some(classic) = request.in_classic().map(Rc::new) else {
@@ -216,14 +219,15 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
                 bytes: format!("{number}\r\n").into(),
             };
         } else if reply.kind() == Kind::NotStored {
-            // Somebody was faster.
+            // Another client created the item first, so retry the command.
             reply = cx.ask(direct, &classic).await;
         }
     }
     reply.in_meta(request)
 }
 
-/// An `mg` that does not ask for client flags: they are asked for, and not told.
+/// Handles an `mg` without the `f` flag. It requests the client flags to detect a claim, then removes them
+/// from the reply.
 async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let Some((look, added)) = request.asking_for_flags() else {
         return cx.ask(direct, request).await;
@@ -235,7 +239,8 @@ async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> R
     reply.without_flags(added)
 }
 
-/// An `me`, which tells no client flags. A claim is given away by its short life.
+/// Handles `me`, whose reply has no client flags. An item with a short TTL may be a claim, so it is checked
+/// with a second request.
 async fn debug(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if let Some((_, 0..=CLAIM_MAX)) = reply.inspected()
@@ -247,7 +252,7 @@ async fn debug(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) ->
     reply
 }
 
-/// Sends whatever it is given.
+/// A route that sends every request unchanged over one connection.
 struct Direct(ServerId);
 
 impl Route for Direct {

@@ -13,10 +13,10 @@ fn a_meta_request_is_sent_as_it_is_only_where_it_is_understood() {
         ("ms k 1~x~", false, true, true),
         ("mg k v f~", false, true, true),
         ("md k~", false, true, true),
-        // A claim would not show for what it is.
+        // The replies to these requests would not show that an item is a claim.
         ("mg k v~", false, false, false),
         ("me k~", false, false, false),
-        // Whether there are cas uniques is not known before the first.
+        // Support for cas uniques is unknown until the first claim.
         ("ms k 0 ME F1213355080 T5 c~~", false, false, true),
     ] {
         let request = std::rc::Rc::new(OwnedRequest::spelled(line));

@@ -1,5 +1,5 @@
-//! `bucketize` of a PoolRoute: a key is first hashed to one of many buckets, and the bucket's number to a server, so that
-//! whoever copies data elsewhere can do it bucket by bucket. Keys with a common prefix may share a few of the buckets.
+//! A PoolRoute's `bucketize` setting hashes a key to a bucket and the bucket number to a server. Data can
+//! then be copied bucket by bucket. Keys with a given prefix can be limited to a few buckets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,17 +23,17 @@ pub(crate) struct Bucketizing {
     bucketization_keyspace: Option<String>,
 }
 
-/// Which buckets there are.
+/// The validated bucket settings of a pool.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Buckets {
     total: u32,
-    /// Buckets that keys with these prefixes share, the longest prefix first.
+    /// Number of buckets for the keys of each prefix, longest prefix first.
     by_prefix: Vec<(String, u32)>,
     keyspace: String,
 }
 
 impl Buckets {
-    /// What a PoolRoute says of them; `None` if it has none.
+    /// Validates a PoolRoute's bucket settings. Returns `None` if `bucketize` is off.
     pub(crate) fn of(given: Bucketizing) -> Result<Option<Arc<Self>>, ConfigError> {
         if !given.bucketize {
             return Ok(None);
@@ -58,7 +58,7 @@ impl Buckets {
         })))
     }
 
-    /// The bucket of a key, hash stop and all.
+    /// Returns a key's bucket. Text after a hash stop is ignored.
     pub(super) fn bucket(&self, key: &[u8]) -> u32 {
         let part = hashed_part(key);
         let shared = self
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_buckets_are_told_with_their_place() {
+    fn invalid_bucket_settings_are_reported_with_their_path() {
         for (settings, complaint) in [
             (r#""bucketize": true"#, "route: needs \"total_buckets\""),
             (r#""bucketize": 1"#, "route.bucketize: expected a boolean"),

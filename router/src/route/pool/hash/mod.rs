@@ -1,4 +1,4 @@
-//! HashRoute: one child by the key's hash. A pool is a HashRoute over its servers.
+//! HashRoute: chooses one child by the hash of the key. A pool is a HashRoute over its servers.
 
 pub(crate) mod bucket;
 pub(crate) mod placing;
@@ -15,8 +15,8 @@ use crate::wire::request::RequestRef;
 use placing::Placing;
 use settings::HashSettings;
 
-/// A route to the child that `placing` names; the children are in its order. What is `beside` it is never asked, but
-/// there.
+/// Builds a route to the child that `placing` selects. `children` must be in the placing's order. The
+/// `beside` routes stay connected but get no requests.
 pub(crate) fn blueprint(
     what: String,
     placing: Arc<Placing>,
@@ -36,13 +36,13 @@ pub(crate) fn blueprint(
 }
 
 struct HashRoute {
-    /// What it is called when it is explained.
+    /// The handle's name in explanations.
     what: String,
     placing: Arc<Placing>,
     children: Box<[Handle]>,
-    /// The same, if they are nothing but servers: as in most pools.
+    /// The children's connections, if every child is a plain server. This is the fast path for most pools.
     servers: Option<Box<[ServerId]>>,
-    /// Connected to and never asked.
+    /// Routes to ejected servers, which stay connected but get no requests.
     beside: Box<[Handle]>,
 }
 
@@ -50,14 +50,14 @@ impl Route for HashRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let owner = self.placing.owner(cx.request.hashed);
         match &self.servers {
-            // What a server may not understand is for its own route to see.
+            // Meta requests skip this fast path, because the server's own route must check its dialect.
             Some(servers) if !cx.explains && !cx.request.expect.is_meta() => Step::Send(servers[owner]),
             _ => Step::Forward(&self.children[owner]),
         }
     }
 
     fn chosen(&self, key: &[u8]) -> Option<usize> {
-        // Places count among all servers only while all are there.
+        // The index matches the full server list only while no server is ejected.
         self.beside.is_empty().then(|| self.placing.owner(key))
     }
 

@@ -1,21 +1,21 @@
-//! From a key to the place of its owner in the list: the salt, buckets and repeated places of mcrouter's around a
+//! Maps a key to the index of its owner. It adds mcrouter's salt, buckets and repeated slots to a
 //! [`Placement`].
 
 use cluster::{HashKind, Placement, PlacementError, Topology, diff, hashed_part};
 
 use super::HashSettings;
 
-/// Where keys are.
+/// The mapping from keys to children.
 #[derive(Debug, Clone)]
 pub(crate) struct Placing {
     placement: Placement,
     settings: HashSettings,
-    /// The placement hashes keys as they are.
+    /// Whether keys go to the placement unmodified, which is the fast path.
     is_plain: bool,
 }
 
 impl Placing {
-    /// The placement of the children that `topology` names, each once.
+    /// Builds the placing for `topology`, which lists each child once.
     pub(crate) fn new(settings: &HashSettings, topology: &Topology) -> Result<Self, PlacementError> {
         let placement = if settings.copies > 1 {
             let servers = topology.servers.iter();
@@ -42,7 +42,7 @@ impl Placing {
         self.placement.hash()
     }
 
-    /// The place of the child that owns `key`.
+    /// The index of the child that owns `key`.
     #[inline]
     pub(crate) fn owner(&self, key: &[u8]) -> usize {
         if self.is_plain {
@@ -62,39 +62,40 @@ impl Placing {
         place / settings.copies
     }
 
-    /// What is hashed of `key`, where no bucket stands for it.
+    /// The part of `key` that is hashed, after applying the skip prefix and the hash tag or hash stop.
     pub(crate) fn part<'key>(&self, key: &'key [u8]) -> &'key [u8] {
         let key = key.strip_prefix(&*self.settings.skip_prefix).unwrap_or(key);
         let tagged = self.settings.hash_tag.and_then(|tag| between(key, tag));
         tagged.unwrap_or_else(|| hashed_part(key))
     }
 
-    /// The bucket that stands for `key`, if it is hashed by one.
+    /// The bucket of `key`, if buckets are in use.
     pub(crate) fn bucket(&self, key: &[u8]) -> Option<u32> {
         let buckets = self.settings.buckets.as_ref()?;
         Some(buckets.bucket(self.part(key)))
     }
 
-    /// What the buckets are called together.
+    /// The name of the bucket keyspace.
     pub(crate) fn keyspace(&self) -> Option<&str> {
         Some(self.settings.buckets.as_ref()?.keyspace())
     }
 
-    /// The names of the children, in order.
+    /// Returns the names of the hash route's children, in order.
     pub(crate) fn names(&self) -> Vec<&str> {
         let names = self.placement.names().iter();
         names.step_by(self.settings.copies).map(|name| &**name).collect()
     }
 }
 
-/// What stands between the first `open` of a key and the next `close`, as twemproxy finds it. `None` if there is nothing.
+/// Returns the hash tag: the bytes between the first `open` and the next `close`, as in twemproxy. Returns
+/// `None` if it is missing or empty.
 fn between(key: &[u8], [open, close]: [u8; 2]) -> Option<&[u8]> {
     let inside = &key[memchr::memchr(open, key)? + 1..];
     let end = memchr::memchr(close, inside).filter(|end| *end > 0)?;
     Some(&inside[..end])
 }
 
-/// What moves when `new` takes the place of `old`.
+/// Measures which of `keys` change owner when `new` replaces `old`.
 pub(crate) fn moved<K: AsRef<[u8]>>(
     old: &Placing,
     new: &Placing,

@@ -1,4 +1,4 @@
-//! A pool's ring: who owns which of its keys, to be compared with the one that takes its place.
+//! A pool's ring, which maps keys to server addresses and can be compared with the ring that replaces it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,19 +8,20 @@ use servers::server::{Address, Server};
 
 use super::{HashSettings, Placing};
 
-/// Who owns the keys of a pool: its servers without those that are out of the ring.
+/// The mapping from a pool's keys to its servers, without ejected servers.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRing {
     placing: Arc<Placing>,
-    /// Equal where every key has the same place in the list.
+    /// Checksums of the topology and the hash settings. Rings with equal checksums map every key to the same
+    /// index.
     checksum: (u64, u64),
     kind: HashKind,
-    /// In the order of the placing: the name by which it places keys, the weight, and where the server is.
+    /// Each server's hashed name, weight and address, in the placing's order.
     servers: Vec<(String, Weight, Address)>,
 }
 
 impl KeyRing {
-    /// The servers of `topology` are at `addresses`.
+    /// Builds a ring. `addresses` lists the addresses of `topology`'s servers in order.
     pub(crate) fn new(
         settings: &HashSettings,
         topology: &Topology,
@@ -41,18 +42,18 @@ impl KeyRing {
         &self.placing
     }
 
-    /// Where the owner of `key` is.
+    /// The address of the server that owns `key`.
     pub(crate) fn owner(&self, key: &[u8]) -> &Address {
         let (.., address) = &self.servers[self.placing.owner(key)];
         address
     }
 
-    /// Where its servers are.
+    /// The addresses of the ring's servers.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
         self.servers.iter().map(|(.., address)| address)
     }
 
-    /// The same ring with its servers written in another way.
+    /// Returns a copy of the ring with each address mapped through `now`.
     pub(crate) fn readdressed(&self, now: impl Fn(&Address) -> Address) -> Self {
         let mut ring = self.clone();
         for (.., address) in &mut ring.servers {
@@ -61,25 +62,25 @@ impl KeyRing {
         ring
     }
 
-    /// Its servers in the order of the placing, found among `servers`.
+    /// Looks up the ring's servers in `servers` by address and returns them in the placing's order.
     pub(crate) fn servers_of(&self, servers: &[Arc<Server>]) -> Option<Vec<Arc<Server>>> {
         let by_address: HashMap<_, _> = servers.iter().map(|server| (&server.address, server)).collect();
         let at = |address| by_address.get(address).copied().cloned();
         self.addresses().map(at).collect()
     }
 
-    /// Whether every key has the same owner.
+    /// Whether two hash rings place every key on the same server.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.checksum == other.checksum && self.servers == other.servers
     }
 
-    /// Whether no server of `other` owns a key here that it does not own there. False where nobody can say without
-    /// looking at every key.
+    /// Whether keys move only to new servers when this ring replaces `other`. Returns false if that cannot be
+    /// proved without checking every key.
     pub(crate) fn only_takes_from(&self, other: &Self) -> bool {
         if self.is_same(other) {
             return true;
         }
-        // Under these a server draws for each key on its own: whoever comes wins keys, and nobody else does.
+        // These hashes score each server independently, so adding a server moves keys only to that server.
         let independent = matches!(self.kind, HashKind::Rendezvous | HashKind::Ring { .. });
         let here: HashMap<_, _> = self
             .servers

@@ -1,4 +1,4 @@
-//! How a hash is asked for, in a pool, a PoolRoute or a HashRoute.
+//! The hash settings of a pool, a PoolRoute or a HashRoute.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(crate) struct HashSettings {
     pub buckets: Option<Arc<Buckets>>,
 }
 
-/// What a file that says nothing means: mcrouter's default.
+/// Without any setting, the hash is mcrouter's default.
 impl Default for HashSettings {
     fn default() -> Self {
         Self {
@@ -70,7 +70,7 @@ impl HashSettings {
         }
     }
 
-    /// A fingerprint of what is hashed beside the topology; 0 if that is the key alone.
+    /// A checksum of the settings other than the topology that affect placement. It is 0 if none is set.
     pub(crate) fn checksum(&self) -> u64 {
         let buckets = self.buckets.as_ref().map(|buckets| format!("{buckets:?}"));
         let text = match (self.copies, buckets) {
@@ -94,10 +94,10 @@ impl HashSettings {
         cluster::spooky64(text.as_bytes())
     }
 
-    /// The placement of children that are called `names`.
+    /// Builds the topology for children with these names.
     pub(crate) fn topology(&self, names: Vec<String>, weights: Option<&[Weight]>) -> Topology {
         let weights = self.weights.as_deref().or(weights);
-        // mcrouter's short list of weights means a half for the rest.
+        // As in mcrouter, servers beyond the end of the weight list get weight 0.5.
         let rest = Weight::new(0.5).unwrap_or_default();
         let names = match &self.tags {
             Some(tags) if tags.len() == names.len() => tags.clone(),
@@ -119,7 +119,7 @@ impl TryFrom<WrittenHash> for HashSettings {
     fn try_from(written: WrittenHash) -> Result<Self, String> {
         let kind = match written.hash_func.as_deref() {
             None => HashKind::Ch3,
-            // mcrouter's; ours are written small.
+            // The capitalized names select mcrouter's variants. Hearth's own are lowercase.
             Some("Rendezvous") => HashKind::McrouterRendezvous,
             Some("WeightedRendezvous") => HashKind::McrouterWeightedRendezvous,
             Some("WeightedCh3Rv") => {
@@ -147,7 +147,7 @@ impl TryFrom<WrittenHash> for HashSettings {
     }
 }
 
-/// Weights as a file has them.
+/// Validates the weights from a configuration file.
 pub(crate) fn weights(written: Vec<f64>) -> Result<Vec<Weight>, String> {
     let weights = written.into_iter().map(Weight::new);
     weights

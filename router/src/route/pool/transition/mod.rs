@@ -1,17 +1,19 @@
-//! Stands over a pool's old ring and its new one while its servers change, and is not there at any other time. Keys that do
-//! not move go to their server; for one that moves, `O` is its owner before the change and `N` the one after it:
+//! Routes over a pool's old and new ring while its servers change. Keys that do not move go straight to their
+//! server. For a key that moves, `O` is the old owner and `N` the new one:
 //!
 //! | | fence | pull | settle |
 //! |---|---|---|---|
-//! | get | O | N; what it lacks is copied from O | N |
-//! | set | delete at O and N, "stored" | delete at O, set at N | delete at O, set at N |
+//! | get | O | N; on a miss, copy from O | N |
+//! | set | delete at O and N, reply "stored" | delete at O, set at N | delete at O, set at N |
 //! | delete | delete at O, then at N | the same | the same |
-//! | others | wait for `pull` | copy first; delete at O; do it at N | delete at O, do it at N |
+//! | others | wait for `pull` | copy first; delete at O; run at N | delete at O, run at N |
 //!
-//! O has answered before N is asked, in every write. So whatever O still has is no older than the last write, and may be
-//! copied: under a [claim](super::copy) on the key at N, which every write there ends.
+//! Every write waits for O's reply before it goes to N. An item that is still at O is therefore no older than
+//! the last write and is safe to copy. The copy uses a [claim](super::copy) at N, which any write there
+//! removes.
 //!
-//! Some servers cannot hold claims. Nothing is copied to these: what is only at O is read and changed there until the pull is over.
+//! Nothing is copied to servers that cannot hold claims. An item that exists only at O is then read and
+//! changed there until the pull phase ends.
 
 pub(crate) mod moving;
 #[cfg(test)]
@@ -35,16 +37,16 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 pub(crate) use moving::{Moving, MovingCounters, Transitions};
 
-/// How long a request waits for the next phase, or for another's copy, before it is an error.
+/// How long a request waits for the next phase or for another request's copy before it fails.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// How often it looks.
+/// Poll interval while waiting for the next phase.
 const LOOK: Duration = Duration::from_millis(1);
-/// How often it is looked whether another's copy has come.
+/// Poll interval while waiting for another request's copy.
 const CLAIM_LOOK: Duration = Duration::from_millis(4);
-/// After so long another's claim is ended: its owner has had the time for a copy, or has forgotten it.
+/// How long to wait before deleting another request's claim. By then, its holder has had enough time to copy.
 const CLAIM_PATIENCE: Duration = Duration::from_millis(100);
 
-/// The route to a pool whose servers change; `new` goes by the ring `after`.
+/// Builds the route to a pool whose servers are changing. `new` is the route that uses the ring `after`.
 pub(crate) fn blueprint(
     new: Blueprint,
     after: Arc<KeyRing>,
@@ -76,16 +78,17 @@ pub(crate) fn blueprint(
 
 struct TransitionRoute {
     phase: Phase,
-    /// The servers before the change, in their ring's order.
+    /// The routes to the servers from before the change, in the order of the old hash ring.
     old: Box<[Handle]>,
     new: Handle,
-    /// Asks `new`, and sees to it that the claim ends.
+    /// Sends the request that ends a claim to `new`, and records the result.
     ends_claim: Handle,
     after: Arc<KeyRing>,
     moving: Arc<Moving>,
 }
 
-/// Ends a claim at the new owner, by a copy or by giving it back; takes note if that may not have arrived.
+/// Ends a claim at the new owner by storing the copy or releasing the claim. After a failure, records that
+/// the claim may remain.
 struct EndClaim {
     new: Handle,
     moving: Arc<Moving>,
@@ -122,7 +125,8 @@ impl TransitionRoute {
             .map(|place| &self.old[place])
     }
 
-    /// What the old owner has, unless it may have missed a write.
+    /// Reads the item from the old owner. Returns `None` outside the pull phase, or if that server may have
+    /// missed a write.
     async fn read_old(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Found> {
         if self.phase != Phase::Pull || !self.moving.is_up_to_date(&request.key) {
             return None;
@@ -130,7 +134,7 @@ impl TransitionRoute {
         fetch(old, request, cx).await.ok()
     }
 
-    /// Looks for the key at its new owner. While copies are made, what is not there is claimed.
+    /// Reads the key at its new owner. In the pull phase, a missing key is claimed.
     async fn look(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Place {
         let place = match self.phase {
             Phase::Pull => claim(&self.new, request, LEASE, cx).await,
@@ -140,13 +144,13 @@ impl TransitionRoute {
             },
         };
         if matches!(place, Place::Failed(_)) {
-            // It may carry the claim out yet.
+            // The server may still execute the failed claim request.
             self.moving.expect_claims();
         }
         place
     }
 
-    /// A plain get.
+    /// Handles a plain get during a change of servers. If the key's new owner misses, the old owner is read.
     async fn get(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let counters = &self.moving.counters;
         let (claim, failed) = match self.look(&request, &cx).await {
@@ -171,7 +175,8 @@ impl TransitionRoute {
         failed.unwrap_or_else(|| Reply::nothing(&request))
     }
 
-    /// Has the old owner forget the key; `Err` is its answer if that may not be so and matters.
+    /// Deletes the key at the old owner. Returns `Err` with the reply if the delete failed and the old value
+    /// could still be read.
     async fn empty_old(
         &self,
         old: &Handle,
@@ -182,18 +187,19 @@ impl TransitionRoute {
             return Ok(Reply::nothing(request));
         };
         let reply = cx.ask(old, &Rc::new(delete)).await;
-        // While it is read, it has to know.
+        // A failed delete is acceptable only after the fence phase, and only if the key can be recorded as
+        // outdated.
         if reply.failed() && (self.phase == Phase::Fence || !self.moving.miss(&request.key)) {
             return Err(reply);
         }
         Ok(reply)
     }
 
-    /// A set or a delete.
+    /// Handles a set or delete during a change of servers. The key is first deleted from its old owner.
     async fn write(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let Ok(was) = self.empty_old(&old, &request, &cx).await else {
-            // Not the failure itself: of a delete that misses its server the rest is made good later, and it counts as done. This
-            // one has not been tried at the new owner.
+            // Do not return the server's failure. It would become a pending delete and count as done,
+            // although the new owner was not tried.
             return Reply::server_error("the server that had the key does not answer: try again");
         };
         if request.op == Op::Set && self.phase == Phase::Fence {
@@ -203,7 +209,8 @@ impl TransitionRoute {
             let gone = cx.ask(&self.new, &Rc::new(delete)).await;
             return match gone.failed() {
                 true => gone,
-                // As if it had been evicted at once: in this phase it would be lost to one owner or the other.
+                // Report "stored" as if the item were evicted immediately. In this phase, neither owner can
+                // safely keep it.
                 false => Reply::said(Kind::Stored, protocol::encode::response::STORED),
             };
         }
@@ -214,15 +221,16 @@ impl TransitionRoute {
         reply
     }
 
-    /// What depends on the item that there is: it is brought to the new owner first, and that one decides.
+    /// Handles commands that depend on the existing item: copies the item to the new owner first and runs the
+    /// command there.
     async fn decide(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PATIENCE);
         let ends_others = cx.now().after(CLAIM_PATIENCE);
         while cx.now() < deadline {
             match self.look(&request, &cx).await {
-                // Whether there is an item is not known, so nothing may depend on it.
+                // It is unknown whether the item exists, so the command must fail.
                 Place::Failed(failed) => return failed,
-                // A condition may be that the claim is whose the request is.
+                // The request's cas condition may refer to this claim, so do not wait for the claim to end.
                 Place::Theirs(_) if request.has_condition() => {
                     return self.ask_new(&old, &request, &cx).await;
                 }
@@ -238,7 +246,8 @@ impl TransitionRoute {
                     if self.read_old(&old, &request, &cx).await.is_none() || request.makes_item() {
                         return self.ask_new(&old, &request, &cx).await;
                     }
-                    // It stays where it is. Nothing may be made there: the new owner may have something newer by then.
+                    // The item stays at the old owner. Never create one there, because the new owner may have
+                    // a newer value by then.
                     return match request.op {
                         Op::Add => Reply::nothing(&request),
                         _ => cx.ask(&old, &request).await,
@@ -249,11 +258,11 @@ impl TransitionRoute {
                     if let Some(value) = found.and_then(|found| found.value(None))
                         && let Some(end) = claim.end(&request, Some(&value), &cx)
                     {
-                        // Stored, or somebody was faster: either way there is something to look at now.
+                        // Whether the copy was stored or another write won, read the key again.
                         cx.ask(&self.ends_claim, &Rc::new(end)).await;
                         continue;
                     }
-                    // Nobody has it, and as long as the claim is ours nobody else can know better.
+                    // Neither owner has the item, and our claim guards against concurrent writes.
                     if let Some(add) = claim.add(&request) {
                         let added = cx.ask(&self.ends_claim, &Rc::new(add)).await;
                         if matches!(added.kind(), Kind::Exists | Kind::NotFound) {
@@ -274,7 +283,7 @@ impl TransitionRoute {
         Reply::server_error("the key is being moved: try again")
     }
 
-    /// The new owner decides; what the old one has is deleted before.
+    /// Runs the request at the new owner. Unless it is a plain read, deletes the key at the old owner first.
     async fn ask_new(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         if !matches!(request.op, Op::Get | Op::Gets)
             && let Err(failed) = self.empty_old(old, request, cx).await
@@ -284,7 +293,7 @@ impl TransitionRoute {
         cx.ask(&self.new, request).await
     }
 
-    /// What can be done in the next phase only.
+    /// Holds a request until the next phase starts, then routes it again.
     async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PATIENCE);
         while cx.now() < deadline {
@@ -303,7 +312,7 @@ impl Route for TransitionRoute {
             None => Step::Forward(&self.new),
             Some(_) if cx.request.expect == ReplyFormat::MetaDebug => Step::Forward(&self.new),
             Some(old) if self.phase == Phase::Fence && matches!(cx.request.op, Op::Get | Op::Gets) => {
-                // After a change was given up it may have missed something.
+                // After an aborted change, the old owner may have missed a write.
                 if self.moving.is_up_to_date(cx.request.key) {
                     Step::Forward(old)
                 } else {

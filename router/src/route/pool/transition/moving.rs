@@ -1,4 +1,5 @@
-//! What all workers know of a pool whose servers change: who owned its keys before, and what these may have missed.
+//! The state of a pool whose servers are changing, shared by all workers: the old ring, and the writes that
+//! old owners missed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -16,39 +17,39 @@ use servers::server::Server;
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::hash::ring::KeyRing;
 
-/// Keys remembered that an old owner could not be told to forget. Beyond that, writes that miss it are errors, as they are
-/// while nothing changes.
+/// Maximum number of tracked keys whose delete failed at the old owner. Beyond it, such writes return an
+/// error.
 const MISSED_MAX: usize = 100_000;
 
-/// Pools whose servers change, by name, and how far they are.
+/// The pools whose servers are changing, by name, with their current phase.
 pub(crate) type Transitions = BTreeMap<String, (Phase, Arc<Moving>)>;
 
-/// What became of requests for keys that move, and of copies, since the router started.
+/// Counters for reads and copies of moving keys since the router started.
 #[derive(Debug, Default)]
 pub(crate) struct MovingCounters {
-    /// Reads that the new owner answered, that the old one did, and that neither did.
+    /// Reads that hit at the new owner, at the old owner, and at neither.
     pub new: AtomicU64,
     pub old: AtomicU64,
     pub nobody: AtomicU64,
-    /// Copies that were stored, that were refused as somebody had written meanwhile, and that a server did not answer.
+    /// Copies that were stored, that lost to a concurrent write, and that failed.
     pub stored: AtomicU64,
     pub refused: AtomicU64,
     pub failed: AtomicU64,
-    /// Not copied, as a full server would not have kept them.
+    /// Items that were not copied because a full server would not have kept them.
     pub cold: AtomicU64,
     pub copied_bytes: AtomicU64,
 }
 
-/// A pool whose servers change.
+/// The state of a pool during a change of its servers.
 pub(crate) struct Moving {
     pub before: Arc<KeyRing>,
-    /// The servers of `before`, in its order.
+    /// The servers of the old hash ring `before`, in the ring's order.
     pub servers: Vec<Arc<Server>>,
     pub counters: Arc<MovingCounters>,
-    /// Keys that the old owner may still have although they were written since.
+    /// Keys that were written during the change, but whose stale values may still be on their old owner.
     missed: Mutex<HashSet<Bytes>>,
     missed_max: usize,
-    /// When somebody last failed to give back a claim.
+    /// When a claim was last possibly left behind on a server.
     claim_lost: Mutex<Option<Instant>>,
 }
 
@@ -61,12 +62,13 @@ impl fmt::Debug for Moving {
 }
 
 impl Moving {
-    /// The pool as it was, if it can be said whose its keys were.
+    /// Captures the pool's ring before the change. Returns `None` if the pool has no single ring.
     pub(crate) fn new(view: &PoolView, counters: &Arc<MovingCounters>) -> Option<Arc<Self>> {
         Self::remembering(view, counters, MISSED_MAX)
     }
 
-    /// The same for one of several routers: as the others cannot know what an old owner has missed, it may miss nothing.
+    /// Like `new`, for one of several routers. The others cannot see which writes an old owner missed, so no
+    /// missed write is tolerated.
     pub(crate) fn among_others(view: &PoolView, counters: &Arc<MovingCounters>) -> Option<Arc<Self>> {
         Self::remembering(view, counters, 0)
     }
@@ -83,13 +85,14 @@ impl Moving {
         }))
     }
 
-    /// The place of a key's old owner, if it has another one in `after`.
+    /// The index of a key's old owner, if the key has a different owner in `after`.
     pub(crate) fn old_owner(&self, key: &[u8], after: &KeyRing) -> Option<usize> {
         let place = self.before.placing().owner(key);
         (self.servers[place].address != *after.owner(key)).then_some(place)
     }
 
-    /// The old owner could not be told to forget a key: nobody asks it for that any more. False if too many are like that.
+    /// Records that a delete failed at the old owner, so that the key is no longer read there. Returns false
+    /// if the limit is reached.
     pub(crate) fn miss(&self, key: &Bytes) -> bool {
         let mut missed = self.missed.lock();
         let has_room = missed.len() < self.missed_max;
@@ -99,12 +102,12 @@ impl Moving {
         has_room
     }
 
-    /// Whether the old owner has nothing older than the last write.
+    /// Whether the old owner has missed no write of this key.
     pub(crate) fn is_up_to_date(&self, key: &[u8]) -> bool {
         !self.missed.lock().contains(key)
     }
 
-    /// The old owners that have missed something.
+    /// The old owners that have missed a write.
     pub(crate) fn behind(&self) -> Vec<Arc<Server>> {
         let places: HashSet<usize> = self
             .missed
@@ -118,18 +121,18 @@ impl Moving {
             .collect()
     }
 
-    /// A claim may stand until its time is over.
+    /// Records a failed copy, whose claim may remain until it expires.
     pub(crate) fn lose_claim(&self) {
         self.expect_claims();
         self.counters.failed.fetch_add(1, Relaxed);
     }
 
-    /// Somebody who is gone may have left claims.
+    /// Records that abandoned claims may exist as of now.
     pub(crate) fn expect_claims(&self) {
         *self.claim_lost.lock() = Some(clock::now());
     }
 
-    /// Whether no claim is left that nobody will give back.
+    /// Whether all abandoned claims have expired.
     pub(crate) fn claims_are_over(&self) -> bool {
         self.claim_lost
             .lock()

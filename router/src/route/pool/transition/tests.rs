@@ -1,4 +1,4 @@
-//! What is asked of whom for a key that moves from `a` to `b`.
+//! Tests of the requests sent for a key that moves from `a` to `b`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn tree(phase: Phase) -> Recording {
     Recording::with(&config("b=h:2"), &defaults)
 }
 
-/// What a claim that is ours is told by, and another's.
+/// The server replies that show our own claim and another request's claim.
 const OURS: &str = "HD c92~";
 const THEIRS: &str = "VA 0 t5 f1213355080 c92~~";
 
@@ -91,7 +91,7 @@ fn in_pull_a_get_takes_what_is_missing_from_the_old_owner() {
             &["timeout"],
             "b: mg k t f c v~\na: mg k t f v~\n=> VALUE k 7 1~x~END~",
         ),
-        // A memcached without cas uniques, and one that is too old for meta commands.
+        // The next cases are a memcached without cas uniques, and one that is too old for meta commands.
         (
             &[found],
             &["EN~", "ERROR~"],
@@ -209,7 +209,7 @@ fn in_pull_a_key_stays_with_its_old_owner_if_the_new_one_can_hold_no_claims() {
 #[test]
 fn in_pull_a_claim_that_its_owner_has_forgotten_does_not_stay_in_the_way() {
     let tree = tree(Phase::Pull);
-    // It looks every 4 ms, for 100 ms.
+    // The request polls every 4 ms for 100 ms.
     let mut says = vec![THEIRS; 26];
     says.extend(["HD~", "EN~", OURS, "STORED~"]);
     let told = tree.play("add k 0 0 1~x~", &[("a", &["EN~"]), ("b", &says)]);

@@ -24,12 +24,12 @@ use crate::wire::ids::{ReplyTo, ServerId};
 use crate::wire::request::{OwnedRequest, RequestRef};
 use stage::TestCall;
 
-/// A tree over servers that record.
+/// A route tree over mock servers.
 pub(crate) struct Recording {
     root: Handle,
     calls: RefCell<RequestTable>,
     worker: Rc<WorkerContext>,
-    /// A hash of the next client's address.
+    /// The address hash of the client that sends the next test request.
     from: Cell<u64>,
     destinations: Vec<(ServerId, Arc<Server>)>,
 }
@@ -39,7 +39,7 @@ impl Recording {
         Self::with(config, &Defaults::default())
     }
 
-    /// The same, started with other flags.
+    /// Like `of`, with custom command line defaults.
     pub(crate) fn with(config: &str, defaults: &Defaults) -> Self {
         let source = config_file::parse(config).expect("JSON");
         let config = Config::check(source, defaults, 1).expect("a good configuration");
@@ -112,8 +112,9 @@ impl Recording {
         })
     }
 
-    /// What becomes of a request before anybody has replied: the server that is asked, with `?` if a handle waits for its
-    /// reply and `+` if others are asked beside it; a task; or the answer.
+    /// Describes where a request goes before any reply arrives: a server name, `task`, or an immediate reply.
+    /// A server name ends in `?` if a handle waits for the reply, and in `+` if there are background
+    /// requests.
     pub(crate) fn goes(&self, line: &str) -> String {
         let mut stage = TestCall::new(self, &[]);
         let request = self.request(line);
@@ -127,23 +128,24 @@ impl Recording {
         stage.first()
     }
 
-    /// Carries a request out. `says` gives each server's replies in turn (`timeout` for none; `~` ends a line; the last
-    /// goes on). Tells who was asked what, in order, the answer when it is there, and what went on afterwards.
+    /// Runs a request and returns a transcript of all server requests and the client's reply, in order.
+    /// `says` lists each server's replies, of which the last repeats. `timeout` means no reply, and `~`
+    /// stands for a line end.
     pub(crate) fn play(&self, line: &str, says: &[(&str, &[&str])]) -> String {
         self.play_all(&[line], says)
     }
 
-    /// The same for two at once.
+    /// Like `play`, for two concurrent requests.
     pub(crate) fn play_both(&self, one: &str, other: &str, says: &[(&str, &[&str])]) -> String {
         self.play_all(&[one, other], says)
     }
 
-    /// The same for several at once, begun in this order.
+    /// Like `play`, for several concurrent requests that start in the given order.
     pub(crate) fn play_all(&self, lines: &[&str], says: &[(&str, &[&str])]) -> String {
         let mut stage = TestCall::new(self, says);
         for line in lines {
             let request = self.request(line);
-            // As it comes from a client: in bytes that are soon another's.
+            // Pass a borrowed request, like one from a client's read buffer that is about to be reused.
             let begun = request.read(|single| {
                 let request = RequestRef::new(&single, &request.key, request.from);
                 begin(&mut stage, &self.root, &request, ReplyTo::Probe, false);
@@ -160,7 +162,7 @@ impl Recording {
         told
     }
 
-    /// How a request would go, indented.
+    /// Returns the explanation of a request as indented text.
     pub(crate) fn plan(&self, line: &str) -> String {
         let request = self.request(line);
         Explanation::of(&self.root, &RequestRef::from(&request))
@@ -168,23 +170,23 @@ impl Recording {
             .to_owned()
     }
 
-    /// Takes note of a request for `key`, as the worker does.
+    /// Counts a request for `key` in the hot key tracker, as the worker does.
     pub(crate) fn seen(&self, key: &[u8]) {
         self.worker.hot_keys.seen(key);
     }
 
-    /// Says from where the next requests come.
+    /// Sets the client address hash for the following requests.
     pub(crate) fn from(&self, client: u64) {
         self.from.set(client);
     }
 }
 
-/// Pools of one server each, one of the two together, and three replicas.
+/// Test pools: `A` and `B` with one server each, `AB` with both, and `R` with three.
 pub(crate) const POOLS: &str = r#""pools": {"A": {"servers": ["a=h:1"]}, "B": {"servers": ["b=h:2"]},
                                      "AB": {"servers": ["a=h:1", "b=h:2"], "hash": "rendezvous"},
                                      "R": {"servers": ["x=h:3", "y=h:4", "z=h:5"]}}"#;
 
-/// `route` over [`POOLS`].
+/// Builds a test route tree from `route` and the pools in [`POOLS`].
 pub(crate) fn tree(route: &str) -> Recording {
     Recording::of(&format!("{{{POOLS}, \"route\": {route}}}"))
 }

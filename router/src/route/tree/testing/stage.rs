@@ -1,4 +1,4 @@
-//! Carrying requests out: what is sent is answered in turn, by what the servers are told to say.
+//! A request sink for tests that answers each request with the server's next scripted reply.
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use crate::wire::ids::{ClientId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 
-/// Requests being carried out. Those of clients go to a `Probe`, everything else to a call, a task or nobody.
+/// The requests of one test run. Client requests use the reply target `Probe`.
 pub(super) struct TestCall<'t> {
     tree: &'t Recording,
     calls: std::cell::RefMut<'t, RequestTable>,
@@ -49,7 +49,8 @@ impl RequestSink for TestCall<'_> {
         let down = match said.map(|(_, says)| *says) {
             Some(["tko"]) => UpstreamError::Tko,
             Some(["pending"]) => UpstreamError::Enqueued,
-            // Of another key, say: it takes what does not depend on the item.
+            // Simulate a pending delete of another key: the server accepts only requests that do not depend
+            // on the item.
             Some(["pending", ..]) if !request.op.ignores_item() => UpstreamError::Enqueued,
             _ => return Ok(()),
         };
@@ -89,7 +90,7 @@ impl RequestSink for TestCall<'_> {
         self.pending_writes.push(pending_writes);
     }
 
-    /// All requests of a test are one client's.
+    /// In these tests, all requests come from the same client.
     fn client(&self, _to: ReplyTo) -> Option<ClientId> {
         Some(ClientId::nobody())
     }
@@ -114,7 +115,7 @@ impl<'t> TestCall<'t> {
         }
     }
 
-    /// See [`Recording::goes`].
+    /// Describes where a request went before any server replied, in the format of [`Recording::goes`].
     pub(super) fn first(&self) -> String {
         if self.tasks > 0 {
             return "task".to_owned();
@@ -137,7 +138,7 @@ impl<'t> TestCall<'t> {
         format!("{}{waits}{beside}", sent.server)
     }
 
-    /// Has tasks go on and answers what was sent; false if there is nothing more to do.
+    /// Polls the tasks and answers the sent requests. Returns false if nothing is left to do.
     pub(super) fn turn(&mut self) -> bool {
         run_tasks(self);
         let mut busy = false;
@@ -196,7 +197,7 @@ fn reply(said: &str, expect: ReplyFormat) -> Reply {
             return Reply::Failed { error, gets };
         }
     }
-    // For routes that choose at random whom to ask what.
+    // A reply that fits both commands, for routes that pick servers at random.
     let said = match (said, expect) {
         ("store or delete", ReplyFormat::Store) => "STORED~",
         ("store or delete", _) => "DELETED~",

@@ -1,4 +1,4 @@
-//! Stories of trees with several handles.
+//! Tests of trees with several handles.
 
 use super::{POOLS, Recording, tree};
 

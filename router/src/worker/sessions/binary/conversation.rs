@@ -1,4 +1,4 @@
-//! What the router remembers of a client of the binary protocol.
+//! The connection state of a client that uses the binary protocol.
 
 use login::Exchange;
 use protocol::RequestLimits;
@@ -7,29 +7,29 @@ use protocol::binary::{RequestDecoder, Tag};
 use super::request::Spelling;
 use crate::wire::ids::ClientId;
 
-/// Where a conversation in frames stands.
+/// The state of a binary protocol connection.
 #[derive(Debug)]
 pub(crate) struct Conversation {
     pub(super) decoder: RequestDecoder,
     pub(super) limits: RequestLimits,
-    /// What a client that has yet to say who it is has said so far.
+    /// The login exchange, while the client is not yet authenticated.
     pub(super) login: Option<Exchange>,
     pub(super) spelling: Spelling,
 }
 
-/// A reply that a client waits for, and what it has to repeat.
+/// An outstanding reply, with the request fields that it must echo.
 #[derive(Debug)]
 pub(crate) struct PendingFrame {
     pub client: ClientId,
     pub seq: u32,
     pub tag: Tag,
-    /// The key, where the reply [repeats it](Tag::wants_key).
+    /// The request's key, if the reply [must repeat it](Tag::wants_key).
     pub key: Box<[u8]>,
 }
 
 impl Conversation {
     pub(crate) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
-        // Nothing that a stranger sends is worth keeping.
+        // Do not buffer values from an unauthenticated client.
         let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
         Self {
             decoder: RequestDecoder::new(RequestLimits {
@@ -42,7 +42,7 @@ impl Conversation {
         }
     }
 
-    /// Whether a client may ask this before it has logged in, if it has to.
+    /// Whether this request is allowed in the client's current login state.
     pub(super) fn admits(&self, tag: Tag) -> bool {
         self.login.is_none() || tag.is_for_strangers()
     }

@@ -1,7 +1,7 @@
-//! Clients of the binary protocol: what their frames ask for goes on as the router's own requests, and the replies to these
-//! come back as frames.
+//! Serves binary protocol clients. Request frames are translated into the router's text requests, and the
+//! replies back into frames.
 //!
-//! Quiet gets in a row are what these clients have for a get of several keys, and travel as one.
+//! Consecutive quiet gets are the binary protocol's multiget, and are routed as one.
 
 pub(super) mod conversation;
 pub(super) mod reply;
@@ -27,17 +27,17 @@ use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
 use conversation::{Conversation, PendingFrame};
 
-/// What becomes of a client after a frame.
+/// Whether a client's connection stays open after a frame.
 enum After {
     GoOn,
     Close,
 }
 
 impl Core {
-    /// Takes the frames out of `input` and sends what they ask for on its way.
+    /// Parses the frames in `input` and dispatches their requests.
     pub(super) fn frames(&mut self, id: ClientId, talk: &mut Conversation, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
-        // Those in a row so far, and how many more may join them.
+        // The current run of quiet gets, and how many more may join it.
         let mut gets: Option<(Opened, usize)> = None;
         let outcome = loop {
             if used == input.len() {
@@ -130,7 +130,7 @@ impl Core {
         outcome
     }
 
-    /// See [`Core::has_to_wait`].
+    /// Whether a binary command must wait for an earlier write of the same client. See [`Core::has_to_wait`].
     fn overtakes(&mut self, id: ClientId, command: &Command<'_>) -> bool {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return false;
@@ -144,7 +144,7 @@ impl Core {
         client.waits_for.is_some()
     }
 
-    /// Adds a quiet get to those before it.
+    /// Adds a quiet binary get to the multi-get that collects the client's preceding quiet gets.
     fn quiet_get(
         &mut self,
         id: ClientId,
@@ -176,7 +176,7 @@ impl Core {
         }
     }
 
-    /// Carries out any other request.
+    /// Dispatches any request other than a batched quiet get.
     fn frame(&mut self, id: ClientId, talk: &mut Conversation, request: &Request<'_>, cost: usize) -> After {
         let Request { tag, command, .. } = *request;
         match command {
@@ -202,7 +202,7 @@ impl Core {
                     .answer_now(id, |out| reply::statistics(out, tag, &said));
             }
             Command::FlushAll { .. } if !self.may_flush() => {
-                // The status is memcached's under `-F`.
+                // memcached returns this status when flushes are disabled with `-F`.
                 self.sessions.answer_now(id, |out| {
                     encode::text(out, tag, Status::AuthFailure, every_server::FLUSH_DENIED);
                 });
@@ -233,7 +233,7 @@ impl Core {
         After::GoOn
     }
 
-    /// A request for one key.
+    /// Routes a single-key request.
     fn ask_one(&mut self, id: ClientId, tag: Tag, (single, key): (&KeyRequest<'_>, &[u8]), cost: usize) {
         if reply::reads(tag) && admin_gets::is_question(key) {
             let said = admin_gets::block(self, key, true);
@@ -250,7 +250,7 @@ impl Core {
         walk::begin(self, &root, &request, to, false);
     }
 
-    /// A place for the answer to a request of `cost` bytes.
+    /// Reserves a reply slot for a request of `cost` bytes.
     fn awaited(&mut self, client: ClientId, tag: Tag, key: &[u8], cost: usize) -> ReplyTo {
         let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
             return ReplyTo::Nobody;
@@ -273,12 +273,12 @@ impl Core {
         }))
     }
 
-    /// One step of a login.
+    /// Handles one step of a binary client's SASL login.
     #[cold]
     fn log_in(&mut self, id: ClientId, talk: &mut Conversation, tag: Tag, command: &Command<'_>) {
         let users = self.shared.users.as_ref();
         if users.is_none() && !self.settings.accept_any_login {
-            // Once: what helps this client helps the next.
+            // Log only once, because the same fix applies to every client.
             static TOLD: Once = Once::new();
             let client = self
                 .sessions
@@ -289,7 +289,7 @@ impl Core {
             let unknown = |out: &mut Vec<u8>| encode::error(out, tag, Status::UnknownCommand);
             return self.sessions.answer_now(id, unknown);
         }
-        // Whoever is in stays in, whatever becomes of another try.
+        // An authenticated client stays authenticated, even if another attempt fails.
         let mut another = Exchange::default();
         let verdict = talk.login.as_mut().unwrap_or(&mut another).step(command, users);
         match verdict {
@@ -306,7 +306,8 @@ impl Core {
     }
 }
 
-/// The get that a request is, if only a value answers it and servers can be asked for its key among others.
+/// Converts a quiet get into a `gets` that can join a multiget. Returns `None` for other requests and for
+/// keys that are not valid text keys.
 fn quiet_get<'a>(request: &Request<'a>) -> Option<Get<'a>> {
     let Command::Get { key } = request.command else {
         return None;

@@ -1,4 +1,4 @@
-//! The frame that answers a frame, made from what the router's own request got.
+//! Converts text protocol replies into binary protocol frames.
 
 use protocol::binary::{Operation, Status, Tag, encode};
 use protocol::encode::CRLF;
@@ -10,7 +10,7 @@ use super::PendingFrame;
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::worker::sessions::Multiget;
 
-/// Whether a request only reads, so that its failure may be told as a miss.
+/// Whether a request is a read, whose failure may be returned as a miss.
 pub(in crate::worker::sessions) const fn reads(tag: Tag) -> bool {
     matches!(
         Operation::from_opcode(tag.opcode),
@@ -18,13 +18,13 @@ pub(in crate::worker::sessions) const fn reads(tag: Tag) -> bool {
     )
 }
 
-/// Appends the answer to a request, if it has one: a quiet one hides success, or a miss.
+/// Appends the reply frame for a request. A quiet write gets none on success, and a quiet get none on a miss.
 pub(in crate::worker::sessions) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<'_>) {
     let PendingFrame { tag, ref key, .. } = *awaited;
     write(out, tag, key, reply);
 }
 
-/// Appends the answers to quiet gets that travelled as one.
+/// Appends the replies to quiet gets that were routed as one multiget.
 pub(in crate::worker::sessions) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
     let failure = retrieval.failure();
     for (tag, block) in retrieval.tags.iter().zip(retrieval.blocks()) {
@@ -70,7 +70,8 @@ fn write(out: &mut Vec<u8>, tag: Tag, key: &[u8], reply: ReplyRef<'_>) {
     encode::error(out, tag, status);
 }
 
-/// Appends what an error says: memcached's own have their statuses, others go with their words.
+/// Appends an error frame. Known memcached errors map to their status codes, and others carry their message
+/// text.
 #[cold]
 fn refused(out: &mut Vec<u8>, tag: Tag, kind: Kind, line: &[u8]) {
     let line = line.strip_suffix(CRLF).unwrap_or(line);
@@ -94,12 +95,12 @@ fn response(bytes: &[u8]) -> Option<Response<'_>> {
     }
 }
 
-/// A number behind a flag of a meta reply.
+/// The numeric argument of a flag in a meta reply.
 fn flag<T: std::str::FromStr>(reply: &protocol::meta::Response<'_>, letter: u8) -> Option<T> {
     std::str::from_utf8(reply.flag(letter)?).ok()?.parse().ok()
 }
 
-/// Appends the item that a hit tells of. `key` is the one asked for, where the reply does not name it.
+/// Appends the frame for a hit. `key` is used if the text reply does not include the key.
 pub(super) fn item(out: &mut Vec<u8>, tag: Tag, key: &[u8], hit: &[u8]) {
     match response(hit) {
         Some(Response::Value {
@@ -117,7 +118,7 @@ pub(super) fn item(out: &mut Vec<u8>, tag: Tag, key: &[u8], hit: &[u8]) {
     }
 }
 
-/// Appends the number that an item has now.
+/// Appends the frame with a counter's new value.
 fn number(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
     let Some(Response::Meta(reply)) = response(told) else {
         return encode::error(out, tag, Status::TemporaryFailure);
@@ -129,7 +130,7 @@ fn number(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
     encode::number(out, tag, flag(&reply, b'c').unwrap_or(0), number.unwrap_or(0));
 }
 
-/// The cas unique that a reply tells; 0 if it tells none.
+/// The cas unique in a meta reply, or 0 if there is none.
 fn cas_unique(told: &[u8]) -> u64 {
     match response(told) {
         Some(Response::Meta(reply)) => flag(&reply, b'c').unwrap_or(0),
@@ -137,7 +138,7 @@ fn cas_unique(told: &[u8]) -> u64 {
     }
 }
 
-/// Appends a frame for each line that `stats` has, and one without a name.
+/// Appends one frame per `stats` line, and an empty frame that ends the list.
 pub(super) fn statistics(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
     let mut rest = told;
     let mut decoder = ResponseDecoder::new(told.len());
@@ -161,7 +162,8 @@ mod tests {
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, ReplyRef};
 
-    /// Status, cas unique and body of the answer; nothing if there is none.
+    /// Encodes a binary reply and returns its status, cas unique and body as text. The text is empty if no
+    /// reply is sent.
     fn told(opcode: u8, reply: ReplyRef<'_>) -> String {
         let mut out = Vec::new();
         let tag = Tag {

@@ -1,5 +1,6 @@
-//! What a frame asks for, as the router's own request: `gets` and `gats` where a key can stand on a line, else meta
-//! commands, which take any key and tell the cas unique that a frame's reply has.
+//! Translates binary protocol requests into text requests. Gets of text keys become `gets` or `gats`.
+//! Everything else becomes a meta command, which supports binary keys and returns the cas unique that the
+//! reply frame needs.
 
 use bytes::BytesMut;
 use protocol::binary::{Command, Request};
@@ -9,16 +10,16 @@ use protocol::{ArithVerb, Exptime, RequestDecoder, RequestLimits, Step};
 
 use crate::wire::request::KeyRequest;
 
-/// The longest expiry that text commands take: their numbers have 31 bits, those of frames 32.
+/// The largest exptime in text commands, which use 31 bits. Binary frames use 32.
 const EXPTIME_MAX: i64 = i32::MAX as i64;
 
-/// Room for the line that a request is spelled with.
+/// A reusable buffer for the translated request line.
 #[derive(Debug, Default)]
 pub(super) struct Spelling(BytesMut);
 
 impl Spelling {
-    /// The request for one key that a frame is. `None`: no line can carry its key, which is neither text nor short enough for
-    /// base64; or it is about no key.
+    /// Translates a frame into a single-key request. Returns `None` if the frame has no key, or a binary key
+    /// that is too long for base64.
     pub(super) fn translate<'a>(&'a mut self, request: &Request<'a>) -> Option<KeyRequest<'a>> {
         let key = request.command.key()?;
         let (with_cas, touch) = match request.command {
@@ -50,7 +51,7 @@ impl Spelling {
     }
 }
 
-/// Writes the meta command that a frame is; a store without its data, which stays where it is.
+/// Writes the meta command for a frame. A store is written without its data, which avoids a copy.
 fn spell(line: &mut BytesMut, request: &Request<'_>, key: MetaKey<'_>) {
     match request.command {
         Command::Store(_) => encode::begin_set(line, key, 0),
@@ -71,7 +72,7 @@ fn spell(line: &mut BytesMut, request: &Request<'_>, key: MetaKey<'_>) {
             match store.mode {
                 SetMode::Append => encode::flag_bytes(line, b'M', b"A"),
                 SetMode::Prepend => encode::flag_bytes(line, b'M', b"P"),
-                // With a cas unique they are all the same compare-and-swap.
+                // With a cas unique, set, add and replace are all the same compare-and-swap.
                 SetMode::Add if request.cas.is_none() => encode::flag_bytes(line, b'M', b"E"),
                 SetMode::Replace if request.cas.is_none() => encode::flag_bytes(line, b'M', b"R"),
                 SetMode::Set | SetMode::Add | SetMode::Replace => {}
@@ -117,7 +118,7 @@ fn spell(line: &mut BytesMut, request: &Request<'_>, key: MetaKey<'_>) {
     }
 }
 
-/// What lies beyond the year 2038 never comes.
+/// Maps an exptime beyond the year 2038 to "never".
 fn sendable(exptime: Exptime) -> Exptime {
     if exptime.0 > EXPTIME_MAX {
         Exptime::NEVER
@@ -134,7 +135,7 @@ mod tests {
 
     use super::Spelling;
 
-    /// What a server is sent for a frame.
+    /// Returns the text request that a server receives for a binary request frame.
     fn sent(opcode: u8, cas: u8, extras: &[u8], key: &[u8], value: &[u8]) -> String {
         let len = |part: &[u8]| u8::try_from(part.len()).expect("short");
         let mut frame = vec![0x80, opcode, 0, len(key), len(extras), 0, 0, 0, 0, 0, 0];
@@ -166,7 +167,7 @@ mod tests {
         for (opcode, cas, extras, value, line) in [
             (0x00, 0, &[][..], "", "gets k~"),
             (0x1d, 0, &minute, "", "gats 60 k~"),
-            // A client's -1 is the year 2106.
+            // An exptime of -1 from a binary client is read as unsigned, which is a time in the year 2106.
             (0x1d, 0, &[0xff; 4], "", "gats 0 k~"),
             (0x1c, 0, &minute, "", "mg k c f T60~"),
             (0x01, 0, &flags_and_minute, "ab", "ms k 2 c F5 T60~ab~"),
