@@ -1,6 +1,7 @@
-//! The command line: which command, with which arguments. With no argument at all: the main job.
+//! Parses the command line and runs the chosen command. Without arguments, `loadtest` runs the demo.
 //!
-//! The same program is installed as `hearth`, and is a whole cluster in one file: `hearth cache-node …`, `hearth router …`.
+//! The same binary is installed as `hearth` and includes both services: `hearth cache-node …`,
+//! `hearth router …`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -17,7 +18,7 @@ const INSTALLED: &str = "hearth";
 const ABOUT_ALL: &str =
     "A memcached-compatible cache cluster that stays warm: server, router and load tester";
 
-/// What the program does without a command.
+/// The last help line, which says what the program does when no command is given.
 const ALONE: &str = "Without a command: the same as `loadtest demo`.";
 const ALONE_INSTALLED: &str = "Without a command: this help. Start with `loadtest demo`.";
 
@@ -105,7 +106,7 @@ struct ServiceArgs {
     args: Vec<OsString>,
 }
 
-/// The whole program: parses `args` (the first is the program's name) and runs.
+/// Runs the program: parses `args`, whose first element is the program's name, and runs the chosen command.
 #[must_use]
 pub fn main(mut args: Vec<OsString>) -> ExitCode {
     let called = args.first().map(Path::new).and_then(Path::file_name);
@@ -129,7 +130,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         eprintln!("{}: {note}", program::name());
     }
     let mut cli = command_line(is_installed);
-    // clap prints its own message and leaves with 2 for a bad command line, 0 for --help.
+    // clap prints its own message and exits with 2 for a bad command line, or with 0 for `--help`.
     let matches = cli.try_get_matches_from_mut(args);
     let command = matches
         .and_then(|matches| Cli::from_arg_matches(&matches))
@@ -158,7 +159,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     exit.into()
 }
 
-/// The command line of the program by the name it was started with.
+/// Builds the clap command, with the name and help texts for the name that the program was started under.
 fn command_line(is_installed: bool) -> clap::Command {
     let alone = if is_installed { ALONE_INSTALLED } else { ALONE };
     let mut cli = Cli::command().after_help(format!("{alone}\n\n{EXAMPLES}"));
@@ -168,7 +169,7 @@ fn command_line(is_installed: bool) -> clap::Command {
     called(cli, program::name())
 }
 
-/// The same command line, with the program's name in all of its texts.
+/// Replaces `loadtest` with `name` in all help texts of the command and its subcommands.
 fn called(mut command: clap::Command, name: &str) -> clap::Command {
     if name == program::BUILT {
         return command;

@@ -1,8 +1,8 @@
-//! The one place that asks what time it is.
+//! Clock access and date formatting. No other module reads the system clocks.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Monotonic now.
+/// Returns the current time of the monotonic clock.
 #[must_use]
 #[expect(
     clippy::disallowed_methods,
@@ -12,7 +12,7 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Time since the Unix epoch; zero on a machine whose clock stands before it.
+/// Returns the time since the Unix epoch, or zero if the system clock is set before the epoch.
 #[must_use]
 #[expect(
     clippy::disallowed_methods,
@@ -22,7 +22,7 @@ pub fn unix_now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// `2026-11-22T03:29:47Z` for the seconds since the Unix epoch.
+/// Formats a Unix time as a UTC timestamp, such as `2026-11-22T03:29:47Z`.
 #[must_use]
 pub fn utc_text(unix_seconds: u64) -> String {
     let (year, month, day) = civil_from_days(unix_seconds / 86_400);
@@ -31,7 +31,7 @@ pub fn utc_text(unix_seconds: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// The same moment in a form fit for a folder name: `20261122T032947Z`.
+/// Formats a Unix time for use in a folder name, such as `20261122T032947Z`.
 #[must_use]
 pub fn utc_stamp(unix_seconds: u64) -> String {
     utc_text(unix_seconds).replace(['-', ':'], "")

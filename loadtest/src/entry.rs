@@ -1,14 +1,14 @@
-//! The command line of a container whose manifest was written for another image: memcached's, Bitnami's, mcrouter's, or an
-//! earlier one of Hearth. Each keeps working when only the name of the image changes.
+//! Translates container command lines written for other images: memcached, Bitnami, mcrouter or an earlier
+//! Hearth. A manifest keeps working when only the image name changes.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-/// What starts a server in the images of memcached and Bitnami.
+/// Names of the commands that start a server in the memcached and Bitnami images.
 const SERVERS: [&str; 3] = ["memcached", "docker-entrypoint.sh", "run.sh"];
-/// Flags that `hearth` has itself. A server takes all others.
+/// Flags that `hearth` handles itself. Any other leading flag starts a cache server with that flag.
 const OWN_FLAGS: [&str; 4] = ["-h", "--help", "-V", "--version"];
-/// Variables that set up a server in Bitnami's image, and the flags that mean the same.
+/// Environment variables of Bitnami's memcached image, each with the equivalent server flag.
 const VARIABLES: [(&str, &str); 6] = [
     ("MEMCACHED_LISTEN_ADDRESS", "-l"),
     ("MEMCACHED_PORT_NUMBER", "-p"),
@@ -20,7 +20,7 @@ const VARIABLES: [(&str, &str); 6] = [
 const EXTRA_FLAGS: &str = "MEMCACHED_EXTRA_FLAGS";
 const PASSWORDS: [&str; 2] = ["MEMCACHED_PASSWORD", "MEMCACHED_PASSWORD_FILE"];
 
-/// Why a container does not start.
+/// The error that stops a container from starting when a password is set in an environment variable.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0} is set, but this image reads no password from the environment, and would let everybody in. Mount a file with a line \
@@ -28,10 +28,11 @@ const PASSWORDS: [&str; 2] = ["MEMCACHED_PASSWORD", "MEMCACHED_PASSWORD_FILE"];
 )]
 pub(crate) struct PasswordInEnvironment(&'static str);
 
-/// The command line as `hearth` itself would be given it. `args` begins with the program's name; `variable` reads the environment.
+/// Translates a container's command line into the equivalent `hearth` command line. `args` begins with the
+/// program's name, and `variable` reads an environment variable.
 ///
 /// # Errors
-/// The environment asks for a login that the server would not demand.
+/// The environment sets a password, which the server would not enforce.
 pub(crate) fn command_line(
     args: Vec<OsString>,
     variable: impl Fn(&str) -> Option<String>,
@@ -50,7 +51,7 @@ pub(crate) fn command_line(
         name => (name, words),
     };
     if SERVERS.contains(&command) {
-        // `docker-entrypoint.sh memcached -m 64`: the name is said twice.
+        // In `docker-entrypoint.sh memcached -m 64` the server is named twice, so skip the second name.
         let words = match words.split_first() {
             Some((first, rest)) if SERVERS.contains(&file_name(first)) => rest,
             _ => words,
@@ -61,19 +62,20 @@ pub(crate) fn command_line(
         return Ok(line);
     }
     Ok(match (command, words) {
-        // The health check of an earlier image.
+        // `ready PORT` is the health check command of an earlier Hearth image.
         ("ready", [port]) => {
             let url = format!("127.0.0.1:{}/readyz", port.to_string_lossy());
             vec!["hearth".into(), "ask".into(), url.into()]
         }
-        // It listens on all addresses unless it is told otherwise, and a router does not.
+        // mcrouter listens on all addresses by default, while our router does not.
         ("mcrouter", words) => [&["hearth", "router", "--listen", "::"].map(OsString::from), words].concat(),
         ("loadtest", words) if file_name(program) == "hearth" => [&["hearth".into()], words].concat(),
         _ => args,
     })
 }
 
-/// Bitnami's variables as flags. Flags of the command line come later, and win.
+/// Converts Bitnami's environment variables to flags. Flags on the command line follow these and override
+/// them.
 fn from_environment(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<OsString>, PasswordInEnvironment> {
@@ -96,7 +98,7 @@ fn is_flag(word: &OsStr) -> bool {
     word.as_encoded_bytes().starts_with(b"-")
 }
 
-/// The last part of a path, or nothing where it is no text.
+/// Returns the last component of a path, or an empty string if it is not valid UTF-8.
 fn file_name(path: &OsStr) -> &str {
     Path::new(path)
         .file_name()
@@ -124,7 +126,7 @@ mod tests {
     #[test]
     fn a_container_takes_the_command_lines_of_other_images() {
         for (given, meant) in [
-            // memcached's
+            // Command lines for the official memcached image.
             ("/hearth -m 64", "hearth cache-node -m 64"),
             (
                 "/hearth --extended=modern -v",
@@ -136,19 +138,19 @@ mod tests {
                 "/hearth docker-entrypoint.sh memcached -m 64",
                 "hearth cache-node -m 64",
             ),
-            // Bitnami's
+            // Command lines for Bitnami's image.
             ("/hearth /run.sh", "hearth cache-node"),
             (
                 "/hearth /opt/bitnami/scripts/memcached/run.sh -v",
                 "hearth cache-node -v",
             ),
-            // mcrouter's
+            // Command lines for mcrouter's image.
             ("/hearth mcrouter -p 5000", "hearth router --listen :: -p 5000"),
             (
                 "/usr/local/bin/mcrouter -p 5000",
                 "hearth router --listen :: -p 5000",
             ),
-            // An earlier one of Hearth
+            // Command lines for an earlier Hearth image.
             ("/hearth loadtest list", "hearth list"),
             ("/hearth ready 9111", "hearth ask 127.0.0.1:9111/readyz"),
             ("/usr/local/bin/ready 9111", "hearth ask 127.0.0.1:9111/readyz"),

@@ -2,20 +2,21 @@
 
 use std::process::ExitCode;
 
-/// How a command ended, the worst last. The numbers are a promise to scripts.
+/// A command's exit status, ordered from best to worst. Scripts rely on the numeric codes, so they must not
+/// change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
-    /// All thresholds held (0).
+    /// All thresholds passed (exit code 0).
     Pass,
-    /// All that could be judged held, but some ask about time, and the generator was late (3).
+    /// Latency thresholds were not judged because the load generator fell behind. All others passed (3).
     Invalid,
-    /// A threshold did not hold (99, k6's number).
+    /// A threshold failed (exit code 99, as in k6).
     ThresholdFailed,
-    /// Bad command line or scenario; nothing was started (2).
+    /// The command line or scenario is invalid, and nothing was started (exit code 2).
     BadInput,
-    /// The run itself failed: a process did not start, a disk was full (1).
+    /// The run itself failed, for example because a process did not start or a disk was full (exit code 1).
     RunError,
-    /// Stopped by SIGINT or SIGTERM; artefacts so far were written (130).
+    /// SIGINT or SIGTERM stopped the run, and the results so far were written (exit code 130).
     Interrupted,
 }
 
@@ -29,7 +30,7 @@ impl Exit {
         Self::Interrupted,
     ];
 
-    /// A sentence for a person.
+    /// Returns a human-readable explanation of the exit code.
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {

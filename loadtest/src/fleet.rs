@@ -1,5 +1,5 @@
-//! The cluster as its clients see it: which nodes there are, who of them is in the pool, and who is asked for a key. A run and its
-//! simulation change it by the same events. Knows no process and no socket.
+//! The clients' view of the cluster: the nodes, their pool membership and the owner of each key. Real and
+//! simulated runs apply the same events to it. This module does no I/O.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use cluster::{HashKind, Placement, PlacementError, Server, Topology, hashed_part
 use crate::scenario::{ClusterSpec, Nodes, OnNodeDown, name_of};
 use crate::workload::keyspace::KeySpace;
 
-/// Of a pool that fails over to its own nodes so many are asked at most, the first among them.
+/// Maximum number of nodes tried for a key during failover, including the key's owner.
 pub const FAILOVER_TRIES: usize = 4;
-/// The spare node that stands by for dead ones.
+/// Name of the spare (gutter) node, which takes over the keys of dead nodes.
 const GUTTER: &str = "gutter";
 
-/// One node, present or past: it keeps its number for the whole run.
+/// A current or former cache node. It keeps its index in the fleet for the whole run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     pub name: String,
-    /// In the pool.
+    /// Whether the node is currently a member of the pool.
     pub member: bool,
-    /// It runs, and the network lets it.
+    /// The node is running and is not partitioned.
     pub reachable: bool,
 }
 
@@ -27,14 +27,14 @@ pub struct Node {
 pub struct Fleet {
     pub nodes: Vec<Node>,
     pub hash: HashKind,
-    /// The pool that is asked for what this one lacks, while it warms up.
+    /// The old pool, which serves the misses of the current pool during warm-up.
     pub behind: Vec<usize>,
     pub replicated: bool,
     pub on_node_down: OnNodeDown,
 }
 
 impl Fleet {
-    /// The nodes of the beginning, and the spare one if there is to be one.
+    /// Creates the fleet with the scenario's initial nodes, plus the gutter node if the scenario uses one.
     #[must_use]
     pub fn new(spec: &ClusterSpec) -> Self {
         let names: Vec<String> = match &spec.nodes {
@@ -60,7 +60,7 @@ impl Fleet {
         }
     }
 
-    /// One more node, in no pool yet; its number. `name`: of a node that runs already.
+    /// Adds a node outside the pool and returns its number. Pass `name` for a node that is already running.
     pub fn add(&mut self, name: Option<&str>) -> usize {
         let ours = self.nodes.iter().filter(|node| node.name != GUTTER).count();
         self.nodes.push(Node {
@@ -71,7 +71,7 @@ impl Fleet {
         self.nodes.len() - 1
     }
 
-    /// Numbers of the nodes in the pool, in the list's order.
+    /// Returns the indexes of the pool's members, in server list order.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         (0..self.nodes.len())
@@ -79,7 +79,7 @@ impl Fleet {
             .collect()
     }
 
-    /// The number of the spare node.
+    /// Returns the index of the gutter node, if there is one.
     #[must_use]
     pub fn gutter(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.name == GUTTER)
@@ -95,7 +95,8 @@ impl Fleet {
         )
     }
 
-    /// The number of the node that each key is asked of. To its clients a replicated pool is one node.
+    /// Returns, for each key, the index of the node that its requests go to. A replicated pool looks like a
+    /// single node to its clients.
     pub fn owners(&self, keys: &KeySpace) -> Result<Arc<[u16]>, PlacementError> {
         if self.replicated {
             return Ok(vec![0; keys.len() as usize].into());
@@ -103,7 +104,7 @@ impl Fleet {
         let members = self.members();
         let placement = Placement::new(&self.topology(&members))?;
         let away = |number: usize| !self.nodes[number].reachable;
-        // The route's children: the pool as a whole, then each of its nodes.
+        // The failover route's children are the whole pool first, then each of its nodes.
         let children = Topology::new(
             HashKind::Ch3,
             (0..=members.len()).map(|child| Server::new(child.to_string())),
@@ -123,8 +124,8 @@ impl Fleet {
         Ok((0..keys.len()).map(owner).collect())
     }
 
-    /// The first node of the key's own order that is there (the router's `SaltedFailoverRoute`): children by the key's hash with the salts
-    /// 2, 3, …, each once.
+    /// Returns the first reachable node in the key's failover order. Like the router's `SaltedFailoverRoute`,
+    /// it hashes the key with the salts 2, 3, … and tries each child once.
     fn next(&self, others: &Placement, members: &[usize], key: &[u8]) -> Option<usize> {
         let mut asked = vec![0];
         for salt in 2..=100_u32 {
@@ -153,7 +154,7 @@ mod tests {
     use crate::workload::sizes::Distribution;
 
     #[test]
-    fn the_keys_of_who_is_away_go_to_all_the_others_or_to_the_spare() {
+    fn keys_of_an_unreachable_node_go_to_the_other_nodes_or_the_gutter() {
         let keys = KeySpace::numbered(4_000, &Distribution::Fixed(8.0), &Distribution::Fixed(8.0), 1);
         for (on_node_down, takers) in [
             (OnNodeDown::Failover, &[0, 1, 3][..]),

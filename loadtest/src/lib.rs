@@ -1,7 +1,9 @@
-//! Changes a cache cluster under load and measures cold against warm hit rate, beside what theory predicts.
+//! Changes a cache cluster under load, measures cold against warm hit rate, and compares both with a
+//! prediction.
 //!
-//! One run is: `scenario` (TOML) → `conduct`, on a simulated cluster and then on a real one (`fleet`, `cluster`, `drive`) → `measure` (an
-//! `Outcome`) → `report` and a verdict. `live` shows it while it happens.
+//! A run loads a `scenario` (TOML). `conduct` executes it on a simulated cluster, then on a real one
+//! (`fleet`, `cluster`, `drive`). `measure` produces an `Outcome`, and `report` writes the report and
+//! verdict. `live` shows progress.
 
 pub mod clock;
 pub mod exit;

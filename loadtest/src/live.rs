@@ -1,5 +1,5 @@
-//! A run while it goes on: a few lines in the terminal, a page for a browser, `/metrics` for Prometheus. Never slows the run: who is not
-//! looked at costs nothing.
+//! Live views of a run: terminal lines, a web page and `/metrics` for Prometheus. Snapshots are built only
+//! while a client polls them.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
@@ -22,11 +22,11 @@ use crate::measure::outcome::Outcome;
 use crate::number::{count, percent, seconds, whole};
 use crate::report::page;
 
-/// Whoever asked less than this ago is looking.
+/// Snapshots are refreshed for this long after the last HTTP request.
 const ATTENTION: Duration = Duration::from_secs(5);
-/// How often a pipe is told.
+/// Interval between progress lines in plain output.
 const PLAIN_EVERY: Duration = Duration::from_secs(1);
-/// Moments in the line of hit rates.
+/// Number of samples in the hit rate sparkline.
 const LINE_MOMENTS: usize = 40;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -42,7 +42,7 @@ pub enum Show {
     Quiet,
 }
 
-/// Shows a run to whoever wants to see it.
+/// Shows the progress of a run in the terminal and over HTTP.
 pub struct Live {
     view: Show,
     bar: ProgressBar,
@@ -51,17 +51,17 @@ pub struct Live {
     page: Option<Arc<Page>>,
 }
 
-/// What is served.
+/// State shared with the HTTP handlers.
 #[derive(Default)]
 struct Page {
-    /// The run as it was when somebody last looked.
+    /// The latest snapshot of the run.
     outcome: Mutex<Option<Arc<Outcome>>>,
-    /// When somebody did, in Unix milliseconds.
+    /// Time of the last HTTP request, in Unix milliseconds.
     asked_ms: AtomicU64,
 }
 
 impl Live {
-    /// `title`: of the line that fills up.
+    /// `title` labels the progress bar.
     #[must_use]
     pub fn new(view: Show, title: &str) -> Self {
         let on_terminal = std::io::stderr().is_terminal();
@@ -89,10 +89,11 @@ impl Live {
         }
     }
 
-    /// Serves the page and `/metrics`; the addresses, which may have had the port 0. Must be called inside a runtime.
+    /// Serves the live page and `/metrics`, and returns the bound addresses (with the real port where 0 was
+    /// given). Must be called inside a runtime.
     ///
     /// # Errors
-    /// An address cannot be listened at.
+    /// An address cannot be bound.
     pub async fn serve(&mut self, addresses: &[SocketAddr]) -> std::io::Result<Vec<SocketAddr>> {
         let page = Arc::new(Page::default());
         let (for_page, for_metrics) = (Arc::clone(&page), Arc::clone(&page));
@@ -129,7 +130,8 @@ fn json(page: &Page) -> ([(axum::http::HeaderName, &'static str); 1], String) {
     ([(CONTENT_TYPE, "application/json")], text)
 }
 
-/// Every metric of the run and its phases so far, as gauges. Before the first look there is none.
+/// Renders all metrics of the run and its phases as gauges. The first scrape is empty, because no snapshot
+/// exists yet.
 fn metrics(page: &Page) -> String {
     let Some(outcome) = page.look() else {
         return String::new();
@@ -230,7 +232,7 @@ impl Drop for Live {
     }
 }
 
-/// Is all well? The first thing told.
+/// The overall status, shown first in the progress line.
 fn state(progress: &Progress) -> &'static str {
     let fewer = |than: f64| {
         progress
@@ -247,7 +249,7 @@ fn state(progress: &Progress) -> &'static str {
     }
 }
 
-/// The last hit rates, from the lowest to the highest of them.
+/// Draws recent hit rates as a sparkline, scaled from the lowest to the highest of them.
 fn line(rates: &[f64]) -> String {
     let low = rates.iter().copied().fold(1.0, f64::min);
     let high = rates.iter().copied().fold(0.0, f64::max);

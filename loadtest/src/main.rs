@@ -1,4 +1,4 @@
-//! The loadtest program, installed as `hearth`. With no argument: a server joins a warm cluster, both ways.
+//! The loadtest program, installed as `hearth`. Without arguments, `loadtest` runs the demo.
 
 mod entry;
 

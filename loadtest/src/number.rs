@@ -1,11 +1,11 @@
-//! Numbers for people: thousands separated, units always, never more digits than are known.
+//! Formats numbers for display, with thousands separators, units and no false precision.
 
 use std::time::Duration;
 
-/// What stands for a figure nobody measured.
+/// Placeholder for a value that was not measured.
 pub const UNKNOWN: &str = "–";
 
-/// `1,234,567`.
+/// Formats an integer with thousands separators, such as `1,234,567`.
 #[must_use]
 pub fn count(value: u64) -> String {
     let digits = value.to_string();
@@ -19,7 +19,7 @@ pub fn count(value: u64) -> String {
     out
 }
 
-/// `4,000`: a figure of which only the whole matters.
+/// Rounds to a whole number and formats it with thousands separators, such as `4,000`.
 #[must_use]
 pub fn whole(value: f64) -> String {
     #[expect(
@@ -31,7 +31,7 @@ pub fn whole(value: f64) -> String {
     count(rounded)
 }
 
-/// `812`, `12.8 k`, `1.25 M`: three digits that matter.
+/// Formats a count with three significant digits, such as `812`, `12.8 k` or `1.25 M`.
 #[must_use]
 pub fn short_count(value: f64) -> String {
     for (limit, divisor, unit) in [
@@ -47,7 +47,7 @@ pub fn short_count(value: f64) -> String {
     UNKNOWN.to_owned()
 }
 
-/// `0.83`, `12.8`, `643`: as many decimals as make three digits; none for whole numbers.
+/// Formats a number with about three digits and no trailing zeros, such as `0.83`, `12.8` or `643`.
 #[must_use]
 pub fn three_digits(value: f64) -> String {
     let decimals = match value.abs() {
@@ -63,7 +63,7 @@ pub fn three_digits(value: f64) -> String {
     }
 }
 
-/// A fraction as `86.6 %`; `None` is a dash.
+/// Formats a fraction as a percentage, such as `86.6 %`. `None` becomes a dash.
 #[must_use]
 pub fn percent(value: Option<f64>) -> String {
     value
@@ -71,11 +71,11 @@ pub fn percent(value: Option<f64>) -> String {
         .map_or_else(|| UNKNOWN.to_owned(), |value| format!("{:.1} %", value * 100.0))
 }
 
-/// A difference of fractions as `+1.2 pp`, `−3.4 pp`.
+/// Formats a difference of fractions in percentage points, such as `+1.2 pp` or `−3.4 pp`.
 #[must_use]
 pub fn points(value: f64) -> String {
     let value = value * 100.0;
-    // −0.04 is not a loss at one decimal.
+    // Round before choosing the sign, so that −0.04 is not shown as `−0.0`.
     let rounded = (value * 10.0).round() / 10.0;
     match rounded {
         v if v < 0.0 => format!("−{:.1} pp", v.abs()),
@@ -84,7 +84,7 @@ pub fn points(value: f64) -> String {
     }
 }
 
-/// `1.23×`.
+/// Formats a ratio as a factor, such as `1.23×`.
 #[must_use]
 pub fn factor(value: Option<f64>) -> String {
     match value {
@@ -101,7 +101,7 @@ pub fn factor(value: Option<f64>) -> String {
     }
 }
 
-/// Seconds as `0.4 s`, `3.2 s`, `2m41s`, `1h05m`.
+/// Formats seconds in a suitable unit, such as `400 ms`, `3.2 s`, `2m41s` or `1h05m`.
 #[must_use]
 pub fn seconds(value: f64) -> String {
     match value {
@@ -113,7 +113,7 @@ pub fn seconds(value: f64) -> String {
     }
 }
 
-/// `2m41s`, `41s`, `1h05m`.
+/// Formats a duration without fractions, such as `41s`, `2m41s` or `1h05m`.
 #[must_use]
 pub fn whole_time(time: Duration) -> String {
     let total = time.as_secs_f64().round();
@@ -130,7 +130,7 @@ pub fn whole_time(time: Duration) -> String {
     }
 }
 
-/// Microseconds in milliseconds, without the unit: `0.21`, `1.9`, `73`.
+/// Formats microseconds as milliseconds without the unit, such as `0.21`, `1.9` or `73`.
 #[must_use]
 pub fn millis(micros: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "latencies are far below 2^53 µs")]
@@ -138,7 +138,7 @@ pub fn millis(micros: u64) -> String {
     three_digits(value)
 }
 
-/// `29.2 MB` as binary units: `27.9 MiB`.
+/// Formats a byte count in binary units, such as `27.9 MiB`.
 #[must_use]
 pub fn bytes(value: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]

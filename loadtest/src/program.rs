@@ -1,21 +1,22 @@
-//! The name by which the program was started: `loadtest` from a build, `hearth` where it is installed. Messages tell people to type that.
+//! The name that the program was started under: `loadtest` in a build, `hearth` when installed. Messages use
+//! it in suggested commands.
 
 use std::sync::OnceLock;
 
-/// The name without an installation.
+/// The program's name in a Cargo build, as opposed to an installation.
 pub const BUILT: &str = "loadtest";
 
 static NAME: OnceLock<String> = OnceLock::new();
 
-/// Remembers the name, once.
+/// Stores the name that the program was started under. Only the first call has an effect.
 pub fn started_as(name: &str) {
     if !name.is_empty() {
-        // Whoever came first is right.
+        // If the name is already set, keep it.
         let _ = NAME.set(name.to_owned());
     }
 }
 
-/// What to type, for instance in front of ` list`.
+/// Returns the program's name, for use in messages and suggested commands.
 #[must_use]
 pub fn name() -> &'static str {
     NAME.get().map_or(BUILT, String::as_str)

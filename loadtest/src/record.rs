@@ -1,14 +1,14 @@
-//! The events that `watch` tells of a server, made into rows of a trace. Knows no socket and no clock.
+//! Converts a server's `watch` events into trace rows. This module does no I/O and reads no clock.
 //!
-//! A server tells of look-ups, and a client's `set` or `delete` begins with one. Taken apart, that is four events for a
-//! miss and its fill; a trace has one row for them, since whoever replays it fills its own misses:
+//! A server logs lookups, including the one at the start of a `set` or `delete`. A miss and its fill become a
+//! single row, because a replay fills its own misses:
 //!
 //! ```text
-//! item_get not_found    a get, which learns size and TTL from its fill
-//! item_get not_found    the look-up inside the set: no row
+//! item_get not_found    a get, which takes size and TTL from its fill
+//! item_get not_found    the lookup inside the set: no row
 //! item_store            the fill: no row
 //! item_get found        a get
-//! item_get found        the look-up inside the next set, which becomes that set
+//! item_get found        the lookup inside the next set, which becomes that set
 //! item_store
 //! ```
 
@@ -16,20 +16,21 @@ use std::collections::HashMap;
 
 use crate::workload::trace::{self, Op};
 
-/// What keys are called in the trace: so many hexadecimal digits.
+/// Length of an anonymized key in the trace, in hexadecimal digits.
 const NAME_LEN: u32 = 16;
 
-/// Which keys are kept, and what they are called in the trace. The same for all servers of a recording.
+/// Samples keys by their hash and gives them anonymous names for the trace. All servers of a recording use
+/// the same instance.
 #[derive(Debug, Clone)]
 pub struct Names {
-    /// Seeded anew for each recording, so that nobody finds a key by trying.
+    /// Seeded per recording, so that keys cannot be recovered by hashing guesses.
     hash: ahash::RandomState,
-    /// Hashes above this are passed over.
+    /// Keys whose hash is above this value are not recorded.
     last: u64,
 }
 
 impl Names {
-    /// Keeps this share of the keys, each with all of its requests.
+    /// Records only this fraction of the keys, each with all of its requests.
     #[must_use]
     pub fn keeping(share: f64) -> Self {
         #[expect(
@@ -55,35 +56,35 @@ impl Names {
 struct Row {
     at_us: u64,
     key: u64,
-    /// `None`: the look-up inside a fill, which no client asked for.
+    /// The operation, or `None` for the server's internal lookup during a fill, which no client requested.
     op: Option<Op>,
     hit: bool,
-    /// Of key and value; `None` for a miss until somebody fills it.
+    /// Size of key and value in bytes. `None` for a miss, until a client stores the key.
     size: Option<u32>,
     ttl: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Key {
-    /// The row of its last look-up.
+    /// Index of the row of the key's latest lookup.
     looked_up: usize,
-    /// The row of a miss, if that was all that happened to the key before that look-up.
+    /// The row of the key's previous lookup, if that was a miss that is still unfilled.
     missed: Option<usize>,
     size: Option<u32>,
 }
 
-/// Keys whose text is remembered, to see where clients place them.
+/// Number of keys kept in plain text, to detect which hash the clients use to place keys.
 const SAMPLE_KEYS: usize = 200;
 
-/// What one server told.
+/// The events recorded from one server.
 #[derive(Debug)]
 pub struct Recording {
     names: Names,
-    /// The first keys it was asked for, as they are.
+    /// The first keys that the server was asked for, not anonymized.
     pub sample: Vec<Vec<u8>>,
     rows: Vec<Row>,
     keys: HashMap<u64, Key, ahash::RandomState>,
-    /// Look-ups that found something, and all of them, those inside of writes left out.
+    /// Number of gets that hit. Like `gets`, it excludes the server's internal lookups during writes.
     pub hits: u64,
     pub gets: u64,
 }
@@ -101,7 +102,7 @@ impl Recording {
         }
     }
 
-    /// Rows so far, or a few more than there will be.
+    /// Returns the number of rows so far. The final trace may have slightly fewer.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
@@ -112,7 +113,7 @@ impl Recording {
         self.rows.is_empty()
     }
 
-    /// Takes in one line of the server's. What tells of no key is passed over.
+    /// Processes one line of `watch` output. Lines without a key are ignored.
     pub fn hear(&mut self, line: &str) {
         let field = |name: &str| {
             line.split(' ')
@@ -128,7 +129,8 @@ impl Recording {
             self.sample.push(unescaped(text));
         }
         let number = |name| field(name).and_then(|value| value.parse::<u32>().ok());
-        // The key is percent-encoded, its value counted.
+        // The logged key is percent-encoded, so its real length is shorter. The `size` field covers only the
+        // value.
         let escapes = text.bytes().filter(|byte| *byte == b'%').count();
         let key_len = u32::try_from(text.len() - 2 * escapes.min(text.len() / 3)).unwrap_or(0);
         let size = number("size").map(|value_len| value_len.saturating_add(key_len));
@@ -168,15 +170,16 @@ impl Recording {
         self.keys.insert(key, key_now);
     }
 
-    /// A store or a deletion: the last look-up was the server's own.
+    /// Records a store or a delete. The key's latest lookup was internal to this write, so it no longer
+    /// counts as a get.
     fn write(&mut self, name: u64, op: Op, size: Option<u32>, ttl: Option<u32>) {
         let Some(key) = self.keys.get_mut(&name) else {
-            // It was looked up before we watched.
+            // The lookup happened before the recording began.
             return;
         };
         let row = &mut self.rows[key.looked_up];
         if row.op != Some(Op::Get) {
-            // Its look-up got lost.
+            // The log event for this write's internal lookup was lost.
             return;
         }
         self.gets -= 1;
@@ -193,7 +196,7 @@ impl Recording {
     }
 }
 
-/// The hit rates of the first and of the second half of what servers told; `None` if one of them has no gets.
+/// Returns the hit rates of the first and second half of the recordings, or `None` if a half has no gets.
 #[must_use]
 pub fn halves(recordings: &[Recording]) -> Option<[f64; 2]> {
     let mut halves = [(0_u64, 0_u64); 2];
@@ -209,20 +212,21 @@ pub fn halves(recordings: &[Recording]) -> Option<[f64; 2]> {
     Some([rate(halves[0])?, rate(halves[1])?])
 }
 
-/// A key without its percent-encoding.
+/// Decodes a percent-encoded key.
 fn unescaped(text: &str) -> Vec<u8> {
     percent_encoding::percent_decode_str(text).collect()
 }
 
-/// Microseconds of `SECONDS.MICROSECONDS`; the latter is a number of its own, without zeros before it.
+/// Parses a `SECONDS.MICROSECONDS` timestamp into microseconds. The second part is an integer without leading
+/// zeros, not a decimal fraction.
 fn micros(ts: &str) -> Option<u64> {
     let (seconds, micros) = ts.split_once('.')?;
     let seconds: u64 = seconds.parse().ok()?;
     seconds.checked_mul(1_000_000)?.checked_add(micros.parse().ok()?)
 }
 
-/// The trace of what several servers told, and its number of rows. Misses that nobody filled have the size that their key
-/// had at another time, else that of the middle key.
+/// Merges the recordings into a trace and returns it with its row count. An unfilled miss gets the size that
+/// its key had at another time, or else the median size.
 #[must_use]
 pub fn trace(recordings: &[Recording]) -> (String, u64) {
     let mut sizes: Vec<u32> = recordings
@@ -267,7 +271,7 @@ mod tests {
         recording
     }
 
-    /// The rows without their keys' names, which differ from one recording to the next.
+    /// Returns the trace rows without the key column, because anonymized keys differ between recordings.
     fn rows(recordings: &[Recording]) -> Vec<String> {
         let (text, count) = trace(recordings);
         let rows: Vec<String> = text
@@ -282,7 +286,7 @@ mod tests {
         rows
     }
 
-    // As memcached 1.6.18 and cache-node tell it; .90000 are 90 ms.
+    // Events as logged by memcached 1.6.18 and cache-node. The fraction .90000 means 90 ms.
     const FILLED: &str = "\
         ts=1797506596.90000 gid=1 type=item_get key=user%3A1 status=not_found clsid=0 cfd=17 size=0
         ts=1797506596.100000 gid=2 type=item_get key=user%3A1 status=not_found clsid=0 cfd=17 size=0
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_stored_has_the_size_of_others() {
+    fn a_key_never_stored_gets_the_median_size() {
         let missed = "ts=1797506596.95000 gid=1 type=item_get key=gone status=not_found clsid=0 cfd=9 size=0\nskipped=7\nOK";
         let rows = rows(&[recorded(FILLED), recorded(missed)]);
         assert_eq!(rows, ["0.000,56,get,300", "0.005,56,get,", "0.910,56,get,"]);

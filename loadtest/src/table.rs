@@ -1,14 +1,14 @@
-//! Columns of text for a terminal.
+//! Formats text tables for a terminal.
 
 use std::fmt::Write as _;
 
-/// Left-aligned columns, two spaces between, nothing trailing.
+/// Formats rows as left-aligned columns, two spaces apart, without trailing spaces.
 #[must_use]
 pub fn columns<const N: usize>(rows: &[[String; N]]) -> String {
     lines(&rows.iter().map(|row| row.to_vec()).collect::<Vec<_>>())
 }
 
-/// The same of any number of columns.
+/// Formats rows of any length as left-aligned columns.
 #[must_use]
 pub fn lines(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);

@@ -1,16 +1,17 @@
-//! Text as people's programs save it: UTF-8 with or without a byte-order mark, or UTF-16 as Windows writes it.
+//! Reads text files in common encodings: UTF-8 with or without a byte-order mark, or UTF-16 as Windows writes
+//! it.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 
-/// Bytes that tell the encoding.
+/// Number of leading bytes used to detect the encoding.
 const START: usize = 16;
 const UTF8_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
 
 /// Reads a text file of at most `max` bytes.
 ///
 /// # Errors
-/// Why it cannot be read, in words.
+/// Returns a human-readable reason if the file cannot be read.
 pub fn read(path: &Path, max: u64) -> Result<String, String> {
     service::text_file::read(path, max).map_err(|error| match error {
         service::text_file::TextError::Io(error) => why(&error),
@@ -18,7 +19,7 @@ pub fn read(path: &Path, max: u64) -> Result<String, String> {
     })
 }
 
-/// An I/O error for a person.
+/// Returns a short, human-readable description of an I/O error.
 #[must_use]
 pub fn why(error: &io::Error) -> String {
     match error.kind() {
@@ -29,7 +30,7 @@ pub fn why(error: &io::Error) -> String {
     }
 }
 
-/// A title as it stands within a sentence.
+/// Lowercases the first letter of a title, for use inside a sentence.
 #[must_use]
 pub fn lower_first(title: &str) -> String {
     let mut letters = title.chars();
@@ -38,22 +39,22 @@ pub fn lower_first(title: &str) -> String {
         .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
-/// A source whose first bytes were read already, and stand in front again.
+/// A reader with its already consumed first bytes put back in front.
 pub type Peeked<R> = io::Chain<Cursor<Vec<u8>>, R>;
-/// How two bytes make a unit of UTF-16.
+/// A byte order: the function that combines two bytes into a UTF-16 code unit.
 type Order = fn([u8; 2]) -> u16;
 
-/// The first `len` bytes, or all if there are fewer; and the source with them still in front.
+/// Returns up to `len` leading bytes, and a reader that still yields the whole input.
 pub fn peek<R: BufRead>(mut source: R, len: usize) -> io::Result<(Vec<u8>, Peeked<R>)> {
     let mut start = Vec::with_capacity(len);
     source.by_ref().take(len as u64).read_to_end(&mut start)?;
     Ok((start.clone(), Cursor::new(start).chain(source)))
 }
 
-/// The same text in UTF-8, without a mark.
+/// Wraps a reader so that it yields UTF-8 without a byte-order mark, converting from UTF-16 if needed.
 ///
 /// # Errors
-/// It cannot be read.
+/// The source cannot be read.
 pub fn utf8<'a>(source: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let (start, mut source) = peek(source, START)?;
     let alternates = |zero: usize| {
@@ -90,7 +91,7 @@ pub fn utf8<'a>(source: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> 
 struct FromUtf16<R> {
     source: R,
     order: Order,
-    /// The first half of a character whose second half is still to come.
+    /// A high surrogate whose low surrogate has not been read yet.
     high: Option<u16>,
     out: Vec<u8>,
     /// Bytes of `out` that were read already.
@@ -98,7 +99,7 @@ struct FromUtf16<R> {
 }
 
 impl<R: BufRead> FromUtf16<R> {
-    /// Translates some more; nothing is left when `out` stays empty.
+    /// Converts the next block of UTF-16 input into `out`. An empty `out` means end of input.
     fn refill(&mut self) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(8192);
         self.source.by_ref().take(8192).read_to_end(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! `loadtest record` beside clients that go on as if nobody looked.
+//! Tests `loadtest record` against a node with live traffic.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -23,7 +23,7 @@ fn what_clients_ask_for_becomes_a_trace() {
         .spawn()
         .unwrap();
 
-    // A client that fills its misses, until there are rows enough.
+    // Send traffic until the recording has enough rows and exits.
     let mut client = BufReader::new(TcpStream::connect(node.addr()).unwrap());
     let mut line = String::new();
     for turn in 0.. {

@@ -1,4 +1,5 @@
-//! The pages of real runs in a real browser (headless Chromium, where there is one).
+//! Tests the HTML reports of real runs in headless Chromium. The browser checks are skipped if it is not
+//! installed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
@@ -7,7 +8,7 @@ use std::process::Command;
 
 use loadtest::measure::metrics::METRICS;
 
-/// A server stops and is replaced, once in a small and once in a larger cluster.
+/// A scenario in which a server stops and is replaced. It runs once with two nodes and once with four.
 const SCENARIO: &str = r#"
 name = "replace"
 [vary]
@@ -47,7 +48,7 @@ node = "node2"
 expr = "mismatches == 0"
 "#;
 
-/// Opens `PAGE` at the width of a phone, unfolds it, and writes down what a reader sees.
+/// Opens `PAGE` at phone width, expands all sections and captures the visible content.
 const PHONE: &str = r#"<!doctype html><iframe src="PAGE" width="390" height="800"></iframe><script>
 onload = () => {
   const page = frames[0].document, all = (selector, from = page) => [...from.querySelectorAll(selector)];
@@ -64,20 +65,20 @@ onload = () => {
 };
 </script>"#;
 
-/// What [`PHONE`] finds.
+/// The page contents that the [`PHONE`] script captured.
 #[derive(Debug, serde::Deserialize)]
 struct Seen {
-    /// The text before and after everything was unfolded.
+    /// The page's text before all sections were expanded. `text` is the text afterwards.
     at_first: String,
     text: String,
     too_wide: Vec<String>,
-    /// The texts at the marks of the first chart.
+    /// The event labels on the first chart.
     marks: Vec<String>,
-    /// The values of its lines by time. The last cell has the events.
+    /// The first chart's data, with one row per time and one cell per line. The last cell lists the events.
     rows: Vec<Vec<String>>,
 }
 
-/// The page as the browser has it after its script ran, without a complaint on the console. `None`: there is no browser.
+/// Renders the page in Chromium and asserts that the console is empty. Returns `None` if there is no browser.
 fn rendered(page: &Path) -> Option<Seen> {
     let phone = page.with_file_name("phone.html");
     std::fs::write(&phone, PHONE.replace("PAGE", page.file_name()?.to_str()?)).unwrap();
@@ -105,7 +106,7 @@ fn rendered(page: &Path) -> Option<Seen> {
     Some(serde_json::from_str(&found).unwrap())
 }
 
-/// Each line of the first chart falls behind the mark of the stop.
+/// Asserts that each line of the first chart drops after the stop event's mark.
 fn has_a_dip_behind_its_mark(rows: &[Vec<String>], lines: usize) {
     let stop = rows
         .iter()
@@ -125,7 +126,7 @@ fn has_a_dip_behind_its_mark(rows: &[Vec<String>], lines: usize) {
     }
 }
 
-/// Words without the line breaks of a terminal or a page.
+/// Removes backticks and collapses whitespace, so that terminal and page text can be compared.
 fn flowing(text: &str) -> String {
     text.replace('`', "")
         .split_whitespace()
@@ -176,7 +177,7 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
             seen.too_wide
         );
 
-        // The terminal has the same answers.
+        // Check that the terminal output contains the same answers as the page.
         let (_, answers) = seen
             .at_first
             .split_once("What happened to the hit rate?")

@@ -1,4 +1,5 @@
-//! The `topology` command against stock memcached (when the machine has one) behind small routers of known shape.
+//! Tests the `topology` command against stock memcached, if it is installed, behind mock routers with known
+//! topologies.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const MEMCACHED: &str = "/usr/bin/memcached";
 
-/// A stock memcached on a port of its own, killed with its guard.
+/// A stock memcached process on its own port. Dropping this kills it.
 struct Memcached {
     process: Child,
     address: SocketAddr,
@@ -24,7 +25,7 @@ impl Drop for Memcached {
 }
 
 fn memcached() -> Memcached {
-    // The port is free when we look; should somebody take it before memcached does, the next one is tried.
+    // Another process may take the port before memcached binds it, so retry with a new one.
     for _ in 0..20 {
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let mut process = Command::new(MEMCACHED)
@@ -74,10 +75,11 @@ fn before(deadline: Instant) -> bool {
     Instant::now() < deadline
 }
 
-/// Which nodes a key goes to, by its number.
+/// A mock routing rule that maps a key's number to the indexes of its nodes.
 type Route = fn(key: usize, nodes: usize) -> Vec<usize>;
 
-/// A router that sends each line's key to the nodes `route` names and answers with the first one's reply. Lives as long as the test.
+/// Starts a mock router that forwards each request to the nodes that `route` selects, and returns the first
+/// node's reply. It runs until the test ends.
 fn router(nodes: &[SocketAddr], route: Route) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -91,7 +93,7 @@ fn router(nodes: &[SocketAddr], route: Route) -> SocketAddr {
     address
 }
 
-/// `None` when the client is gone.
+/// Serves one client of the mock router. Returns `None` when the client disconnects.
 fn serve(client: TcpStream, nodes: &[SocketAddr], route: Route) -> Option<()> {
     let mut upstreams: Vec<BufReader<TcpStream>> = nodes
         .iter()
@@ -181,7 +183,7 @@ fn topology(router: SocketAddr, nodes: &[SocketAddr], extra: &[&str]) -> Answer 
     }
 }
 
-/// Items a node holds.
+/// Returns a node's `curr_items` statistic.
 fn items(address: SocketAddr) -> String {
     let mut stream = BufReader::new(TcpStream::connect(address).unwrap());
     stream.get_mut().write_all(b"stats\r\n").unwrap();
@@ -263,7 +265,7 @@ fn stock_memcached_behind_routers_of_every_shape() {
         answer.out
     );
 
-    // The node list names one process twice.
+    // List the same process twice, which the command must detect.
     let answer = topology(nodes[0], &[nodes[0], nodes[0]], &[]);
     assert!(
         answer.out.starts_with("one node: all 1,000 keys are on n0\n"),
@@ -291,7 +293,7 @@ fn stock_memcached_behind_routers_of_every_shape() {
 }
 
 #[test]
-fn who_does_not_answer_is_named() {
+fn an_unreachable_router_or_invalid_address_is_named_in_the_error() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let answer = topology(nobody, &[nobody], &[]);
     assert_eq!(

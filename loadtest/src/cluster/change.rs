@@ -1,4 +1,4 @@
-//! Changes the cluster: nodes come, go, lose their memory; the pool gets another list.
+//! Changes the running cluster: adds, stops, restarts and flushes nodes, and updates the pool's server list.
 
 use client::{Connection, ReplyKind};
 use protocol::{FlushAll, Request};
@@ -9,16 +9,16 @@ use super::start::end;
 use super::{Body, Cluster, ClusterError, Node, Router, http, resolve};
 use crate::fleet::Fleet;
 
-/// What a node comes back with.
+/// Whether a restarted node starts empty or with its previous items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Memory {
     Cold,
-    /// The memory file it left (`cache-node --persist`).
+    /// The node restores the memory file that it saved (`cache-node --persist`).
     Warm,
 }
 
 impl Cluster {
-    /// One more node, outside the pool: started, or found where it runs.
+    /// Adds a node outside the pool. Starts the node, unless it already runs externally.
     pub async fn start_node(&mut self, name: &str) -> Result<(), ClusterError> {
         let (address, body) = match self.elsewhere(name) {
             Some(address) => (resolve(address)?, Body::Elsewhere),
@@ -37,7 +37,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Puts an empty spare in a node's place, under its name. Its old self is ended once the pool knows the new one.
+    /// Replaces a node with an empty one of the same name. The old node stops once the pool uses the new one.
     pub async fn replace_node(&mut self, fleet: &Fleet, number: usize) -> Result<(), ClusterError> {
         let name = self.nodes[number].name.clone();
         let (address, body) = self.bring_up(&name, None).await?;
@@ -52,7 +52,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Cuts a node off, slows it down, or lets everything pass again.
+    /// Sets a node's relay to hold, delay or pass its traffic.
     pub fn set_passage(&self, number: usize, passage: Passage) -> Result<(), ClusterError> {
         match &self.nodes[number].relay {
             Some(relay) => relay.set(passage),
@@ -66,11 +66,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a node that ended again at its old address, empty or with the memory file it left.
+    /// Restarts a stopped node at its old address, either empty or with its saved memory file.
     pub async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), ClusterError> {
         let (name, address) = (self.nodes[number].name.clone(), self.nodes[number].address);
         if memory == Memory::Cold {
-            // There may be none: a node that was killed leaves nothing behind.
+            // The folder may not exist, because a killed node saves no memory file.
             let _ = std::fs::remove_dir_all(self.memory_folder(&name));
         }
         let (_, body) = self.bring_up(&name, Some(address)).await?;
@@ -78,17 +78,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// Drains and ends a node.
+    /// Shuts a node down gracefully.
     pub async fn stop_node(&mut self, number: usize) {
         end(std::mem::replace(&mut self.nodes[number].body, Body::Gone), false).await;
     }
 
-    /// Ends a node without warning.
+    /// Kills a node without letting it drain.
     pub async fn kill_node(&mut self, number: usize) {
         end(std::mem::replace(&mut self.nodes[number].body, Body::Gone), true).await;
     }
 
-    /// `flush_all` on these nodes, all at the same time.
+    /// Sends `flush_all` to these nodes concurrently.
     pub async fn flush(&self, numbers: &[usize]) -> Result<(), ClusterError> {
         let nodes = numbers.iter().map(|number| (*number, ())).collect();
         let flush = Request::FlushAll(FlushAll {
@@ -102,7 +102,7 @@ impl Cluster {
         .await
     }
 
-    /// `touch` of each node's keys, on all nodes at the same time. A key a node does not have is passed over.
+    /// Sends `touch` for each node's keys, to all nodes concurrently. Missing keys are ignored.
     pub async fn touch(&self, nodes: Vec<(usize, Vec<Vec<u8>>)>, exptime: i64) -> Result<(), ClusterError> {
         self.on_each(nodes, async |node, keys| touch(node, &keys, exptime).await)
             .await
@@ -126,14 +126,14 @@ impl Cluster {
         crate::cluster::together(acts).await
     }
 
-    /// Makes the fleet's members the pool. Returns once the routers route by it.
+    /// Sets each router's pool to the fleet's current members. Returns once the routers use the new list.
     pub async fn set_pool(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         let server = |number: usize| {
             let node = &self.nodes[number];
             serde_json::json!({"name": node.name, "address": node.front().to_string()})
         };
         let servers: Vec<_> = fleet.members().into_iter().map(server).collect();
-        // However many go, it is meant.
+        // `force` allows removing any number of servers at once.
         let mut body = serde_json::json!({"pool": "main", "servers": servers, "force": true});
         if !fleet.replicated {
             body["hash"] = fleet.hash.to_string().into();
@@ -144,7 +144,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has a router change something; returns when it has.
+    /// Posts an admin request to a router and waits for the reply.
     pub(super) async fn ask(&self, router: &Router, path: &str, body: &str) -> Result<(), ClusterError> {
         let Some(admin) = router.admin else {
             return Err(ClusterError::Impossible {
@@ -156,7 +156,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends everything we started, the router first.
+    /// Stops all routers and nodes that we started, routers first.
     pub async fn shutdown(mut self) {
         for router in self.routers.drain(..) {
             end(router.body, false).await;

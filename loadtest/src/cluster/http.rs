@@ -1,4 +1,4 @@
-//! HTTP off the thread that drives the load.
+//! Sends HTTP requests on a blocking thread, so that they do not stall the load generator.
 
 use service::admin::Token;
 use service::admin::client::{self, RequestError};

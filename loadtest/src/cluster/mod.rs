@@ -1,6 +1,6 @@
-//! The cluster under test: real processes, threads of this process, or somebody else's. It does what a [`Fleet`] says; routers are told
-//! through their admin addresses. Nodes have names (`node1`, …) apart from their addresses, so that which key lives where is the same in
-//! every run.
+//! The cluster under test: child processes, threads of this process, or an external cluster. It follows the
+//! state of a [`Fleet`], and routers are updated through their admin addresses. Nodes are hashed by name
+//! (`node1`, …), not by address, so key placement is the same in every run.
 
 mod change;
 pub mod http;
@@ -28,7 +28,7 @@ pub use self::routing::GUTTER_EXPTIME;
 use crate::fleet::Fleet;
 use crate::scenario::{ClusterSpec, Mode, Nodes, RouterSpec, name_of};
 
-/// Why the cluster could not be brought up or changed.
+/// An error while starting or changing the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     #[error(transparent)]
@@ -52,7 +52,7 @@ pub enum ClusterError {
     Logs(io::Error),
 }
 
-/// Where a node or router lives.
+/// How a node or router runs: as a child process, inside this process, externally, or not any more.
 #[derive(Debug)]
 enum Body {
     Process(Process),
@@ -62,11 +62,11 @@ enum Body {
     Gone,
 }
 
-/// One node, present or past, under its number in the fleet.
+/// A current or former cache node. It has the same index here as in the fleet.
 #[derive(Debug)]
 pub struct Node {
     pub name: String,
-    /// Its own address; see [`Node::front`] for where clients connect.
+    /// The node's own address. See [`Node::front`] for where clients connect.
     pub address: SocketAddr,
     relay: Option<Proxy>,
     body: Body,
@@ -79,32 +79,33 @@ struct Router {
     body: Body,
 }
 
-/// The whole cluster.
+/// The nodes and routers of the cluster under test.
 #[derive(Debug)]
 pub struct Cluster {
     spec: ClusterSpec,
     nodes: Vec<Node>,
-    /// None: clients hash for themselves. Each is before all nodes.
+    /// Empty if clients hash keys themselves. Each router serves all nodes.
     routers: Vec<Router>,
-    /// What the admin port of a router that is not ours may ask for.
+    /// Token for the admin port of an external router.
     admin_token: Option<Token>,
     logs: PathBuf,
     needs: Needs,
 }
 
-/// What the events to come need of every node.
+/// Features that every node needs because of the scenario's events.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Needs {
-    /// A relay of ours before it, so that it can be cut off and slowed down.
+    /// Put a relay in front of each node, so that the node can be partitioned or slowed down.
     pub relay: bool,
-    /// A folder for its memory, so that it can come back warm.
+    /// Give each node a folder to persist its memory in, so that it can restart warm.
     pub memory_kept: bool,
-    /// The share by which it spreads TTLs, if that is said.
+    /// The fraction by which nodes randomize TTLs, if configured.
     pub ttl_jitter: Option<f64>,
 }
 
 impl Node {
-    /// Where clients connect: the relay before the node if there is one.
+    /// Returns the address that clients connect to: the node's relay if it has one, otherwise the node
+    /// itself.
     #[must_use]
     pub fn front(&self) -> SocketAddr {
         self.relay.as_ref().map_or(self.address, |relay| relay.address)
@@ -118,7 +119,7 @@ impl Node {
         }
     }
 
-    /// Running, as far as we are its master.
+    /// False if we have stopped or killed the node.
     #[must_use]
     pub fn is_up(&self) -> bool {
         !matches!(self.body, Body::Gone)
@@ -126,7 +127,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// Brings the cluster up. Logs of its processes go to `logs`.
+    /// Starts the cluster. Its processes write their logs to the folder `logs`.
     pub async fn start(
         spec: &ClusterSpec,
         fleet: &Fleet,
@@ -157,7 +158,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The address of a node that ran before the run, by its name.
+    /// Returns the address of the externally started node with this name.
     fn elsewhere(&self, name: &str) -> Option<&str> {
         let Nodes::Running(nodes) = &self.spec.nodes else {
             return None;
@@ -178,7 +179,8 @@ impl Cluster {
         &self.nodes
     }
 
-    /// Where clients connect, if through routers: to each its share of the connections.
+    /// Returns the routers' addresses, over which clients spread their connections. Empty if there is no
+    /// router.
     #[must_use]
     pub fn router_addresses(&self) -> Vec<SocketAddr> {
         self.routers.iter().map(|router| router.address).collect()
@@ -189,7 +191,7 @@ impl Cluster {
         !self.routers.is_empty()
     }
 
-    /// Name and process of each router that is a process of ours.
+    /// Returns the name and pid of each router that runs as our child process.
     #[must_use]
     pub fn router_pids(&self) -> Vec<(String, u32)> {
         let pid = |(place, router): (usize, &Router)| match &router.body {
@@ -199,7 +201,7 @@ impl Cluster {
         self.routers.iter().enumerate().filter_map(pid).collect()
     }
 
-    /// A line for a person.
+    /// Returns a one-line, human-readable description of the cluster.
     #[must_use]
     pub fn describe(spec: &ClusterSpec) -> String {
         let nodes = match &spec.nodes {
@@ -225,7 +227,8 @@ impl Cluster {
     }
 }
 
-/// `router`, `router2`, …: there is one as a rule.
+/// Names a router by its index: `router`, `router2` and so on. The first has no number, because it is usually
+/// the only one.
 fn router_name(place: usize) -> String {
     match place {
         0 => "router".to_owned(),
@@ -240,7 +243,7 @@ fn resolve(address: &str) -> Result<SocketAddr, ClusterError> {
     })
 }
 
-/// All of these at the same time, on this thread; the first failure in their order, once all have ended.
+/// Runs the futures concurrently on this thread. Waits for all, then returns the first error in input order.
 async fn together<E>(acts: impl Iterator<Item = impl Future<Output = Result<(), E>>>) -> Result<(), E> {
     let mut acts: Vec<_> = acts.map(|act| (Box::pin(act), None)).collect();
     poll_fn(|cx| {

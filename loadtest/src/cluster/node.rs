@@ -1,4 +1,4 @@
-//! Questions to one node directly, beside the load.
+//! Direct requests to one node, separate from the generated load.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,19 +10,19 @@ use protocol::{Exptime, Key, Request, Response, Touch};
 
 use super::Node;
 
-/// A node that does not answer in this time is down, for our purposes.
+/// A node that does not reply within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Keys asked for together.
+/// Number of keys per pipelined batch of requests.
 const BATCH: usize = 200;
 
-/// A connection for questions.
+/// Opens a direct connection to a node, for requests outside the generated load.
 pub async fn connect(address: SocketAddr) -> io::Result<Connection> {
     Connection::open(address, PATIENCE).await
 }
 
 impl Node {
-    /// For each key the seconds it has to live (-1: it does not expire) if the node has it. Asked with `me`, which sends
-    /// no value, moves no item up, and is not counted among the node's gets: looking must not change what is looked at.
+    /// Returns each key's remaining TTL in seconds: -1 if it never expires, `None` if it is absent. Uses
+    /// `me`, which transfers no value, does not change the LRU order and is not counted as a get.
     pub async fn lives(&self, keys: &[Vec<u8>]) -> io::Result<Vec<Option<i64>>> {
         let mut connection = connect(self.address).await?;
         let mut lives = Vec::with_capacity(keys.len());
@@ -57,7 +57,7 @@ fn life(reply: &Reply) -> io::Result<Option<i64>> {
     }
 }
 
-/// `touch` of every key; whether the node had it does not matter.
+/// Sends `touch` for every key. Keys that the node does not have are ignored.
 pub(super) async fn touch(connection: &mut Connection, keys: &[Vec<u8>], exptime: i64) -> io::Result<()> {
     for batch in keys.chunks(BATCH) {
         for key in batch {

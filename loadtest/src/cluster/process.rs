@@ -1,5 +1,5 @@
-//! One child process on loopback: started, waited for until it is ready, ended. It does not outlive us: dropped means
-//! killed, and our own programs ask the kernel to be killed if we vanish without dropping anything.
+//! Starts a child process on loopback, waits until it is ready, and stops it. A child never outlives this
+//! program: dropping it kills it, and our own services ask the kernel to terminate them if their parent dies.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,17 +14,17 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-/// How long a process may take until it is ready: seconds on a machine busy with something else.
+/// How long a process may take to become ready. On a busy machine, startup can take seconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it may take to end after SIGTERM; then it is killed.
+/// How long a process may take to exit after SIGTERM before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(10);
-/// In the environment of services that are to end with the program that started them.
+/// Environment variable that makes a child service exit when the program that started it dies.
 const OWNED: &str = "LOADTEST_OWNS";
-/// How much of a log's end is read to say why a process did not start.
+/// Number of bytes read from the end of a log to report why a process did not start.
 const LOG_TAIL: usize = 2000;
 
-/// A process we started.
+/// A child process that this program started.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -33,12 +33,13 @@ pub struct Process {
     pub admin: Option<SocketAddr>,
 }
 
-/// Which program.
+/// The program that a child process runs.
 #[derive(Debug, Clone)]
 pub enum Program {
-    /// This executable again, by its command `cache-node` or `router`. Says `ready …` on standard output.
+    /// This executable, with the subcommand `cache-node` or `router`. It prints `ready …` to standard output
+    /// once it has started.
     Own(&'static str),
-    /// Any memcached: ready once its port answers.
+    /// Any memcached executable. It counts as ready once its port accepts connections.
     Memcached(PathBuf),
 }
 
@@ -55,7 +56,7 @@ pub enum ProcessError {
 }
 
 impl Process {
-    /// Starts a program and waits until it takes clients. What it writes on standard error goes to `log`.
+    /// Starts a program and waits until it accepts clients. Its standard error goes to the file `log`.
     pub async fn start(program: &Program, args: &[String], log: &Path) -> Result<Self, ProcessError> {
         let name = program.name();
         let spawn = |source| ProcessError::Spawn {
@@ -72,7 +73,8 @@ impl Process {
                     .stdin(Stdio::null())
                     .stdout(Stdio::piped())
                     .stderr(log_file)
-                    // Ctrl-C is for us: it reaches the whole group of the terminal, and the cluster ends when we say.
+                    // Use a separate process group, so that Ctrl-C reaches only loadtest, which then stops
+                    // the cluster.
                     .process_group(0)
                     .kill_on_drop(true)
                     .spawn()
@@ -114,7 +116,8 @@ impl Process {
                     .stdin(Stdio::null())
                     .stdout(Stdio::null())
                     .stderr(log_file)
-                    // Ctrl-C is for us: it reaches the whole group of the terminal, and the cluster ends when we say.
+                    // Use a separate process group, so that Ctrl-C reaches only loadtest, which then stops
+                    // the cluster.
                     .process_group(0)
                     .kill_on_drop(true)
                     .spawn()
@@ -143,7 +146,7 @@ impl Process {
         }
     }
 
-    /// Waits until the port takes connections, or the process has ended.
+    /// Waits until the process accepts connections on its port, or has exited.
     async fn answers(&mut self, log: &Path) -> Result<(), String> {
         loop {
             if let Ok(Some(status)) = self.child.try_wait() {
@@ -156,18 +159,19 @@ impl Process {
         }
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits until the process has exited.
     pub async fn kill(mut self) {
-        // It may have ended by itself: then there is nothing to kill.
+        // The process may have exited already, so ignore the error.
         let _ = self.child.kill().await;
     }
 
-    /// SIGTERM, and SIGKILL if that does not help.
+    /// Sends SIGTERM, and then SIGKILL if the process does not exit in time.
     pub async fn stop(mut self) {
         if let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw)
             && matches!(self.child.try_wait(), Ok(None))
         {
-            // Between the two it can only become a zombie of ours, never another process.
+            // The pid cannot be reused after the check: if the child exits, it stays a zombie until we reap
+            // it.
             let _ = rustix::process::kill_process(pid, Signal::TERM);
         }
         if tokio::time::timeout(STOP_TIMEOUT, self.child.wait())
@@ -178,7 +182,7 @@ impl Process {
         }
     }
 
-    /// Whether it still runs.
+    /// Returns whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -202,7 +206,7 @@ async fn first_line(child: &mut Child) -> io::Result<String> {
     Ok(line)
 }
 
-/// The end of a log, on one line.
+/// Returns the last non-empty line of a log file.
 fn tail(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let end = String::from_utf8_lossy(&text[text.len().saturating_sub(LOG_TAIL)..]).into_owned();
@@ -215,16 +219,18 @@ fn tail(log: &Path) -> String {
     line.trim().to_owned()
 }
 
-/// A port that was free a moment ago, for programs that cannot be told to take any.
+/// Returns a port that was free a moment ago, for programs that cannot pick a free port themselves.
 pub fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }
 
-/// One of the services, whole, in this process: so one binary brings up a cluster. `args` are those behind its name.
+/// Runs `cache-node` or `router` as this process's main program, so that a single binary can start a cluster.
+/// `args` are the arguments after the service's name.
 pub fn serve(service: &'static str, args: Vec<OsString>) -> ExitCode {
     #[cfg(target_os = "linux")]
     if std::env::var_os(OWNED).is_some() {
-        // Our parent may be killed before it can end us. If this fails, only that protection is missing.
+        // Have the kernel terminate this service if its parent is killed first. If the call fails, only that
+        // protection is missing.
         let _ = rustix::process::set_parent_process_death_signal(Some(Signal::TERM));
     }
     let args = std::iter::once(OsString::from(service))

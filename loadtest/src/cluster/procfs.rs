@@ -1,12 +1,13 @@
-//! What Linux says about a process: CPU time and resident memory. `None` when the process is gone.
+//! Reads a process's CPU time and resident memory from Linux's `/proc`. The functions return `None` if the
+//! process is gone.
 
 use std::fs;
 
-/// Linux tells memory in pages; every platform we run on has them this large.
+/// Linux reports memory in pages. We assume this page size on all platforms.
 const PAGE_BYTES: u64 = 4096;
 
-/// CPU time of all threads alive, nanoseconds, from `schedstat` (ticks in `stat` are too coarse to divide by
-/// requests). A thread that has ended takes its time with it: sample long-lived servers only.
+/// Returns the CPU time of a process's live threads in nanoseconds, from `schedstat` (the ticks in `stat` are
+/// too coarse to divide by requests). Exited threads are not counted, so sample only long-lived servers.
 #[must_use]
 pub fn cpu_nanos(pid: u32) -> Option<u64> {
     let mut total = 0_u64;
@@ -20,7 +21,7 @@ pub fn cpu_nanos(pid: u32) -> Option<u64> {
     Some(total)
 }
 
-/// Resident memory, bytes.
+/// Returns a process's resident memory in bytes.
 #[must_use]
 pub fn rss_bytes(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;

@@ -1,7 +1,9 @@
-//! A relay on loopback in front of one node, so that the node can be cut off or slowed down without root and without touching it.
+//! A TCP relay on loopback in front of one node. It partitions or slows the node without root and without
+//! changing the node.
 //!
-//! Bytes that may not pass are held, not lost: a network that drops packets resends them once it is whole again, and a
-//! connection that survived goes on where it stood. It runs on a thread of its own; the generator's is busy.
+//! During a partition, bytes are buffered rather than lost. This matches TCP, which retransmits dropped
+//! packets once the network heals, so that a surviving connection resumes. The relay has its own thread,
+//! because the load generator's thread is busy.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,19 +17,19 @@ use tokio::time::Instant;
 
 use crate::clock;
 
-/// Read at once from one side.
+/// Maximum number of bytes that the relay reads from a socket at once.
 const CHUNK_LEN: usize = 16 * 1024;
-/// Chunks under way in one direction of one connection while they are delayed: beyond it nothing more is read.
+/// Maximum number of buffered chunks per connection and direction. Reading pauses at this limit.
 const DELAYED_MAX: usize = 256;
 
-/// What passes now.
+/// How the relay currently treats traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Passage {
     #[default]
     Open,
-    /// Nothing, as when packets are lost.
+    /// Holds all traffic, to simulate packet loss.
     Held,
-    /// Everything; answers come so much later.
+    /// Forwards all traffic, and delays replies by this duration.
     Delayed(Duration),
 }
 
@@ -37,10 +39,10 @@ enum Way {
     ToClient,
 }
 
-/// A running relay; dropped, it ends with all its connections.
+/// A running relay. Dropping it stops the relay and closes all of its connections.
 #[derive(Debug)]
 pub struct Proxy {
-    /// Where clients connect.
+    /// The relay's listening address, which clients connect to.
     pub address: SocketAddr,
     passage: watch::Sender<Passage>,
     target: watch::Sender<SocketAddr>,
@@ -48,7 +50,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Begins to relay to `target`.
+    /// Starts a relay that forwards connections to `target`.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
@@ -70,12 +72,11 @@ impl Proxy {
         })
     }
 
-    /// From now on this much passes.
     pub fn set(&self, passage: Passage) {
         self.passage.send_replace(passage);
     }
 
-    /// New connections go there.
+    /// Forwards new connections to `target` from now on.
     pub fn set_target(&self, target: SocketAddr) {
         self.target.send_replace(target);
     }
@@ -97,7 +98,7 @@ async fn relay(
     let mut connections = tokio::task::JoinSet::new();
     loop {
         tokio::select! {
-            // Nothing is ever sent: the sender's end is the end.
+            // No message is ever sent. Dropping the sender stops the relay.
             _ = stopped.recv() => return,
             accepted = listener.accept() => match accepted {
                 Ok((client, _)) => {
@@ -110,14 +111,15 @@ async fn relay(
     }
 }
 
-/// One client until either side ends.
+/// Relays one client connection until either side closes it.
 async fn connection(
     client: TcpStream,
     passages: watch::Receiver<Passage>,
     targets: watch::Receiver<SocketAddr>,
 ) {
     let target = *targets.borrow();
-    // A node that is down shows as a connection that ends at once, as close to a refusal as a relay can be.
+    // If the node is down, reset the client's connection at once. That is the closest a relay can get to
+    // refusing it.
     let Ok(node) = TcpStream::connect(target).await else {
         reset(&client);
         return;
@@ -134,13 +136,13 @@ async fn connection(
     }
 }
 
-/// Ends a connection with a reset instead of a goodbye.
+/// Makes the connection close with a TCP reset instead of a FIN.
 fn reset(stream: &TcpStream) {
-    // Without the option it ends politely: the other side sees an end either way.
+    // If setting the option fails, the connection closes normally, which the peer also notices.
     let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }
 
-/// Moves bytes one way; ends when they end.
+/// Forwards bytes in one direction until the source closes or a write fails.
 async fn carry(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -170,13 +172,14 @@ async fn carry(
         }
     };
     tokio::select! {
-        // Its end closes the channel; what is under way is still written.
+        // When the reader finishes, it closes the channel. Keep running, so that the buffered chunks are
+        // still written.
         () = async { read.await; std::future::pending().await } => {}
         () = write => {}
     }
 }
 
-/// Waits until bytes that came at `came` may go on; false when the relay ends.
+/// Waits until bytes received at `came` may be forwarded. Returns false if the relay has stopped.
 async fn may_pass(came: Instant, passages: &mut watch::Receiver<Passage>, way: Way) -> bool {
     loop {
         let now = *passages.borrow_and_update();
@@ -208,7 +211,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(100);
     const LONG: Duration = Duration::from_secs(10);
 
-    /// A server that sends back what it gets, and a relay before it.
+    /// Starts an echo server and returns a relay in front of it.
     async fn echo() -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -232,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_held_passes_once_the_network_is_whole() {
+    async fn held_bytes_are_delivered_after_the_partition_ends() {
         let proxy = echo().await;
         let mut stream = TcpStream::connect(proxy.address).await.unwrap();
         stream.write_all(b"a").await.unwrap();
@@ -260,7 +263,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_is_down_looks_down() {
         let proxy = Proxy::start(([127, 0, 0, 1], 1).into()).unwrap();
-        // It may hang up before we have heard that we are connected.
+        // The relay may reset the connection before `connect` returns.
         if let Ok(mut stream) = TcpStream::connect(proxy.address).await {
             let mut byte = [0];
             assert!(stream.read_exact(&mut byte).await.is_err());

@@ -1,4 +1,4 @@
-//! What our router is told: its configuration file, as an operator would write it, and read anew when its shape changes.
+//! Writes the router's configuration file, and reloads it when the routes or pools change.
 
 use std::path::PathBuf;
 
@@ -8,16 +8,16 @@ use super::{Cluster, ClusterError};
 use crate::fleet::{FAILOVER_TRIES, Fleet};
 use crate::scenario::OnNodeDown;
 
-/// Copies a dead node's keys get no longer life than this in the gutter, seconds: it is back before they are old.
+/// Maximum TTL, in seconds, of a dead node's items in the gutter pool. It limits how stale they can get.
 pub const GUTTER_EXPTIME: u32 = 60;
 
 impl Cluster {
-    /// Where the router's configuration lies.
+    /// Returns the path of the router's configuration file.
     pub(super) fn configuration_file(&self) -> PathBuf {
         self.logs.join("router.json")
     }
 
-    /// The pools, and the way through them.
+    /// Writes the router's configuration file, with the fleet's pools and route.
     pub(super) fn write_configuration(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         let mut pools = Map::new();
         let mut add = |name: &str, numbers: &[usize]| {
@@ -41,12 +41,12 @@ impl Cluster {
         std::fs::write(self.configuration_file(), text).map_err(ClusterError::Logs)
     }
 
-    /// Has every worker of every router go by the fleet as it is, whatever has changed in it.
+    /// Rewrites the configuration from the fleet and makes every router reload it.
     pub async fn reload(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         self.write_configuration(fleet)?;
         for router in &self.routers {
             self.ask(router, "/reload", "").await?;
-            // Whoever replaces all servers at once has to mean it.
+            // Replacing all servers at once requires `force`.
             self.ask(router, "/topology", r#"{"servers": [], "force": true}"#)
                 .await?;
         }
@@ -79,6 +79,6 @@ fn route(fleet: &Fleet) -> Value {
     if fleet.behind.is_empty() {
         return route;
     }
-    // What is deleted must not come back from the old nodes.
+    // Send deletes to both pools, so that a deleted item is not read back from the old nodes.
     json!({"type": "WarmUpRoute", "cold": route, "warm": "PoolRoute|warm", "deletes": "both"})
 }

@@ -1,4 +1,4 @@
-//! Brings nodes and the router up, as processes or as threads of this one.
+//! Starts nodes and routers, as child processes or as threads of this process.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ impl Cluster {
         let mebibytes = node.memory.0.div_ceil(1 << 20).max(1);
         args.extend(["-m", &mebibytes.to_string(), "-t", &node.threads.to_string()].map(str::to_owned));
         if matches!(program, Program::Memcached(_)) && rustix::process::getuid().is_root() {
-            // memcached refuses to be root without being told whom to become.
+            // memcached refuses to run as root unless `-u` names a user to switch to.
             args.extend(["-u", "nobody"].map(str::to_owned));
         }
         if self.needs.memory_kept {
@@ -81,7 +81,7 @@ impl Cluster {
         Ok((process.address, Body::Process(process)))
     }
 
-    /// Where a node keeps its memory between a stop and the next start.
+    /// Returns the folder in which a node persists its memory across restarts.
     pub(super) fn memory_folder(&self, node: &str) -> PathBuf {
         self.logs.join(format!("{node}.memory"))
     }
@@ -95,7 +95,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// By whom a router that is started now agrees with the others on the pool: the first one keeps it for all.
+    /// The `--coordinator` value for the next router. The first router coordinates the pool for all.
     fn coordinator(&self) -> String {
         let first = self.routers.first().and_then(|router| router.admin);
         first.map_or_else(|| "own".to_owned(), |admin| format!("http://{admin}"))
@@ -142,14 +142,14 @@ pub(super) async fn end(body: Body, at_once: bool) {
     match body {
         Body::Process(process) if at_once => process.kill().await,
         Body::Process(process) => process.stop().await,
-        // Both wait for threads: not on the runtime's own.
+        // Both shutdowns join threads, so they must not block the runtime.
         Body::Node(handle) => drop(tokio::task::spawn_blocking(|| handle.shutdown()).await),
         Body::Router(handle) => drop(tokio::task::spawn_blocking(|| handle.shutdown()).await),
         Body::Elsewhere | Body::Gone => {}
     }
 }
 
-/// A share (at most 1) in thousandths.
+/// Converts a fraction (at most 1) to thousandths.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -16,7 +16,8 @@ pub struct AskArgs {
     pub url: String,
 }
 
-/// Prints the answer. An answer other than 2xx, or none, is exit code 1.
+/// Sends a GET request and prints the response. Exits with 1 if there is no response or its status is not
+/// 2xx.
 #[must_use]
 pub fn ask(args: &AskArgs) -> Exit {
     let url = args.url.trim_start_matches("http://");
@@ -42,7 +43,8 @@ pub struct LeaveArgs {
     pub within: Duration,
 }
 
-/// Has a server leave its pools, and returns when the others have what it holds.
+/// Asks the router to remove a server from its pools, and waits until the server's items are copied to the
+/// other servers.
 #[must_use]
 pub fn leave(args: &LeaveArgs) -> Exit {
     let token = match args.admin_token.as_deref().map(Token::new).transpose() {

@@ -1,5 +1,5 @@
-//! `loadtest backend`: the simulated store behind a cache, on its own: a capacity, a queue, a service time, behind
-//! memcached's `get`. For rehearsing with a client of your own.
+//! `loadtest backend`: serves the simulated backing store through memcached's `get`, with a capacity, a queue
+//! and a service time. Use it to test with your own client.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ use crate::program;
 use crate::scenario::{self, Overrides};
 use crate::workload::seed::stream;
 
-/// Bytes of values; the same for every key.
+/// Upper limit for `--value-size`, in bytes.
 const VALUE_LEN_MAX: usize = 1 << 20;
 const VERSION: &[u8] = b"loadtest-backend";
 
@@ -41,7 +41,7 @@ pub struct BackendArgs {
     pub value_size: usize,
 }
 
-/// Serves until it is stopped.
+/// Serves the simulated backing store until SIGINT or SIGTERM.
 #[must_use]
 pub fn main(args: &BackendArgs) -> Exit {
     let scenario = match scenario::load(&args.scenario, &args.overrides) {
@@ -75,7 +75,7 @@ pub fn main(args: &BackendArgs) -> Exit {
     }
 }
 
-/// The store, and who waits for it.
+/// The simulated store and the requests waiting for it.
 struct Desk {
     store: RefCell<BackingStore<u64>>,
     waiting: RefCell<HashMap<u64, oneshot::Sender<Answer>>>,
@@ -87,7 +87,7 @@ struct Desk {
 
 async fn serve(listen: SocketAddr, store: BackingStore<u64>, value: Vec<u8>) -> std::io::Result<()> {
     let listener = TcpListener::bind(listen).await?;
-    // The same line as the other programs: scripts wait for it.
+    // Print the same `ready` line as the other services, because scripts wait for it.
     println!("ready tcp={}", listener.local_addr()?);
     let desk = Rc::new(Desk {
         store: RefCell::new(store),
@@ -106,19 +106,19 @@ async fn serve(listen: SocketAddr, store: BackingStore<u64>, value: Vec<u8>) -> 
                 let (socket, _) = accepted?;
                 let desk = Rc::clone(&desk);
                 tasks.spawn_local(async move {
-                    // A client that goes away is no news.
+                    // A client disconnect is not worth logging.
                     let _ = client(socket, &desk).await;
                 });
             }
             _ = tokio::signal::ctrl_c() => return Ok(()),
             _ = terminate.recv() => return Ok(()),
         }
-        // Connections that have ended.
+        // Reap the tasks of closed connections.
         while tasks.try_join_next().is_some() {}
     }
 }
 
-/// Hands answers out when their time comes.
+/// Delivers each of the store's replies to the waiting client when its simulated service time is over.
 async fn answer(desk: Rc<Desk>) {
     loop {
         let now = desk.now();
@@ -126,7 +126,7 @@ async fn answer(desk: Rc<Desk>) {
             let answered = desk.store.borrow_mut().answered(now);
             let Some((ticket, answer)) = answered else { break };
             if let Some(asker) = desk.waiting.borrow_mut().remove(&ticket) {
-                // The client may have left.
+                // The client may have disconnected, so ignore a failed send.
                 let _ = asker.send(answer);
             }
         }
@@ -146,7 +146,7 @@ impl Desk {
         u64::try_from(self.epoch.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Asks for one key.
+    /// Queues one read at the simulated store and returns a receiver for its result.
     fn ask(&self) -> oneshot::Receiver<Answer> {
         let (sender, receiver) = oneshot::channel();
         let ticket = {
@@ -210,7 +210,7 @@ async fn client(mut socket: TcpStream, desk: &Desk) -> std::io::Result<()> {
     }
 }
 
-/// All keys are asked for at once; one that could not be had makes the reply an error, for a part of a row is none.
+/// Reads all keys concurrently. If any read fails, the whole reply is an error.
 async fn get(keys: &[Vec<u8>], desk: &Desk, output: &mut BytesMut) {
     let asked: Vec<oneshot::Receiver<Answer>> = keys.iter().map(|_| desk.ask()).collect();
     let start = output.len();

@@ -1,4 +1,5 @@
-//! The demo, which runs without a command: a server joins a warm cluster under load, with consistent hashing and with Hearth.
+//! The demo, which runs when no command is given. It adds a server to a warm cluster under load, once with
+//! plain consistent hashing and once with Hearth.
 
 use std::path::Path;
 
@@ -12,11 +13,12 @@ use crate::report::{self, Artefacts, Verdict, kept, page};
 use crate::scenario::{self, Overrides};
 
 const SCENARIO: &str = "builtin:trace-c52";
-/// How a server joins, and whether keys take their values along.
+/// The two demo variants: a label, and whether items are copied to the new server.
 const WAYS: [(&str, bool); 2] = [("consistent hashing", false), ("Hearth", true)];
-/// What a run may not do, whichever way a server joins.
+/// Thresholds that both demo runs must pass.
 const THRESHOLDS: [&str; 3] = ["mismatches == 0", "stale_reads == 0", "errors == 0"];
-/// The share of the hits lost the usual way that Hearth may lose: below it a picture shows a flat line.
+/// Hearth may lose at most this fraction of the hits that consistent hashing loses. Below it, the chart looks
+/// flat.
 const LOST_MAX: f64 = 0.05;
 
 const BEFORE: &str = "\
@@ -26,7 +28,7 @@ of a real trace. This happens twice and takes about two minutes:
   2. with Hearth, which copies the items to the new server first
 ";
 
-/// Runs both, draws both.
+/// Runs both demo variants and charts their hit rates.
 #[must_use]
 pub fn main() -> Exit {
     both().unwrap_or_else(|exit| exit)
@@ -69,7 +71,7 @@ fn both() -> Result<Exit, Exit> {
         count(usual),
         count(ours)
     );
-    // A fresh clone has no `loadtest` on its PATH.
+    // Under `cargo run`, `loadtest` is probably not on the PATH, so suggest the Cargo command.
     let command = if std::env::var_os("CARGO").is_some() {
         "cargo run --"
     } else {

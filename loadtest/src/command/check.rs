@@ -1,4 +1,5 @@
-//! `loadtest check`: is this scenario valid, and what would it do? And `loadtest list`: which ones there are.
+//! `loadtest check` validates a scenario and prints what it would do. `loadtest list` lists the built-in
+//! scenarios.
 
 use std::fmt::Write as _;
 
@@ -24,7 +25,7 @@ pub struct CheckArgs {
     pub toml: bool,
 }
 
-/// Checks and prints.
+/// Validates the scenario and prints its summary, or its full TOML.
 #[must_use]
 pub fn main(args: &CheckArgs) -> Exit {
     match check_only(&args.scenario, &args.overrides) {
@@ -83,7 +84,7 @@ fn summary(scenario: &Scenario) -> String {
     out
 }
 
-/// What the run will do to a cluster that was there before it.
+/// Describes how the run will modify an existing cluster that it attaches to.
 fn touches(scenario: &Scenario) -> String {
     let events = scenario.events.iter().map(|event| &event.action);
     let changes: Vec<&str> = events
@@ -106,7 +107,7 @@ fn touches(scenario: &Scenario) -> String {
     line
 }
 
-/// The built-in scenarios, each with its purpose and its length.
+/// Prints the built-in scenarios, each with its duration and description.
 #[must_use]
 pub fn list() -> Exit {
     let mut out = String::new();
@@ -122,7 +123,7 @@ pub fn list() -> Exit {
                 } else {
                     String::new()
                 };
-                // The terminal has 80 columns.
+                // Wrap the description so that the line fits in 80 columns.
                 let lines = wrapped(&scenario.description, 53).join(&format!("\n{:26}", ""));
                 let _ = writeln!(out, "{name:<16} {:<8} {lines}", length + &times);
             }

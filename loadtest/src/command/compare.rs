@@ -1,4 +1,4 @@
-//! `loadtest compare`: runs beside one another, the first as baseline.
+//! `loadtest compare`: compares runs side by side, with the first as the baseline.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ pub struct CompareArgs {
     pub out: Option<PathBuf>,
 }
 
-/// Reads, compares, prints, judges.
+/// Reads the runs, prints their comparison and applies the `--fail-on` checks.
 #[must_use]
 pub fn main(args: &CompareArgs) -> Exit {
     let group = |paths: &String| {
@@ -49,7 +49,8 @@ pub fn main(args: &CompareArgs) -> Exit {
     }
 }
 
-/// Folders are called `hearth-20261224T121817Z`. `hearth` or `hearth 12:18:17` is easier to read, as long as the names still differ.
+/// Shortens run names such as `hearth-20261224T121817Z` to `hearth` or `hearth 12:18:17`, as long as the
+/// names stay unique.
 fn shorten(groups: &mut [Group]) {
     let forms: [fn(&str, &str) -> String; 2] = [
         |name, _| name.to_owned(),
@@ -74,7 +75,7 @@ fn shorten(groups: &mut [Group]) {
     }
 }
 
-/// Prints the table, writes the page, judges the changes.
+/// Prints the comparison table, writes the HTML page and applies the `--fail-on` checks.
 pub(super) fn conclude(groups: &[Group], fail_on: &[String], out: Option<&Path>) -> Exit {
     let comparison = Comparison::of(groups);
     let mut text = comparison.text(groups);

@@ -1,4 +1,5 @@
-//! `loadtest completions` and `loadtest man`: what a shell and `man` need, made from the command line itself.
+//! `loadtest completions` and `loadtest man`: generate shell completions and the man page from the clap
+//! definitions.
 
 use clap_complete::Shell;
 
@@ -13,7 +14,7 @@ pub struct CompletionsArgs {
     pub shell: Shell,
 }
 
-/// Prints the completions of `command`.
+/// Prints the shell completion script for `command`.
 #[must_use]
 pub fn completions(args: &CompletionsArgs, command: &mut clap::Command) -> Exit {
     let mut text = Vec::new();
@@ -21,7 +22,7 @@ pub fn completions(args: &CompletionsArgs, command: &mut clap::Command) -> Exit 
     super::print(&String::from_utf8_lossy(&text))
 }
 
-/// Prints the man page: its own page, and a section per command.
+/// Prints the man page, with a section for each subcommand.
 #[must_use]
 pub fn man(page: clap::Command) -> Exit {
     let mut text = Vec::new();
@@ -40,7 +41,7 @@ pub fn man(page: clap::Command) -> Exit {
         })
     });
     match drawn {
-        // A section inside a section is a subsection.
+        // Turn the `OPTIONS` headings into subsections, because they appear inside a command's section.
         Ok(()) => super::print(&String::from_utf8_lossy(&text).replace("\n.SH OPTIONS\n", "\n.SS OPTIONS\n")),
         Err(error) => {
             eprintln!("{}: {error}", program::name());

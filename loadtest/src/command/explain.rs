@@ -19,7 +19,7 @@ pub struct ExplainArgs {
     pub metric: Option<String>,
 }
 
-/// Prints the meaning.
+/// Prints the explanation of the given term, or the table of all metrics if no term is given.
 #[must_use]
 pub fn main(args: &ExplainArgs) -> Exit {
     #[expect(deprecated, reason = "callers may still set the former field")]
@@ -43,9 +43,10 @@ pub fn main(args: &ExplainArgs) -> Exit {
     )
 }
 
-/// A line for everything that is called so.
+/// Returns a line for each metric, miss reason or exit code that matches the name.
 fn meanings(asked: &str) -> Vec<String> {
-    // `steady.hit_rate.min` is a metric of a phase, `recovery` begins two, and `evicted` is a reason of misses.
+    // Examples: `steady.hit_rate.min` is a phase's metric, `recovery` is a prefix of metric names, and
+    // `evicted` is a miss reason.
     let of_phase = asked.split_once('.').map_or("", |(_, metric)| metric);
     let exact = |name: &str| name == asked || name == of_phase;
     let metrics = || METRICS.iter().chain(former::metrics::METRICS);
@@ -77,7 +78,7 @@ fn meanings(asked: &str) -> Vec<String> {
     found
 }
 
-/// In Markdown.
+/// All metrics as a Markdown table.
 #[must_use]
 pub fn table() -> String {
     let rows = METRICS

@@ -1,5 +1,5 @@
-//! `loadtest forecast`: what a change of a running fleet will cost. Asks the servers for their statistics and, unless there
-//! is a recording, to be watched for a while; changes nothing there.
+//! `loadtest forecast`: predicts the cost of changing a running fleet. It reads the servers' statistics and
+//! records their traffic with `watch`, unless a recording is given. It changes nothing on the servers.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -19,15 +19,16 @@ use crate::record::{Recording, halves, trace};
 use crate::table;
 use crate::workload::trace::Trace;
 
-/// More missing events than one in so many would make keys look rarer than they are.
+/// Maximum ratio of lost events to recorded rows. Losing more makes keys look less popular than they are.
 const LOST_MAX: f64 = 1e-3;
-/// Keys that lie where a hash puts them, if it is the clients'.
+/// A hash counts as the clients' hash if it predicts the server of at least this fraction of the sampled
+/// keys.
 const PLACED_MIN: f64 = 0.95;
-/// How long statistics are compared where there is a recording already.
+/// Interval between the two `stats` samples when a recording is given.
 const LOOK: Duration = Duration::from_secs(10);
-/// Memory in the last table.
+/// Memory factors and row labels for the final table.
 const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double")];
-/// Characters of the longest bar.
+/// Width of the longest bar, in characters.
 const BAR: f64 = 24.0;
 
 /// Everything `forecast` was asked for.
@@ -70,7 +71,7 @@ fn times(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "expected 0.1x to 10x, like 2x".to_owned())
 }
 
-/// Watches, computes and prints.
+/// Observes the servers, computes the forecast and prints it.
 #[must_use]
 pub fn main(args: &ForecastArgs) -> Exit {
     let servers = args.servers.iter().map(|server| target(server.trim(), true));
@@ -102,7 +103,7 @@ pub fn main(args: &ForecastArgs) -> Exit {
     }
 }
 
-/// The change as it was asked for.
+/// The change requested on the command line.
 enum Planned {
     Remove(usize),
     Add(String),
@@ -160,7 +161,7 @@ impl Planned {
     }
 }
 
-/// What a server holds on average.
+/// The mean capacity of the servers.
 fn mean(members: &[Member]) -> Capacity {
     let count = members.len() as f64;
     let sum = |of: fn(Capacity) -> f64| members.iter().map(|member| of(member.capacity)).sum::<f64>();
@@ -173,10 +174,10 @@ fn mean(members: &[Member]) -> Capacity {
     }
 }
 
-/// A hit rate that moves by more while the fleet is watched is not the one that changes are to be held against.
+/// If the hit rate drifts by more than this during the recording, it is not a reliable baseline.
 const DRIFT_MAX: f64 = 0.015;
 
-/// What to say of a fleet whose hit rate was another one in the second half of the recordings.
+/// Returns a warning if the hit rate differs between the two halves of the recordings.
 fn drift(recordings: &[Recording]) -> String {
     match halves(recordings) {
         Some([before, after]) if (after - before).abs() > DRIFT_MAX => format!(
@@ -188,7 +189,7 @@ fn drift(recordings: &[Recording]) -> String {
     }
 }
 
-/// The fleet as it is, and what to know of its hit rate; or why no forecast can be made of it.
+/// Measures the fleet. Returns it with the drift warning, which may be empty.
 async fn observe(args: &ForecastArgs, servers: &[Target]) -> Result<(Fleet, String), String> {
     let (trace, taken) = match &args.recording {
         Some(file) => {
@@ -250,7 +251,7 @@ async fn observe(args: &ForecastArgs, servers: &[Target]) -> Result<(Fleet, Stri
         members.push(Member {
             name: server.name.clone(),
             capacity: match now.number("hearth_ghost_hits") {
-                // Items on flash are hits as well.
+                // Flash counts towards the capacity, because items on flash also produce hits.
                 Some(_) => Capacity::Bytes(
                     number("limit_maxbytes")? + now.number("extstore_limit_maxbytes").unwrap_or(0.0),
                 ),
@@ -268,7 +269,7 @@ async fn observe(args: &ForecastArgs, servers: &[Target]) -> Result<(Fleet, Stri
     Ok((fleet, drift(&taken.recordings)))
 }
 
-/// The clients' way of placing keys: as they say if the keys lie so, or found out by where they lie.
+/// Verifies the given client hash against the sampled keys' servers, or detects the hash from them.
 fn placed_by(
     client: Option<HashKind>,
     servers: &[Target],
@@ -304,7 +305,7 @@ fn placed_by(
     }
 }
 
-/// The answer: a sentence, the way there, and what other sizes would do.
+/// Formats the forecast: a summary, the recovery curve and a table of other cluster sizes.
 fn tell(fleet: &Fleet, planned: &Planned) -> Result<String, cluster::PlacementError> {
     let sizes = fleet.members.len().saturating_sub(1).max(1)..=fleet.members.len() + 1;
     let progress = super::progress("computing", 6 + 1 + 3 * sizes.clone().count() as u64);
@@ -349,7 +350,7 @@ fn tell(fleet: &Fleet, planned: &Planned) -> Result<String, cluster::PlacementEr
     Ok(out)
 }
 
-/// Reads of the database, in those of today.
+/// Formats the database read rate as a multiple of the current rate.
 fn reads(fleet: &Fleet, hit_rate: f64) -> String {
     factor(Some((1.0 - hit_rate) / (1.0 - fleet.hit_rate)))
 }

@@ -1,4 +1,5 @@
-//! One file per command: read the arguments, call the core, print, choose the exit code.
+//! The subcommands, one per module. Each reads its arguments, calls the library, prints the result and
+//! returns an exit code.
 
 pub mod ask;
 pub mod backend;
@@ -20,7 +21,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::exit::Exit;
 use crate::program;
 
-/// A line on a terminal's stderr that tells how far something is; nothing in a pipe.
+/// Creates a progress bar on stderr. It is hidden if stderr is not a terminal.
 fn progress(what: &str, steps: u64) -> ProgressBar {
     let style =
         ProgressStyle::with_template("{msg}  {bar:30} {percent:>3} %  {elapsed}").expect("a valid template");
@@ -29,7 +30,7 @@ fn progress(what: &str, steps: u64) -> ProgressBar {
         .with_message(what.to_owned())
 }
 
-/// Writes a command's answer to stdout.
+/// Writes a command's output to stdout.
 fn print(text: &str) -> Exit {
     match service::print(text) {
         Err(error) => {
@@ -40,7 +41,7 @@ fn print(text: &str) -> Exit {
     }
 }
 
-/// Names the settings of an earlier release that a scenario still has, and that do nothing.
+/// Warns about obsolete settings in a scenario that no longer have any effect.
 fn tell_without_effect(name: &str, scenario: &crate::scenario::Scenario) {
     if !scenario.without_effect.is_empty() {
         let settings = scenario.without_effect.join(", ");
@@ -51,7 +52,7 @@ fn tell_without_effect(name: &str, scenario: &crate::scenario::Scenario) {
     }
 }
 
-/// Says why nothing comes of it.
+/// Prints the error to stderr and returns `exit`.
 fn refuse(error: &dyn std::fmt::Display, exit: Exit) -> Exit {
     eprintln!("{}: {error}", program::name());
     exit

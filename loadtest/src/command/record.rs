@@ -1,4 +1,5 @@
-//! `loadtest record`: the traffic of running servers as a trace, by memcached's `watch`. Nothing is asked of the cache itself.
+//! `loadtest record`: records the traffic of running servers as a trace, using memcached's `watch`. It reads
+//! no cached items.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -19,9 +20,9 @@ use crate::program;
 use crate::record::{Names, Recording, trace};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest line of memcached's: a key of 250 bytes, three for each, and twelve fields.
+/// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
 const LINE_LEN_MAX: u64 = 4096;
-/// Rows after which progress is told.
+/// Rows between progress bar updates.
 const TOLD_ROWS: usize = 1_000;
 
 /// Everything `record` was asked for.
@@ -49,10 +50,10 @@ fn share(text: &str) -> Result<f64, String> {
     share.ok_or_else(|| "expected a number above 0, at most 1".to_owned())
 }
 
-/// Records and writes the trace.
+/// Records the servers' traffic and writes it to a trace file.
 #[must_use]
 pub fn main(args: &RecordArgs) -> Exit {
-    // Nothing is changed there, so it may be any machine.
+    // Recording is read-only, so remote servers are allowed.
     let nodes: Result<Vec<Target>, String> =
         args.nodes.iter().map(|node| target(node.trim(), true)).collect();
     let nodes = match nodes {
@@ -112,16 +113,16 @@ async fn record(args: &RecordArgs, nodes: &[Target]) -> Result<String, String> {
     Ok(told)
 }
 
-/// What servers told while they were watched.
+/// The events and statistics collected from the watched servers.
 pub(super) struct Taken {
     pub(super) recordings: Vec<Recording>,
-    /// Of each server, before and after.
+    /// Each server's statistics before and after the recording.
     pub(super) stats: Vec<(Stats, Stats)>,
-    /// Servers that do not tell of deletions.
+    /// Servers whose `watch` does not report deletes.
     pub(super) silent: Vec<String>,
 }
 
-/// Watches all nodes for so long, or until one told its share of so many rows.
+/// Watches all nodes until `length` has passed or one node has delivered its share of `rows`.
 pub(super) async fn take(
     nodes: &[Target],
     length: Duration,
@@ -158,7 +159,7 @@ pub(super) async fn take(
     })
 }
 
-/// A server's general statistics.
+/// A server's reply to `stats`, as a map from name to value.
 pub(super) struct Stats(HashMap<String, String>);
 
 impl Stats {
@@ -175,17 +176,17 @@ pub(super) async fn stats(node: &Target) -> Result<Stats, String> {
         .map_err(|error| format!("{}: {error}", node.name))
 }
 
-/// Events that a server told nobody for want of room.
+/// The number of log events that a server dropped because its buffers were full.
 pub(super) fn lost(before: &Stats, after: &Stats) -> Option<f64> {
     let sum =
         |stats: &Stats| Some(stats.number("log_worker_dropped")? + stats.number("log_watcher_skipped")?);
     Some((sum(after)? - sum(before)?).max(0.0))
 }
 
-/// A connection on which a server tells what happens.
+/// A connection that streams `watch` events.
 struct Watched {
     stream: BufReader<TcpStream>,
-    /// memcached 1.6.18 and older know no class of deletions.
+    /// Whether the server supports `watch deletions`. memcached 1.6.18 and older do not.
     deletions: bool,
 }
 
@@ -218,10 +219,10 @@ async fn watch(node: &Target) -> Result<Watched, String> {
     }
 }
 
-/// No more rows are wanted.
+/// The recording has reached its row limit.
 struct Full;
 
-/// Takes in what a server tells for as long as it does.
+/// Reads `watch` events until the connection closes or the row limit is reached.
 async fn follow(
     recording: &mut Recording,
     mut stream: BufReader<TcpStream>,

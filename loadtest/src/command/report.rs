@@ -1,4 +1,4 @@
-//! `loadtest report`: draw a run's report again from its run.json. Never needs the cluster.
+//! `loadtest report`: regenerates a run's report from its `run.json`. It does not need the cluster.
 
 use std::path::PathBuf;
 
@@ -17,7 +17,8 @@ pub struct ReportArgs {
     pub out: Option<PathBuf>,
 }
 
-/// Reads, draws, writes; prints the end card. The exit code is 0 when that worked, whatever the run's verdict was.
+/// Regenerates the HTML report and prints the run's summary. Exits with 0 if that worked, whatever the run's
+/// verdict was.
 #[must_use]
 pub fn main(args: &ReportArgs) -> Exit {
     let outcome = match read(&args.run) {

@@ -1,4 +1,4 @@
-//! `loadtest run`: a scenario from start to verdict; several times, or with several values, if that is asked for.
+//! `loadtest run`: runs a scenario and reports the verdict. It can repeat the run or vary settings.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::report::{self, Artefacts, Verdict, end_card};
 use crate::scenario::{self, Scenario, threshold};
 use crate::{former, program};
 
-/// More combinations than this are a mistake: each takes a minute or two.
+/// Limit on `--vary` combinations. More is probably a mistake, because each run takes a minute or two.
 const COMBINATIONS_MAX: usize = 64;
 
 /// Everything `run` was asked for.
@@ -66,7 +66,7 @@ pub fn main(args: &RunArgs) -> Exit {
 
 fn run(args: &RunArgs) -> Result<Exit, Exit> {
     let load = |overrides: &scenario::Overrides| {
-        // A simulation touches nothing.
+        // A dry run contacts no server, so it needs no permission flags.
         let load = if args.dry_run {
             scenario::check_only
         } else {
@@ -102,7 +102,7 @@ fn run(args: &RunArgs) -> Result<Exit, Exit> {
             Exit::BadInput,
         ));
     }
-    // A mistake in the last case is told before the first has run.
+    // Load all cases first, so that an invalid one is reported before any run starts.
     let mut groups = Vec::new();
     for case in cases {
         let mut overrides = args.overrides.clone();
@@ -187,7 +187,7 @@ fn axis(text: &str) -> Option<(String, Vec<String>)> {
     good.then(|| (path.to_owned(), values))
 }
 
-/// `cluster.router.warm=true` is called `warm=true`.
+/// Builds a short label for a `--vary` case. For example, `cluster.router.warm=true` becomes `warm=true`.
 fn name_of(case: &[String]) -> String {
     let short = |setting: &String| {
         let name = setting.split('=').next().unwrap_or_default();
@@ -196,7 +196,8 @@ fn name_of(case: &[String]) -> String {
     case.iter().map(short).collect::<Vec<_>>().join(" ")
 }
 
-/// Every combination of the values, the last axis turning fastest; each as `PATH=VALUE`s.
+/// Returns every combination of the `--vary` values as a list of `PATH=VALUE` settings. The last axis varies
+/// fastest.
 fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
     axes.iter().fold(vec![Vec::new()], |cases, (path, values)| {
         let with = |case: &Vec<String>, value: &String| [&case[..], &[format!("{path}={value}")]].concat();
@@ -207,7 +208,7 @@ fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
     })
 }
 
-/// Runs a scenario, writes and prints what it has to say. The error has been told.
+/// Runs a scenario, writes its report and prints a summary. Errors are already printed when it returns.
 fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
     if args.dry_run {
         let prepared = conduct::prepare(scenario).map_err(told)?;
@@ -236,7 +237,7 @@ fn told(error: RunError) -> Exit {
     refuse(&error, exit)
 }
 
-/// Runs the scenario with nothing to see but a line that fills up; its files are in a folder of their own in `root`.
+/// Runs the scenario with only a progress bar as output. Its files go to a new folder under `root`.
 pub(super) fn in_one_line(scenario: &Scenario, root: &Path) -> Result<Outcome, Exit> {
     let args = RunArgs {
         scenario: String::new(),
@@ -254,7 +255,7 @@ pub(super) fn in_one_line(scenario: &Scenario, root: &Path) -> Result<Outcome, E
     one(scenario, root, Live::new(Show::Line, &scenario.name), &args).map(|(outcome, _)| outcome)
 }
 
-/// One run, written down; where its report is.
+/// Executes one run and writes its files. Returns the outcome and the report's path.
 fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Result<(Outcome, PathBuf), Exit> {
     let artefacts = Artefacts::create(root, &scenario.name, &scenario.toml)
         .map_err(|error| refuse(&error, Exit::RunError))?;
@@ -282,7 +283,7 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
                         _ = terminate.recv() => {}
                     }
                     if interrupted.send_replace(true) {
-                        // Asked twice: do not wait for anything. The kernel ends our children.
+                        // On a second signal, exit immediately. The kernel stops our child processes.
                         std::process::exit(i32::from(Exit::Interrupted.code()));
                     }
                 }
@@ -294,13 +295,13 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
                 kept: args.keep_cluster.then(RefCell::default),
             };
             let mut outcome = conduct::run(scenario, &stage).await?;
-            // The view gives the terminal back before anything is printed.
+            // Drop the live view to clear the terminal before printing.
             drop(stage.observer);
             outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
             if let Some(cluster) = stage.kept.and_then(RefCell::into_inner) {
                 print_addresses(&cluster);
                 let mut interrupt = interrupt;
-                // Its sender lives in the task above.
+                // The signal task above holds the sender, so the channel stays open.
                 let _ = interrupt.wait_for(|interrupted| *interrupted).await;
                 cluster.shutdown().await;
             }
@@ -320,7 +321,7 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
     })
 }
 
-/// Where the cluster is that was kept.
+/// Prints the addresses of a cluster left running by `--keep-cluster`.
 fn print_addresses(cluster: &Cluster) {
     let routers = cluster
         .router_addresses()

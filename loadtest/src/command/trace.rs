@@ -1,4 +1,4 @@
-//! `loadtest trace`: what a trace holds, its first rows, the same in our format.
+//! `loadtest trace`: prints a trace's statistics or first rows, or converts it to our CSV format.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -8,9 +8,9 @@ use crate::number::{bytes, count, percent, seconds};
 use crate::program;
 use crate::workload::trace::{HEADER, Op, Row, Trace, write_row};
 
-/// Cache sizes at which the miss ratio is told, as shares of the distinct keys.
+/// Cache sizes for which the hit rate is printed, as fractions of the distinct keys.
 const SIZES: [f64; 6] = [0.01, 0.05, 0.1, 0.25, 0.5, 1.0];
-/// A rank whose key was asked for less often than this says nothing about the skew.
+/// Keys with fewer requests than this are too noisy for the skew estimate.
 const SKEW_GETS_MIN: u32 = 10;
 
 /// Everything `trace` was asked for.
@@ -54,7 +54,7 @@ pub struct Source {
     pub limit: Option<u64>,
 }
 
-/// Reads and tells.
+/// Reads the trace and runs the subcommand.
 #[must_use]
 pub fn main(args: &TraceArgs) -> Exit {
     let (source, limit) = match &args.what {
@@ -85,7 +85,7 @@ pub fn main(args: &TraceArgs) -> Exit {
     }
 }
 
-/// The rows as `time_s,key,size,op,ttl`.
+/// Formats a trace as CSV with the columns `time_s,key,size,op,ttl`.
 fn csv(trace: &Trace) -> String {
     let mut out = HEADER.to_owned();
     let mut scratch = Vec::new();
@@ -195,7 +195,7 @@ fn stat(trace: &Trace) -> String {
     out
 }
 
-/// How often each key was asked for, most first; keys that were not are left out.
+/// The request count of each key, in descending order, without zeros.
 fn frequencies(rows: &[Row], keys: u32) -> Vec<u32> {
     let mut counts = vec![0_u32; keys as usize];
     for row in rows {
@@ -206,7 +206,7 @@ fn frequencies(rows: &[Row], keys: u32) -> Vec<u32> {
     counts
 }
 
-/// Slope of log frequency over log rank.
+/// Estimates the Zipf exponent from the slope of log frequency over log rank.
 fn skew(frequencies: &[u32]) -> Option<f64> {
     let points: Vec<(f64, f64)> = frequencies
         .iter()
@@ -227,8 +227,8 @@ fn skew(frequencies: &[u32]) -> Option<f64> {
     Some(-over / under)
 }
 
-/// Rows by stack distance: `hits[d]` rows found their key with d other keys asked for since (Mattson 1970), counted with a
-/// Fenwick tree over the rows.
+/// Builds a histogram of LRU stack distances (Mattson 1970), using a Fenwick tree over the rows. `hits[d]`
+/// counts the requests with `d` other keys requested since their key's previous request.
 fn hits_by_depth(rows: &[Row], keys: u32) -> Vec<u64> {
     let mut tree = vec![0_u32; rows.len() + 1];
     let mut last: Vec<Option<usize>> = vec![None; keys as usize];
@@ -251,7 +251,7 @@ fn hits_by_depth(rows: &[Row], keys: u32) -> Vec<u64> {
     for (row, at) in rows.iter().zip(1..) {
         let key = row.key as usize;
         if let Some(before) = last[key] {
-            // Keys whose latest row lies after this key's own.
+            // The stack distance is the number of keys requested since this key's previous request.
             let depth = distinct - sum(&tree, before);
             hits[depth] += 1;
             add(&mut tree, before, false);
@@ -264,7 +264,8 @@ fn hits_by_depth(rows: &[Row], keys: u32) -> Vec<u64> {
     hits
 }
 
-/// Items an LRU cache of that share of the keys holds, and its hit rate over the whole trace, cold start included.
+/// Returns the item count and hit rate of an LRU cache that holds `share` of the keys. The hit rate covers
+/// the whole trace, including the cold start.
 fn lru(hits: &[u64], rows: usize, keys: u32, share: f64) -> (u64, f64) {
     #[expect(
         clippy::cast_possible_truncation,
@@ -292,7 +293,7 @@ mod tests {
             .collect()
     }
 
-    /// An LRU list, as simple as can be.
+    /// Counts the hits of a naive LRU list, as a reference for the test.
     fn simulated(rows: &[Row], items: usize) -> u64 {
         let mut list: Vec<u32> = Vec::new();
         let mut hits = 0;

@@ -1,4 +1,4 @@
-//! From a scenario's words to the parts that run: keys, source, pace.
+//! Builds the key space, request source and pacing from a scenario.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,30 +15,30 @@ use crate::workload::popularity::Popularity;
 use crate::workload::seed::stream;
 use crate::workload::trace::{Row, Trace};
 
-/// So many keys asked for once can be under way at the same time.
+/// Number of slots for one-time keys, which limits how many can be in flight.
 const LONE_PLACES: u32 = 16_384;
 
-/// What is the same for every run of a scenario, and slow to make.
+/// Data that is expensive to build and shared by all runs of a scenario.
 #[derive(Debug, Clone)]
 pub struct Prepared {
     pub keys: Arc<KeySpace>,
     pub rows: Option<Arc<[Row]>>,
     pub popularity: Option<Popularity>,
-    /// The arrivals of a trace that goes by its own times.
+    /// The arrival schedule, if the trace is replayed by its own timestamps.
     traced: Option<Schedule>,
-    /// Keys from this number on are places for those asked for once.
+    /// Key numbers from here on are slots for one-time keys.
     pub lone_from: u32,
-    /// Every key keeps one value length.
+    /// Whether each key's value length stays the same throughout the run.
     pub lens_fixed: bool,
-    /// A line for a person.
+    /// A one-line description of the workload.
     pub describe: String,
 }
 
-/// Reads the trace or draws the key space.
+/// Reads the scenario's trace, or generates its key space.
 pub fn prepare(scenario: &Scenario) -> Result<Prepared, RunError> {
     let mut prepared = prepare_keys(scenario)?;
     if let Some(prefix) = scenario.own_prefix() {
-        // What an earlier run left there is none of this one's.
+        // A timestamp in the prefix keeps this run from hitting items of an earlier run.
         let prefix = format!("{prefix}{:x}:", clock::unix_now().as_micros());
         let keys = Arc::unwrap_or_clone(prepared.keys).behind(&prefix);
         prepared.keys = Arc::new(keys.ok_or_else(|| RunError::Outside {
@@ -128,7 +128,7 @@ impl Prepared {
         Ok(self)
     }
 
-    /// A source at its beginning.
+    /// Creates a request source, positioned at the first request.
     #[must_use]
     pub fn source(&self, scenario: &Scenario) -> Source {
         let repeat = matches!(scenario.workload.popularity, Wanted::Trace { repeat: true, .. });
@@ -154,7 +154,7 @@ impl Prepared {
     }
 }
 
-/// How requests start, from `now` on.
+/// Builds the scenario's request pacing (open or closed loop), starting at `now`.
 pub(super) fn pace(scenario: &Scenario, prepared: &Prepared, now: Nanos) -> Pace {
     let load = &scenario.load;
     let whole = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
@@ -172,7 +172,8 @@ pub(super) fn pace(scenario: &Scenario, prepared: &Prepared, now: Nanos) -> Pace
     }
 }
 
-/// Gets per window in which dips and recovery are read: a second's worth in the open loop; 5,000 in a replay.
+/// Returns the number of gets per window for measuring hit rate dips and recovery: about one second's worth
+/// in an open loop, and 5,000 in a replay or a closed loop.
 pub(super) fn window_gets(scenario: &Scenario) -> u64 {
     const REPLAY_WINDOW: u64 = 5_000;
     const OPEN_WINDOW_MAX: u64 = 20_000;
@@ -191,7 +192,7 @@ mod tests {
     use crate::scenario::{Overrides, from_text};
 
     #[test]
-    fn a_run_finds_nothing_that_an_earlier_one_left_on_a_cluster_of_others() {
+    fn runs_on_an_attached_cluster_use_distinct_keys() {
         let text = r#"
             name = "again"
             cluster = { mode = "attach", nodes = ["a=127.0.0.1:1"] }

@@ -1,4 +1,4 @@
-//! What each event does to the fleet, and to the world.
+//! Applies scenario events to the fleet and to the real or simulated cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::measure::outcome::EventSummary;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
 use crate::workload::popularity::Shift;
 
-/// A ramp of the rate goes in steps of about this length.
+/// A gradual change of the request rate is applied in steps of about this duration.
 const RAMP_STEP: Duration = Duration::from_millis(500);
 
-/// How routers hear of a change.
+/// How routers are notified of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Tell {
-    /// They see for themselves.
+    /// No notification is needed.
     Nothing,
     Pool,
-    /// Another way through the pools.
+    /// Reload the route configuration.
     Route,
 }
 
@@ -49,7 +49,7 @@ impl<W: World> Run<'_, W> {
             epoch: None,
             felt_after_seconds: 0.0,
         };
-        // Summaries stand in the order events began; one that this one fires itself ends before it.
+        // Keep summaries in start order, although a nested event finishes before its parent.
         let place = self.fired.len();
         if let Err(error) = self.carry_out(action, &mut fired).await {
             fired.summary.error = Some(error.to_string());
@@ -214,7 +214,7 @@ impl<W: World> Run<'_, W> {
         }
     }
 
-    /// One after the other, each with a summary of its own.
+    /// Stops the nodes in turn, each as a separate event.
     async fn stop_each_node(
         &mut self,
         next: &Fleet,
@@ -252,7 +252,7 @@ impl<W: World> Run<'_, W> {
         Ok(())
     }
 
-    /// All keys get their time to live again, from now on.
+    /// Resets the TTL of all stored keys, so that they all expire at about the same time.
     async fn expire_all(&mut self, fired: &mut Fired) -> Result<(), RunError> {
         let ttl = self.scenario.workload.ttl.as_ref();
         let Some((base, jitter)) = ttl.and_then(|ttl| Some((ttl.base?, ttl.jitter))) else {
@@ -262,7 +262,7 @@ impl<W: World> Run<'_, W> {
             });
         };
         let keys = self.world.core().stored_keys();
-        // Nodes spread the TTLs of what is set, and take those of a `touch` as they are.
+        // Nodes add TTL jitter on `set` but not on `touch`, so add it here.
         let (base, jitter) = (base.0.as_secs_f64(), jitter.unwrap_or(NODE_JITTER));
         let mut together: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for key in keys {
@@ -285,7 +285,8 @@ impl<W: World> Run<'_, W> {
         Ok(())
     }
 
-    /// The node meant: by name, or the last, the hottest or any one that is there.
+    /// Resolves an event's node reference to a node index: a named node, or the last, busiest or a random
+    /// reachable member.
     fn resolve(&mut self, node: &NodeRef, fired: &mut Fired) -> Result<usize, RunError> {
         let members = self.fleet.members();
         let up: Vec<usize> = members
@@ -315,7 +316,7 @@ impl<W: World> Run<'_, W> {
         Ok(number)
     }
 
-    /// One more node, empty and in no pool.
+    /// Starts an empty node outside the pool.
     async fn start_node(&mut self, next: &mut Fleet, fired: &mut Fired) -> Result<usize, RunError> {
         let joined = next.nodes.iter().map(|node| node.name.as_str());
         let joined: Vec<&str> = joined.collect();
@@ -331,7 +332,7 @@ impl<W: World> Run<'_, W> {
         Ok(number)
     }
 
-    /// From the next request on the fleet is like this, and gets are counted anew.
+    /// Makes `next` the current fleet, notifies the routers and starts a new measurement epoch.
     async fn settle_on(&mut self, next: Fleet, tell: Tell, fired: &mut Fired) -> Result<(), RunError> {
         let owners = self.world.owners(&next).await?;
         match tell {
@@ -368,7 +369,8 @@ impl<W: World> Run<'_, W> {
         (fired.summary.at_seconds, fired.summary.at_get) = (at as f64 / 1e9, gets);
     }
 
-    /// The key at a rank of the popularity; of a trace, by what was asked for so far.
+    /// Returns the key with this popularity rank, counted from 1. For a trace, keys are ranked by their gets
+    /// so far.
     fn key_of_rank(&self, rank: u64) -> u32 {
         let core = self.world.core();
         let rank = rank.saturating_sub(1);
@@ -380,8 +382,8 @@ impl<W: World> Run<'_, W> {
         })
     }
 
-    /// In the open loop the load and the timeline go on meanwhile. A closed loop stands still during an event, so there the rest follows
-    /// at once, after the same time has passed.
+    /// Runs `step` after a delay. In an open loop the step is queued and the load continues. A closed loop
+    /// pauses during events, so this waits and then runs the step.
     async fn leave(&mut self, after: Duration, step: Step) -> Result<(), RunError> {
         let at = self.world.now() + nanos(after);
         if self.world.core().is_open_loop() && !after.is_zero() {
@@ -426,7 +428,8 @@ impl<W: World> Run<'_, W> {
         self.world.with(|core, _| core.map_mut().lose(number));
     }
 
-    /// A node is there again; if it had been taken off the list it is put back. That is part of the event that took it away.
+    /// Marks a node reachable and returns it to the pool if it was ejected. This counts as part of the event
+    /// that removed it.
     async fn come_back(&mut self, number: usize) -> Result<(), RunError> {
         let node = &mut self.fleet.nodes[number];
         node.reachable = true;

@@ -1,7 +1,8 @@
-//! Carries a scenario out: phases and events in their order, on a real cluster and, beforehand, on a simulated one.
+//! Executes a scenario's phases and events in order, first on a simulated cluster to get a prediction, and
+//! then on a real one.
 //!
 //! ```text
-//! Run (timeline, fleet, events) ─▶ World: Real (processes, sockets, the clock) or Simulated (stores in memory, a time of its own)
+//! Run (timeline, fleet, events) ─▶ World: Real (processes, sockets, the clock) or Simulated (in-memory stores, virtual time)
 //! ```
 
 mod build;
@@ -35,29 +36,29 @@ use crate::scenario::{Mode, OnError, RouterSpec, Routers, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::trace::TraceError;
 
-/// Who watches a run. Called on the thread that drives, and has to return at once.
+/// Receives a run's progress. It is called on the load thread and must not block.
 pub trait Observer {
     fn progress(&self, progress: &Progress);
-    /// A line worth keeping: a phase began, an event fired.
+    /// Logs a notable step of the run, such as the start of a phase or an event.
     fn log(&self, elapsed: Duration, text: &str);
-    /// Whether somebody looks at the whole of it right now.
+    /// Whether the observer currently needs full snapshots of the outcome.
     fn wants_outcome(&self) -> bool {
         false
     }
     fn outcome(&self, _so_far: Outcome) {}
 }
 
-/// What is known right now.
+/// The current progress of a run.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Progress {
     pub elapsed: Duration,
     pub phase: String,
-    /// Share of the whole run that is done.
+    /// The completed fraction of the run, from 0 to 1.
     pub done: f64,
-    /// Over the last moment, and what the simulation had for it.
+    /// The recent hit rate. `predicted` is the simulation's value for the same time.
     pub hit_rate: Option<f64>,
     pub predicted: Option<f64>,
-    /// Before the last event.
+    /// The hit rate before the last event.
     pub baseline: Option<f64>,
     pub backend_rate: f64,
     pub failed: u64,
@@ -66,21 +67,21 @@ pub struct Progress {
     pub nodes: usize,
 }
 
-/// What a run needs beside its scenario.
+/// A run's environment: its log folder, progress observer and interrupt signal.
 pub struct Stage {
-    /// Where the logs of its processes go.
+    /// The folder for the logs of the cluster's processes.
     pub logs: PathBuf,
     pub observer: Box<dyn Observer>,
-    /// Becomes true when the user wants to stop; what was measured until then is still told.
+    /// Becomes true when the user interrupts. Results up to that point are still reported.
     pub interrupt: tokio_watch::Receiver<bool>,
-    /// The cluster is left here as it is when the run is over.
+    /// If set, the cluster is stored here after the run instead of being shut down.
     pub kept: Option<RefCell<Option<Cluster>>>,
 }
 
-/// A run that says nothing.
+/// An error that prevents a run from producing results.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The scenario's trace: the user's to mend.
+    /// The scenario's trace is invalid, which is a user error.
     #[error(transparent)]
     Trace(#[from] TraceError),
     #[error(transparent)]
@@ -104,8 +105,8 @@ pub enum RunError {
     Helper,
 }
 
-/// Runs a scenario. Must be called inside a `LocalSet` on a thread that lives as long as the cluster (the kernel ends our children with
-/// the thread that started them).
+/// Runs a scenario. Must be called inside a `LocalSet` on a thread that lives as long as the cluster, because
+/// the kernel terminates our child processes when the thread that started them exits.
 pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError> {
     let (began, started_unix) = (clock::now(), clock::unix_now().as_secs());
     let prepared = prepare(scenario)?;
@@ -123,7 +124,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
         Err(why) => Some(why),
     };
     run.drive().await;
-    // How long a node needs to come back is the machine's affair and the routers': what it costs is known only now.
+    // Node restart times depend on the machine and the routers. Simulate again with the measured times.
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()
         && !returns.is_empty()
@@ -148,7 +149,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     Ok(outcome)
 }
 
-/// Simulates the run on a thread of its own.
+/// Simulates the run on a separate blocking thread.
 async fn beside(
     scenario: &Scenario,
     prepared: &Prepared,
@@ -159,10 +160,10 @@ async fn beside(
     simulation.await.map_err(|_panicked| RunError::Helper)
 }
 
-/// The same without a cluster, in a time of its own: what is to be expected of the run.
+/// Predicts a run by simulating it in virtual time, without a real cluster.
 ///
 /// # Errors
-/// Why that cannot be said.
+/// Returns the reason why the scenario cannot be simulated.
 pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, String> {
     let began = clock::now();
     simulated(scenario, prepared, Vec::new()).map(|(mut outcome, _)| {
@@ -175,7 +176,8 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
     })
 }
 
-/// The simulation of a scenario with routers that refuse misses beyond their limit, and clients that give up then.
+/// Simulates the scenario with `--protect-database=error`: routers reject misses above their limit, and
+/// clients then fail the request.
 fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     let mut routers = match scenario.cluster.router.take() {
         Some(RouterSpec::Started(routers)) => routers,
@@ -188,10 +190,10 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     Some(outcome.measured)
 }
 
-/// What a simulation has to say, or why there is none.
+/// A simulation's results, or the reason why it failed.
 type Simulation = Result<(Outcome, Curves), String>;
 
-/// `returns`: how long the nodes that are started again take for it, in their order; those beyond are there at once.
+/// `returns` holds the duration of each node restart, in order. Further restarts take no time.
 fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> Simulation {
     if scenario.cluster.mode == Mode::Attach {
         return Err(format!(
@@ -209,7 +211,7 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
     Ok((run.outcome(), curves))
 }
 
-/// Of any run: what it was made with.
+/// An outcome with only the run's metadata: scenario, cluster, workload and machine.
 fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu

@@ -1,4 +1,4 @@
-//! The real world: processes, sockets, and the clock on the wall.
+//! Runs a scenario on real processes and sockets, in wall-clock time.
 
 use std::cell::{Ref, RefCell};
 use std::collections::HashMap;
@@ -27,9 +27,9 @@ use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
 
 const CONNECT_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a command may take; then it is killed and the event has failed.
+/// Timeout for the shell command of an `exec` event. After it, the command is killed and the event fails.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(120);
-/// Of what a command said, so much goes to the log.
+/// Number of trailing characters of a command's output that are logged.
 const SAID_CHARS: usize = 300;
 
 pub(super) struct Real<'a> {
@@ -81,7 +81,7 @@ impl<'a> Real<'a> {
                 world.connect(number).await?;
             }
         } else {
-            // To each router its share of the connections: lines one after the other.
+            // Split the connections evenly between the routers. Their indices form one contiguous range.
             let share = world.connections.div_ceil(routers.len());
             let targets = routers
                 .iter()
@@ -100,14 +100,14 @@ impl<'a> Real<'a> {
         Ok(())
     }
 
-    /// Opens lines to a node for a client that hashes for itself.
+    /// Opens direct connections to a node, for runs without a router.
     async fn connect(&self, number: usize) -> Result<(), RunError> {
         let share = self.connections.div_ceil(self.cluster.nodes().len()).max(1);
         self.open(self.shell.add_target(self.cluster.nodes()[number].front(), share))
             .await
     }
 
-    /// Ends the cluster, or leaves it to whoever asked for it.
+    /// Shuts the cluster down, or hands it to the caller for `--keep-cluster`.
     pub(super) async fn end(self, interrupted: bool) {
         match &self.stage.kept {
             Some(place) if !interrupted => *place.borrow_mut() = Some(self.cluster),
@@ -141,7 +141,7 @@ impl World for Real<'_> {
 
     async fn owners(&self, fleet: &Fleet) -> Result<Arc<[u16]>, RunError> {
         let (fleet, keys) = (fleet.clone(), Arc::clone(&self.keys));
-        // Millions of keys take a while, and the load goes on.
+        // Hashing millions of keys is slow and must not block the load thread.
         let owners = tokio::task::spawn_blocking(move || fleet.owners(&keys)).await;
         Ok(owners.map_err(|_panicked| RunError::Helper)??)
     }
@@ -203,7 +203,7 @@ impl World for Real<'_> {
                     .collect(),
             )
         });
-        // A negative expiry is one that is over.
+        // A negative exptime expires the item immediately.
         let exptime = ttl.map_or(-1, i64::from);
         Ok(self.cluster.touch(nodes.collect(), exptime).await?)
     }

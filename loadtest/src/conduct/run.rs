@@ -1,7 +1,7 @@
-//! One run: phases one after the other, events when their moment comes. The same for a real cluster and a simulated one.
+//! Executes the phases of a run in order and fires events when they are due, on a real or simulated cluster.
 //!
-//! In the open loop the load goes on while an event is carried out. In a closed loop it stands still: everything asked before the event has
-//! its answer, nothing is asked during it, so that "the event just before request 500,000" means exactly that.
+//! In an open loop, the load continues during an event. A closed loop drains its requests first and pauses,
+//! so an event happens at an exact request number.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +19,22 @@ use crate::scenario::{Event, Length, Offset, PhaseKind, Scenario, Search};
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::{Random, stream};
 
-/// Beyond its timeouts a request has this long to end when the run stops.
+/// Extra time, on top of the request timeouts, for in-flight requests to finish when the run stops.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
-/// The generator is late beyond these: then latencies tell of it, whatever kept it.
+/// The generator counts as late above this fraction of dropped requests, or above the lag limit below.
+/// Latencies then measure the generator, not the cluster.
 const DROPPED_MAX: f64 = 0.001;
 const LAG_P99_MAX_US: u64 = 10_000;
-/// Seconds that have to stand still for a phase that waits for that.
+/// Seconds of stable hit rate that end a phase that waits for steady state.
 const STEADY_SECONDS: usize = 10;
-/// Metastable: this long after the last event the backing store is still busy, and a tenth of the users still fail.
+/// A run is metastable if, this many seconds after the last event, the backing store is still saturated and
+/// successful requests are still 10 % below the baseline.
 const METASTABLE_AFTER_SECONDS: f64 = 30.0;
 const METASTABLE_ROWS_MIN: usize = 5;
-/// Rates closer to each other than this are the same to a search; one that does not hold is tried so often.
+/// A rate search ends when its bounds are within this factor. A failing rate is tried `TRIES` times.
 const CLOSE: f64 = 1.03;
 const TRIES: usize = 2;
-/// More errors than this share, and a rate does not hold whatever the latency.
+/// A rate fails above this error fraction, regardless of latency.
 const ERRORS_MAX: f64 = 0.01;
 
 pub(super) struct Run<'a, W> {
@@ -45,10 +47,10 @@ pub(super) struct Run<'a, W> {
     pub(super) random: Random,
     pub(super) predicted: Option<Figures>,
     pub(super) phase: String,
-    /// Unix time of the world's time 0, while the run goes on. Dashboards add the times of events to it.
+    /// The Unix time at which the run's clock was 0. Live dashboards add event times to it.
     pub(super) started_unix_seconds: u64,
     probes: Vec<Probe>,
-    /// Time and requests issued when the phase began.
+    /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
     done: f64,
     told_at: Nanos,
@@ -76,13 +78,13 @@ impl<'a, W: World> Run<'a, W> {
         }
     }
 
-    /// What a simulation of the same run had.
+    /// Attaches the simulation's prediction for this run.
     pub(super) fn predict(&mut self, curves: Arc<Curves>, figures: Figures) {
         self.world.with(|core, _| core.recorder.predict(curves));
         self.predicted = Some(figures);
     }
 
-    /// Why an event could not be carried out: the rest of the timeline means nothing then.
+    /// The error of the first failed event, which invalidates the rest of the timeline.
     pub(super) fn failure(&self) -> Option<String> {
         self.fired.iter().find_map(|fired| fired.summary.error.clone())
     }
@@ -115,12 +117,12 @@ impl<'a, W: World> Run<'a, W> {
         self.settle().await;
     }
 
-    /// Until the phase is over, or the user interrupts.
+    /// Runs one phase and fires its events, until the phase ends or the user interrupts.
     async fn run_phase(&mut self, number: usize, name: &str, pending: &mut Vec<&'a Event>, run_start: Nanos) {
         let phase = &self.scenario.phases[number];
         self.phase = name.to_owned();
         self.phase_started = self.world.with(|core, now| {
-            // In a closed loop nothing is sent until the events of the phase's first moment have been carried out.
+            // In a closed loop, pause sending until the events at the start of the phase have fired.
             core.set_mark(core.issued());
             core.recorder.begin_phase(now, name, phase.kind.text());
             (now, core.issued())
@@ -164,7 +166,7 @@ impl<'a, W: World> Run<'a, W> {
                     .with(|core, _| core.set_mark(next_request.min(end_request)));
                 self.wait(next_time.min(end_time).min(step_at)).await;
             } else if !standing {
-                // Let what is under way end; nothing new is sent meanwhile.
+                // Pause sending and wait for in-flight requests to finish.
                 self.world.with(|core, _| core.set_mark(core.issued()));
                 self.wait(Nanos::MAX).await;
             } else if let Some(place) = due {
@@ -176,12 +178,12 @@ impl<'a, W: World> Run<'a, W> {
         }
     }
 
-    /// When an event is due: by the clock, or by the requests issued.
+    /// Returns the time and the request count at which an event is due. Reaching either one fires it.
     fn moment(&self, event: &Event, phase: usize, run_start: Nanos) -> (Nanos, u64) {
         let (time, request) = match event.phase {
             None => (run_start, 0),
             Some(own) if own == phase => self.phase_started,
-            // One of an earlier phase whose moment never came within it still comes.
+            // An event that did not become due during its own phase fires now.
             Some(own) if own < phase => return (0, 0),
             Some(_) => return (Nanos::MAX, u64::MAX),
         };
@@ -226,7 +228,7 @@ impl<'a, W: World> Run<'a, W> {
         self.world.tell(&progress, || self.outcome());
     }
 
-    /// The last seconds of the phase stood still.
+    /// Whether the hit rate was stable over the last `STEADY_SECONDS` of the phase.
     fn is_steady(&self) -> bool {
         let core = self.world.core();
         let rows = core.recorder.series();
@@ -239,7 +241,7 @@ impl<'a, W: World> Run<'a, W> {
         points.len() == STEADY_SECONDS && is_steady(&points).is_some()
     }
 
-    /// Did the rate hold?
+    /// Records whether the rate just tried met the latency and error limits.
     fn end_probe(&mut self, search: &Search, rate: f64) {
         let (totals, latency_us, lag_us) = self.world.core().recorder.phase_so_far(search.quantile);
         let errors = totals.failed() as f64 / totals.offered.max(1) as f64;
@@ -257,7 +259,7 @@ impl<'a, W: World> Run<'a, W> {
         });
     }
 
-    /// Lets what is under way end, and looks at the nodes a last time.
+    /// Drains in-flight requests and takes a final sample of the node statistics.
     async fn settle(&mut self) {
         self.world.with(|core, _| core.stop());
         let patience = self.scenario.load.timeout.0 + self.scenario.backend.timeout.0 + DRAIN_GRACE;
@@ -269,7 +271,7 @@ impl<'a, W: World> Run<'a, W> {
         self.world.last_look().await;
     }
 
-    /// Everything there is to say by now.
+    /// Builds the outcome from everything measured so far.
     pub(super) fn outcome(&self) -> Outcome {
         let mut outcome = facts(self.scenario, self.prepared);
         let core = self.world.core();
@@ -326,7 +328,7 @@ fn point(row: &Row) -> Point {
     }
 }
 
-/// Why the figures that depend on time are the generator's own.
+/// Returns a reason if the generator fell behind so far that timing results are invalid.
 fn late(run: &Span) -> Option<String> {
     let dropped = run.totals.dropped as f64 / run.totals.offered.max(1) as f64;
     if dropped > DROPPED_MAX {
@@ -343,8 +345,8 @@ fn late(run: &Span) -> Option<String> {
     })
 }
 
-/// The same of a search, which ends where something is too slow: the lowest rate that did not hold failed by the generator itself if that
-/// used up half of the limit.
+/// Like `late`, for a rate search. The generator is to blame if its lag used over half of the latency limit
+/// at the lowest failing rate.
 fn late_in_search(probes: &[Probe], search: &Search) -> Option<String> {
     let found = highest_held(probes);
     let beyond = probes.iter().filter(|probe| !probe.held && probe.rate > found);
@@ -360,7 +362,8 @@ fn highest_held(probes: &[Probe]) -> f64 {
     held.map(|probe| probe.rate).fold(0.0, f64::max)
 }
 
-/// The overload outlived its cause: long after the last event the backing store is still busy and users still fail.
+/// Returns whether the overload outlived its cause: long after the last event, the backing store is still
+/// saturated and requests still fail.
 fn is_metastable(series: &[Row], phases: &[Span], last: Option<&Fired>, capacity: Option<f64>) -> bool {
     let baseline = phases.iter().find(|phase| phase.kind == "baseline");
     let (Some(capacity), Some(last), Some(baseline)) = (capacity, last, baseline) else {
@@ -381,8 +384,8 @@ fn is_metastable(series: &[Row], phases: &[Span], last: Option<&Fired>, capacity
         && mean(&after, |row| row.backend_reads as f64) >= 0.95 * capacity
 }
 
-/// The rate that a search tries next; `None` when the edge is known. Doubling finds the cliff, halving the gap (of the logarithms) its
-/// edge. A rate that does not hold is tried once more before it counts: what a neighbour on the machine does for a second says nothing.
+/// Returns the next rate to try, or `None` when the search is done. The rate doubles until it fails, then is
+/// bisected on a log scale. A failing rate is retried once, to rule out brief noise from other processes.
 fn next_rate(probes: &[Probe], search: &Search) -> Option<f64> {
     let same = |probe: &&Probe, rate: f64| probe.rate.total_cmp(&rate).is_eq();
     let failures = |rate: f64| {
@@ -421,7 +424,8 @@ mod tests {
     use crate::measure::outcome::Probe;
     use crate::scenario::{Search, Time};
 
-    /// The rates tried of a cluster that can do `capacity`, and the highest that held. `busy`: each rate's first try meets a busy machine.
+    /// Runs a rate search against a mock cluster with this `capacity`. Returns the rates tried and the
+    /// highest that passed. With `busy`, the first try of each rate fails.
     fn search(capacity: f64, busy: bool) -> (Vec<f64>, f64) {
         let search = Search {
             limit: Time(Duration::from_millis(5)),

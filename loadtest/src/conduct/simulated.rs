@@ -1,6 +1,7 @@
-//! A simulated world: every node is its store and nothing else, answers come at once, and time passes as fast as it can be computed.
+//! A simulated cluster. Nodes are in-memory stores that reply instantly, and time is virtual.
 //!
-//! The clients are the real ones, with their backing store. What is not simulated: routers' and nodes' own time, and what breaks on the way.
+//! It uses the real client logic and backing store. Router and node latency and network errors are not
+//! simulated.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
@@ -27,30 +28,30 @@ use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::{Random, mix, stream};
 
-/// A request of a closed loop takes so long: there, time passes only while something is done.
+/// Virtual time per closed-loop request. Without it, time would not advance in a closed loop.
 const CLOSED_LOOP_REQUEST: Nanos = 20_000;
-/// Changes after which whoever had a key before is still asked for it.
+/// Number of past pool changes for which a miss still checks the key's previous owner.
 const REMEMBERED_CHANGES: usize = 4;
 const NEVER: u32 = u32::MAX;
 
 pub(super) struct Simulated {
     core: RefCell<Lookaside>,
     servers: Servers,
-    /// How long each node that is started again takes for it.
+    /// The duration of each node restart, in order.
     returns: std::vec::IntoIter<Nanos>,
     now: Cell<Nanos>,
 }
 
-/// The nodes, and the way to them.
+/// The simulated nodes and routing.
 struct Servers {
     keys: Arc<KeySpace>,
     capacity: Capacity,
     caches: Vec<Cache>,
     up: Vec<bool>,
     owners: Arc<[u16]>,
-    /// Who owned the keys before changes that take values along: what the new owner lacks is asked of them.
+    /// Key owners before each warm pool change. A miss at the new owner falls back to them.
     before: VecDeque<Arc<[u16]>>,
-    /// Keys that change servers take their values along.
+    /// Whether items are copied when their key moves to another server.
     warm: bool,
     routed: bool,
     replicas: Option<Vec<usize>>,
@@ -59,16 +60,18 @@ struct Servers {
     /// Width of the range of TTLs, in multiples of `jitter`: 1 if they only get shorter, 2 if they also get longer.
     jitter_width: f64,
     random: Random,
-    /// When each key's item expires, in seconds.
+    /// The expiry time of each key's item, in seconds since the start of the run.
     expires: Vec<u32>,
-    /// What was written while its node was away: routers delete it there before they read from the node again.
+    /// Pending deletes for keys written while their node was down. They are applied before the node serves
+    /// reads again.
     pending: AHashSet<(usize, u32)>,
-    /// Keys whose filler has been chosen: by which cas unique, and until when.
+    /// Active leases by key, with their cas unique and expiry.
     leases: AHashMap<Vec<u8>, (u64, Nanos)>,
     last_cas: u64,
-    /// The limit for misses of each router, if they have one. Each key has its router.
+    /// One miss limiter per router, or none if routers do not limit misses. Each key always goes to the same
+    /// router.
     gates: Vec<Gate<Ticket>>,
-    /// The sum of these limits at each tick in which one of them was reached.
+    /// The sum of the routers' miss limits, sampled at each tick in which a limiter was full.
     limits: Vec<u64>,
     answers: Vec<(Ticket, Answer)>,
 }
@@ -90,7 +93,7 @@ impl Simulated {
     ) -> Result<Self, RunError> {
         let spec = &scenario.cluster;
         let fleet = Fleet::new(spec);
-        // All go one way: whoever answers is decided there.
+        // The client sends everything on one connection, and `Servers` picks the node.
         let mut core = lookaside(scenario, prepared, &fleet, true)?;
         core.map_mut().lines.push(0..1);
         let memory = spec.node.memory.0 as f64;
@@ -133,7 +136,7 @@ impl Simulated {
         })
     }
 
-    /// The hit rates, to be held beside the real ones.
+    /// The simulated hit rate curves, for comparison with the real run.
     pub(super) fn curves(&self) -> Curves {
         self.core.borrow().recorder.curves()
     }
@@ -143,7 +146,7 @@ fn seconds(now: Nanos) -> f64 {
     now as f64 / 1e9
 }
 
-/// The limits for misses that routers with these arguments have.
+/// Creates the miss limiters that the routers' `--protect-database` argument asks for.
 fn gates(routers: Option<&RouterSpec>) -> Vec<Gate<Ticket>> {
     let Some(RouterSpec::Started(routers)) = routers else {
         return Vec::new();
@@ -161,13 +164,13 @@ fn gates(routers: Option<&RouterSpec>) -> Vec<Gate<Ticket>> {
     (0..routers.processes).map(|_| Gate::new(settings)).collect()
 }
 
-/// What gates count in.
+/// Converts to microseconds, the time unit of `Gate`.
 fn micros(now: Nanos) -> refill::Micros {
     now / 1000
 }
 
 impl Servers {
-    /// A get has missed: the client is told now, or when its router lets it read the backing store.
+    /// Handles a miss. The reply is sent now, or when the router's miss limit admits it.
     fn missed(&mut self, ticket: Ticket, now: Nanos) {
         let key = mix(u64::from(ticket.key()));
         let Some(gate) = self.gate(key) else {
@@ -189,7 +192,7 @@ impl Servers {
         self.gates.get_mut(usize::try_from(place).ok()?)
     }
 
-    /// Answers those for whom routers have decided.
+    /// Replies to held gets that the routers' miss limiters have released or refused.
     fn hear(&mut self, now: Nanos) {
         let decided: Vec<_> = self.gates.iter_mut().flat_map(Gate::decided).collect();
         let mut scratch = Vec::new();
@@ -206,7 +209,7 @@ impl Servers {
         }
     }
 
-    /// Has routers take the decisions that are due; when the next are.
+    /// Runs the miss limiters' timers and returns their next wakeup.
     fn on_time(&mut self, now: Nanos) -> Option<Nanos> {
         for gate in &mut self.gates {
             gate.on_time(micros(now));
@@ -216,13 +219,13 @@ impl Servers {
         Some((next * 1000).max(now + 1000))
     }
 
-    /// The node that a key is asked of, if it answers.
+    /// The key's owner, if that node is up.
     fn owner(&self, key: u32) -> Option<usize> {
         let owner = usize::from(self.owners[key as usize]);
         self.up[owner].then_some(owner)
     }
 
-    /// Whether a node has the key, or somebody who gives it to the node.
+    /// Whether a get hits. An item found at a previous owner moves to the current owner.
     fn find(&mut self, key: u32, name: &[u8], now: Nanos) -> bool {
         let at = seconds(now);
         if let Some(replicas) = &self.replicas {
@@ -296,7 +299,7 @@ impl Servers {
         self.reached(key, &nodes)
     }
 
-    /// Whether a write found a node. If not, routers remember it.
+    /// Whether a write reached any node. If not, and routers are used, queues a pending delete.
     fn reached(&mut self, key: u32, nodes: &[usize]) -> bool {
         if nodes.is_empty() && self.routed {
             self.pending.insert((usize::from(self.owners[key as usize]), key));
@@ -312,7 +315,7 @@ impl Servers {
         }
     }
 
-    /// Those who own the keys now are no longer asked, or only for what the new owners lack.
+    /// Sets new key owners. With `takes_along`, the old owners remain as a fallback for misses.
     fn assign(&mut self, owners: &Arc<[u16]>, takes_along: bool) {
         let old = std::mem::replace(&mut self.owners, Arc::clone(owners));
         if takes_along && old != *owners {
@@ -421,7 +424,7 @@ impl World for Simulated {
             let limits = self.servers.gates.iter().filter_map(|gate| gate.figures().limit);
             self.servers.limits.push(limits.sum::<usize>() as u64);
         }
-        // Who is away may have a stand-in meanwhile.
+        // Refresh the owners, because failover may have reassigned the keys of an unreachable node.
         self.servers.owners = Arc::clone(&core.map().owners);
         loop {
             let now = self.now.get();
@@ -479,7 +482,7 @@ impl World for Simulated {
 
     async fn start_again(&mut self, number: usize, _memory: Memory) -> Result<(), RunError> {
         let there = self.now.get() + self.returns.next().unwrap_or_default();
-        // The load goes on meanwhile; a closed loop stands still.
+        // While the node restarts, an open loop keeps sending load. A closed loop is paused.
         self.core.get_mut().set_mark(u64::MAX);
         while self.core.get_mut().is_open_loop() && self.now.get() < there {
             self.wait(there).await;
@@ -578,7 +581,8 @@ mod tests {
     use crate::conduct::{prepare, simulated};
     use crate::scenario::{Overrides, from_text, load};
 
-    /// The hit rates of `builtin:metastable` before the flush and from 45 s after it on, with a database of this capacity.
+    /// Simulates `builtin:metastable` with this database capacity. Returns the hit rates before the flush and
+    /// from 45 s after it.
     fn after_a_flush(capacity: u32, args: &str) -> (f64, f64) {
         let set = [
             format!("event.0.capacity={capacity}"),
@@ -603,7 +607,7 @@ mod tests {
 
     #[test]
     fn a_flushed_cache_becomes_warm_again_only_if_routers_limit_misses() {
-        // 10 %, 30 % and 100 % more reads than a warm cache needs.
+        // These capacities are 10 %, 30 % and 100 % above the database read rate of a warm cache.
         for capacity in [300, 355, 545] {
             let (before, after) = after_a_flush(capacity, r#"["--protect-database", "error"]"#);
             assert!(after > before - 0.01, "{capacity}: {before} and {after}");
@@ -641,7 +645,8 @@ mod tests {
         }
     }
 
-    /// Misses of each second from the one in which a node is stopped for a second, and takes `returns` longer to come back with its memory.
+    /// Simulates a one-second stop and warm restart of a node, and returns the misses per second from the
+    /// stop on. `returns` is the extra restart time.
     fn misses(returns: Vec<u64>) -> Vec<u64> {
         let text = r#"
             name = "back"
@@ -673,7 +678,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_takes_its_time_to_come_back_costs_as_much_more() {
+    fn a_slower_restart_costs_more_misses() {
         let (at_once, late) = (misses(Vec::new()), misses(vec![2_000_000_000]));
         assert_eq!(at_once[0], late[0]);
         assert!(

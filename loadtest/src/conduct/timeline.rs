@@ -1,33 +1,33 @@
-//! Events that have happened, and steps of them that are still to come.
+//! Types for a run's fired events and for their scheduled follow-up steps.
 
 use crate::cluster::Memory;
 use crate::measure::outcome::EventSummary;
 use crate::scenario::Action;
 use crate::workload::arrival::Nanos;
 
-/// What happened at one event, until the run is over.
+/// The record of one fired event.
 pub(super) struct Fired {
     pub summary: EventSummary,
-    /// Its number for the recorder, if gets are counted anew from it on.
+    /// The recorder's epoch number, if the event started a new epoch.
     pub epoch: Option<usize>,
-    /// Seconds until all it does has been felt: TTLs that begin now end later.
+    /// Seconds until the event has its full effect, such as until new TTLs expire.
     pub felt_after_seconds: f64,
 }
 
-/// A step of an event that follows later.
+/// A follow-up step of an event, scheduled for a later time.
 pub(super) struct Later {
     pub at: Nanos,
     pub step: Step,
 }
 
 pub(super) enum Step {
-    /// An event of its own, with its own summary.
+    /// Fires a separate event, which gets its own summary in the report.
     Event(Action),
-    /// The node runs again and takes its place in the pool.
+    /// Restarts a stopped node and returns it to the pool.
     Return(usize, Memory),
-    /// A node that left the pool ends.
+    /// Shuts down a node that has left the pool.
     End(usize),
-    /// Everything passes to the node again.
+    /// Removes the node's network partition or delay.
     Open(usize),
     Rate(f64),
 }

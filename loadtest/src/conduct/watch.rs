@@ -1,4 +1,4 @@
-//! Looks at the nodes once a second: their statistics, their memory, their CPU time.
+//! Samples the nodes' statistics, memory and CPU time once a second.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -15,16 +15,16 @@ use crate::measure::outcome::NodeRow;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// A process to look at.
+/// A process to sample.
 #[derive(Debug, Clone)]
 struct Subject {
     name: String,
-    /// Where to ask for statistics; a router is not asked.
+    /// The address for `stats` requests. `None` for routers.
     address: Option<SocketAddr>,
     pid: Option<u32>,
 }
 
-/// Counters as last read.
+/// A process's counters at its previous sample.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counters {
     gets: u64,
@@ -33,7 +33,7 @@ struct Counters {
     cpu_nanos: Option<u64>,
 }
 
-/// What is known of the nodes.
+/// The sampled processes and their samples so far.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     subjects: Vec<Subject>,
@@ -41,10 +41,10 @@ pub(super) struct Watch {
     rows: Vec<NodeRow>,
 }
 
-/// Shared between the task that looks and the run that changes the cluster.
+/// Shared between the sampling task and the run, which changes the cluster.
 pub(super) type SharedWatch = Rc<RefCell<Watch>>;
 
-/// Looks every second, until dropped.
+/// Samples every second until dropped.
 pub(super) async fn watch(shared: SharedWatch, epoch: Instant) {
     let mut clients = HashMap::new();
     let mut tick = tokio::time::interval(PERIOD);
@@ -55,7 +55,7 @@ pub(super) async fn watch(shared: SharedWatch, epoch: Instant) {
     }
 }
 
-/// One look at everything.
+/// Samples every node and router once.
 pub(super) async fn look(
     shared: &SharedWatch,
     epoch: Instant,
@@ -86,7 +86,7 @@ async fn stats(
 }
 
 impl Watch {
-    /// The cluster as it is now: what to look at from now on.
+    /// Updates the list of sampled processes from the cluster.
     pub(super) fn follow(&mut self, cluster: &Cluster) {
         self.subjects = cluster
             .nodes()
@@ -123,7 +123,7 @@ impl Watch {
             cpu_nanos,
         };
         let last = self.last.get(&subject.name).copied().unwrap_or_default();
-        // A counter that went back belongs to a process that was started again.
+        // If a counter decreased, the process was restarted, so count from zero.
         let since = |now: u64, last: u64| if now >= last { now - last } else { now };
         let cpu_seconds = cpu_nanos.map(|nanos| since(nanos, last.cpu_nanos.unwrap_or(0)) as f64 / 1e9);
         self.rows.push(NodeRow {
@@ -145,7 +145,7 @@ impl Watch {
         }
     }
 
-    /// What was seen of every node and router.
+    /// Returns all samples of the nodes and routers so far.
     pub(super) fn rows(&self) -> &[NodeRow] {
         &self.rows
     }

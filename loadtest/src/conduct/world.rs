@@ -1,4 +1,4 @@
-//! The cluster that a run changes, real or simulated, and the clients that both have in common.
+//! Defines the interface to a run's cluster, real or simulated, and builds the load client that both use.
 
 use std::cell::Ref;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::workload::seed::stream;
 
 /// Time between two progress reports, and between two checks of a phase that waits for a steady hit rate.
 pub(super) const TICK: Duration = Duration::from_millis(200);
-/// Default jitter of cache-nodes: times to live differ by up to this share.
+/// The default TTL jitter of cache-node: it randomizes TTLs by up to this fraction.
 pub(super) const NODE_JITTER: f64 = 0.1;
 
-/// What a run is carried out on.
+/// The real or simulated cluster that a run executes on.
 pub(super) trait World {
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the start of the run.
     fn now(&self) -> Nanos;
     fn core(&self) -> Ref<'_, Lookaside>;
     fn with<R>(&self, change: impl FnOnce(&mut Lookaside, Nanos) -> R) -> R;
-    /// Until the core wants attention, until this time, or for a little while.
+    /// Waits until the core needs attention or `until` is reached, but at most one `TICK`.
     async fn wait(&mut self, until: Nanos);
-    /// Who is asked for each key.
+    /// Computes the node that serves each key.
     async fn owners(&self, fleet: &Fleet) -> Result<Arc<[u16]>, RunError>;
     /// Starts the newest node of the fleet.
     async fn start_node(&mut self, fleet: &Fleet) -> Result<(), RunError>;
@@ -39,12 +39,12 @@ pub(super) trait World {
     async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), RunError>;
     async fn replace_node(&mut self, fleet: &Fleet, number: usize) -> Result<(), RunError>;
     async fn flush(&mut self, numbers: &[usize]) -> Result<(), RunError>;
-    /// These keys expire so many seconds from now; `None`: at once.
+    /// Sets the keys' TTL in seconds. `None` expires them immediately.
     async fn touch(&mut self, fleet: &Fleet, keys: &[u32], ttl: Option<u32>) -> Result<(), RunError>;
     fn set_passage(&mut self, number: usize, passage: Passage) -> Result<(), RunError>;
-    /// The fleet's members are the pool from now on.
+    /// Sets the routers' pool to the fleet's current members.
     async fn set_pool(&mut self, fleet: &Fleet) -> Result<(), RunError>;
-    /// The same, and what stands behind it.
+    /// Like `set_pool`, but also updates the warm-up pool and the route.
     async fn reload(&mut self, fleet: &Fleet) -> Result<(), RunError>;
     async fn exec(&mut self, fleet: &Fleet, command: &str) -> Result<(), RunError>;
     fn is_interrupted(&self) -> bool;
@@ -52,11 +52,11 @@ pub(super) trait World {
     fn is_watched(&self) -> bool;
     fn tell(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
     async fn last_look(&mut self);
-    /// Adds what only this world knows.
+    /// Adds results specific to the real or simulated cluster.
     fn complete(&self, outcome: &mut Outcome);
 }
 
-/// The clients of a scenario.
+/// Builds the look-aside client that generates a scenario's load.
 pub(super) fn lookaside(
     scenario: &Scenario,
     prepared: &Prepared,

@@ -1,4 +1,5 @@
-//! What is wrong with a scenario, where, what was expected, and the nearest valid name.
+//! Error messages for scenarios. Each shows the problem, its location, what was expected and the nearest
+//! valid name.
 
 use std::fmt::{self, Display, Formatter};
 use std::ops::Range;
@@ -6,17 +7,17 @@ use std::sync::Arc;
 
 use service::nearest;
 
-/// A piece of text that scenario values came from: a file, a built-in, a command-line flag.
+/// A text that scenario values came from: a file, a built-in scenario or a command-line flag.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Source {
-    /// How to call it in a message: a path, `builtin:smoke`, `--set`.
+    /// The source's name in error messages, such as a path, `builtin:smoke` or `--set`.
     pub name: String,
     pub text: String,
-    /// Command-line flags have no line numbers worth telling.
+    /// Whether error messages show a line number. False for command-line flags.
     pub has_lines: bool,
 }
 
-/// Where in a source something stands.
+/// The location of a key or value: a byte range in its source text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     pub source: Arc<Source>,
@@ -24,7 +25,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The first line of it: a table's place is the whole table, and a caret under its beginning says enough.
+    /// Narrows the span to its first line, so that an error does not underline a whole table.
     #[must_use]
     pub fn first_line(&self) -> Self {
         let text = &self.source.text;
@@ -36,8 +37,8 @@ impl Origin {
         }
     }
 
-    /// The same place, narrowed to a part of it: `inner` counts bytes from the start of the text inside `self`.
-    /// `prefix` is what stands before that text in the source (an opening quote).
+    /// Returns a part of this span. `inner` is a byte range that starts counting after the first `prefix`
+    /// bytes of the span, such as an opening quote.
     #[must_use]
     pub fn narrowed(&self, prefix: usize, inner: Range<usize>) -> Self {
         let at = |offset: usize| (self.span.start + prefix + offset).min(self.span.end);
@@ -48,13 +49,13 @@ impl Origin {
     }
 }
 
-/// One mistake, told so that it can be mended without the manual.
+/// A scenario error, with enough detail to fix it without the manual.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
     pub origin: Origin,
-    /// What is wrong: "unknown key `vnode` in [cluster]".
+    /// The error message, such as "unknown key `vnode` in [cluster]".
     pub message: String,
-    /// What would be right; stands under the caret. May be empty.
+    /// The hint printed beside the caret. May be empty.
     pub expected: String,
 }
 
@@ -94,7 +95,7 @@ impl Display for Diagnostic {
             String::from(">")
         };
         let margin = " ".repeat(gutter.len());
-        // Tabs are kept so that the caret stands under the right character whatever their width.
+        // Keep tabs in the indentation, so that the caret lines up at any tab width.
         let indent: String = text[line_start..start]
             .chars()
             .map(|c| if c == '\t' { '\t' } else { ' ' })
@@ -118,7 +119,7 @@ fn floor_boundary(text: &str, at: usize) -> usize {
     at
 }
 
-/// `did you mean X? expected one of A, B, C`: what stands under the caret for an unknown name.
+/// Builds the hint for an unknown name: `did you mean X? expected one of: A, B, C`.
 #[must_use]
 pub fn one_of(word: &str, candidates: &[&str]) -> String {
     let list = candidates.join(", ");

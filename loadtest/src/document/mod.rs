@@ -1,4 +1,5 @@
-//! TOML with the place that every key and value came from, and messages that point there. Knows nothing of what a scenario means.
+//! A TOML tree that records the source location of every key and value, for error messages. It is independent
+//! of the scenario format.
 
 pub mod diagnostic;
 pub mod tree;

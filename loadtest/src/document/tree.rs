@@ -1,4 +1,5 @@
-//! The tree of a TOML text: reading, merging of files, presets and `--set`, and writing.
+//! A TOML tree with functions to parse it, to merge files, presets and `--set` values into it, and to write
+//! it out.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,13 +8,13 @@ use toml::de::{DeTable, DeValue};
 
 use super::diagnostic::{Diagnostic, Origin, Source};
 
-/// The keys that name a variant: `{ dist = "zipf", alpha = 0.99 }`, `do = "add_node"`.
+/// TOML keys that select an enum variant, as in `{ dist = "zipf", alpha = 0.99 }` or `do = "add_node"`.
 pub const TAGS: [&str; 2] = ["dist", "do"];
 
 /// Values nested deeper than this are refused (no scenario needs more than four levels).
 const DEPTH_MAX: usize = 16;
 
-/// A value and where it stands.
+/// A value and its source location.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     pub origin: Origin,
@@ -26,13 +27,13 @@ pub enum Value {
     Integer(i64),
     Float(f64),
     Boolean(bool),
-    /// Dates and times: TOML has them, scenarios do not.
+    /// A TOML date or time. Scenarios do not use them, so the value is not kept.
     Datetime,
     Array(Vec<Node>),
     Table(Vec<Entry>),
 }
 
-/// One `key = value`; entries keep the order of the file.
+/// A `key = value` pair in a TOML table. Entries keep the order of the file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     pub key: String,
@@ -41,7 +42,7 @@ pub struct Entry {
 }
 
 impl Node {
-    /// What a table has under `key`.
+    /// Returns a table's value for `key`.
     pub fn get(&self, key: &str) -> Option<&Self> {
         match &self.value {
             Value::Table(entries) => entries
@@ -52,7 +53,7 @@ impl Node {
         }
     }
 
-    /// The same, taken out.
+    /// Removes and returns a table's entry for `key`.
     pub fn take(&mut self, key: &str) -> Option<Entry> {
         match &mut self.value {
             Value::Table(entries) => {
@@ -63,7 +64,7 @@ impl Node {
         }
     }
 
-    /// What a table has under `key`, to be changed.
+    /// Mutable access to a table's value for `key`.
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
         match &mut self.value {
             Value::Table(entries) => entries
@@ -74,7 +75,7 @@ impl Node {
         }
     }
 
-    /// Puts `value` under `key` of a table, in place of what is there.
+    /// Sets a table's value for `key`, replacing any existing value.
     pub fn put(&mut self, key: &str, value: Value) {
         let origin = self.origin.clone();
         if let Some(node) = self.get_mut(key) {
@@ -88,7 +89,7 @@ impl Node {
         }
     }
 
-    /// The items of a list, to be changed.
+    /// Mutable access to an array's items.
     pub fn items_mut(&mut self) -> &mut [Self] {
         match &mut self.value {
             Value::Array(items) => items,
@@ -96,7 +97,7 @@ impl Node {
         }
     }
 
-    /// A number, whole or not.
+    /// Returns an integer or float value as `f64`, or `None` for other types.
     pub fn number(&self) -> Option<f64> {
         match &self.value {
             Value::Integer(number) => Some(*number as f64),
@@ -105,7 +106,7 @@ impl Node {
         }
     }
 
-    /// The items of a list; none of anything else.
+    /// An array's items. Empty for other value types.
     pub fn items(&self) -> &[Self] {
         match &self.value {
             Value::Array(items) => items,
@@ -120,7 +121,7 @@ impl Node {
         }
     }
 
-    /// As TOML again: a value on one line.
+    /// Formats the value as single-line TOML.
     pub fn inline(&self) -> String {
         match &self.value {
             Value::String(text) => toml::Value::String(text.clone()).to_string(),
@@ -139,7 +140,8 @@ impl Node {
         }
     }
 
-    /// As a file: values, then a section for each table, and for each item of a list of tables.
+    /// Formats the tree as a TOML file: plain values first, then a section for each table and for each item
+    /// in an array of tables.
     pub fn document(&self) -> String {
         let Value::Table(entries) = &self.value else {
             return self.inline();
@@ -210,7 +212,8 @@ pub fn parse_value(source: &Arc<Source>, span: Range<usize>) -> Result<Node, Dia
     let text = &source.text[span];
     match DeValue::parse(text) {
         Ok(value) => convert(value.get_ref(), origin, source, 0).map(|mut node| {
-            // Spans inside count from the value's own start; one flag is short enough to point at as a whole.
+            // Nested spans are relative to the value, not to the source. A flag is short, so let errors point
+            // at the whole value.
             flatten_origins(&mut node);
             node
         }),
@@ -259,7 +262,7 @@ fn convert_table(table: &DeTable<'_>, source: &Arc<Source>, depth: usize) -> Res
             node: convert(value.get_ref(), place(value.span()), source, depth + 1)?,
         });
     }
-    // The parser's map is sorted by name; messages and `scenario.toml` follow the file.
+    // The parser sorts keys by name. Restore the file's order for error messages and `scenario.toml`.
     entries.sort_by_key(|entry| entry.key_origin.span.start);
     Ok(entries)
 }
@@ -311,8 +314,8 @@ fn convert(
     })
 }
 
-/// `over` laid on top of `base`: tables merge key by key, everything else is replaced. So is a table that names another variant,
-/// for the keys below are those of the old one.
+/// Merges `over` into `base`. Tables merge key by key, and other values are replaced. A table that selects
+/// another variant is replaced too, because the old variant's keys no longer apply.
 pub fn merge(base: Node, over: Node) -> Node {
     let (Value::Table(mut below), Value::Table(above)) = (base.value, &over.value) else {
         return over;
@@ -339,8 +342,8 @@ pub fn merge(base: Node, over: Node) -> Node {
     }
 }
 
-/// Puts `value` at a dotted path. A segment enters a table by key, or an array of tables by number (from 0) or by `name`.
-/// Tables on the way are made; arrays are not.
+/// Sets `value` at a dotted path. A segment selects a table entry by key, or an item in an array of tables by
+/// index (from 0) or by `name`. Missing tables are created, but missing arrays are not.
 pub fn set(root: &mut Node, path: &[(String, Origin)], value: Node) -> Result<(), Diagnostic> {
     let Some(((segment, origin), rest)) = path.split_first() else {
         *root = value;

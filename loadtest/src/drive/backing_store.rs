@@ -1,5 +1,5 @@
-//! The store behind the cache, simulated: one queue, a capacity, a service time. Overload it and answers come late; a client that gives up
-//! leaves its read in the queue, where it still costs its share.
+//! Simulates the database behind the cache, with one queue, a capacity and a service time. Under overload,
+//! replies are late. A read that the client has timed out on stays in the queue and still uses capacity.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -12,29 +12,29 @@ use crate::workload::arrival::Nanos;
 use crate::workload::seed::Random;
 use crate::workload::sizes::{self, Distribution};
 
-/// What became of a read.
+/// The result of a backing store read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     Found,
-    /// Not in time.
+    /// The read timed out.
     GaveUp,
-    /// An error, or no place in the queue.
+    /// The read failed, or was rejected because the queue was full.
     Failed,
 }
 
-/// A simulated store; `T` is who asks.
+/// A simulated backing store. `T` identifies the caller of a read.
 #[derive(Debug)]
 pub struct BackingStore<T> {
-    /// Nanoseconds between two reads' turns at full load; 0 is unlimited.
+    /// Minimum nanoseconds between the starts of two reads. 0 means unlimited capacity.
     gap: f64,
     latency: Distribution,
     queue_max: u64,
     timeout: Nanos,
     fail: f64,
     random: Random,
-    /// When the next turn comes at the earliest: what lies between now and then is the queue.
+    /// The earliest start time of the next read. Its distance from now gives the queue length.
     free_at: f64,
-    /// Answers to come.
+    /// Results of pending reads, ordered by completion time.
     answers: BinaryHeap<Reverse<Coming<T>>>,
     asked: u64,
 }
@@ -83,7 +83,7 @@ impl<T> BackingStore<T> {
         }
     }
 
-    /// Another capacity, service time or share of failures for whoever asks from `now` on.
+    /// Changes the capacity, service time or failure rate for reads that arrive from `now` on.
     pub fn change(
         &mut self,
         now: Nanos,
@@ -102,7 +102,7 @@ impl<T> BackingStore<T> {
         self.fail = fail.unwrap_or(self.fail);
     }
 
-    /// A read arrives at `now`.
+    /// Queues a read that arrives at `now`, and schedules its result.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -131,7 +131,7 @@ impl<T> BackingStore<T> {
         }));
     }
 
-    /// The next answer that has come by `now`.
+    /// Removes and returns the next read that has completed by `now`.
     pub fn answered(&mut self, now: Nanos) -> Option<(T, Answer)> {
         self.next_at().filter(|at| *at <= now)?;
         self.answers
@@ -139,13 +139,13 @@ impl<T> BackingStore<T> {
             .map(|Reverse(coming)| (coming.asker, coming.answer))
     }
 
-    /// When the next answer comes.
+    /// Returns the time at which the next read completes.
     #[must_use]
     pub fn next_at(&self) -> Option<Nanos> {
         self.answers.peek().map(|Reverse(coming)| coming.at)
     }
 
-    /// Reads waiting for their turn.
+    /// Returns the number of reads waiting in the queue.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -160,14 +160,14 @@ impl<T> BackingStore<T> {
         }
     }
 
-    /// Reads per second; `None` is unlimited.
+    /// Returns the store's capacity in reads per second, or `None` if it is unlimited.
     #[must_use]
     pub fn capacity(&self) -> Option<f64> {
         (self.gap > 0.0).then(|| 1e9 / self.gap)
     }
 }
 
-/// Nanoseconds between two turns; 0 is unlimited.
+/// Converts reads per second to nanoseconds between reads. 0 means unlimited.
 fn gap(capacity: f64) -> f64 {
     if capacity > 0.0 { 1e9 / capacity } else { 0.0 }
 }
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_it_can_do_waits_and_then_waits_in_vain() {
+    fn reads_beyond_capacity_queue_and_then_time_out() {
         let mut store = store(100.0, 0);
         (0..20).for_each(|asker| store.ask(0, asker));
         assert_eq!(store.queue(0), 20);
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(answers[1], (15, 1, Answer::Found));
         let in_vain = answers.iter().filter(|answer| answer.2 == Answer::GaveUp).count();
         assert_eq!(in_vain, 10, "who would wait for longer than 100 ms: {answers:?}");
-        // What nobody waits for still takes its turn.
+        // Reads that have timed out still use capacity.
         store.ask(100 * MS, 99);
         assert_eq!(all(&mut store), [(200, 99, Answer::GaveUp)]);
     }

@@ -1,5 +1,5 @@
-//! Load out, replies in. The cores (`hammer`, `lookaside`, `backing_store`) decide what to send and what a reply
-//! means, told the time; `shell` owns sockets and timers and nothing else.
+//! Generates load and processes replies. The cores (`hammer`, `lookaside`, `backing_store`) hold the logic
+//! and receive the time as an argument. `shell` owns the sockets and timers.
 
 pub mod backing_store;
 pub mod hammer;

@@ -1,4 +1,5 @@
-//! Where requests come from: drawn from a popularity and a mix, or the rows of a trace in order.
+//! Request sources: either random draws from a key popularity and an operation mix, or the rows of a trace in
+//! order.
 
 use std::sync::Arc;
 
@@ -17,22 +18,22 @@ pub enum Op {
     Delete,
 }
 
-/// One request of a client.
+/// A get, set or delete for the load generator to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request {
     pub op: Op,
     pub key: u32,
     pub value_len: u32,
-    /// Of a trace: its time in milliseconds, and the TTL in seconds if it has one.
+    /// The request's time in its trace, in milliseconds. `ttl` is the trace's TTL in seconds, if it has one.
     pub at_ms: u32,
     pub ttl: Option<u32>,
 }
 
-/// Gets for keys nobody asks for again. They share places at the end of the key space; each use of a place is another
-/// key, by its version.
+/// Generates gets for one-time keys. They reuse slots at the end of the key space, and a new version makes
+/// each use a distinct key.
 #[derive(Debug, Clone)]
 pub struct Lone {
-    /// Of the gets.
+    /// The fraction of gets that use one-time keys.
     pub share: f64,
     pub places: std::ops::Range<u32>,
     pub next: u32,
@@ -63,7 +64,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The next request; `None` when a trace has ended.
+    /// Returns the next request, or `None` when the trace has ended.
     #[expect(
         clippy::should_implement_trait,
         reason = "an iterator would hide that it is also looked into"
@@ -80,7 +81,8 @@ impl Source {
                 let op = match random.random::<f64>() {
                     x if x < mix.get => Op::Get,
                     x if x < mix.get + mix.set => Op::Set,
-                    // Shares sum to one but for rounding.
+                    // The shares may sum to slightly less than 1 through rounding, so delete only if the mix
+                    // has deletes.
                     _ if mix.delete > 0.0 => Op::Delete,
                     _ => Op::Get,
                 };
@@ -117,7 +119,7 @@ impl Source {
         }
     }
 
-    /// The next request if it is as wanted; a drawn one is not put back but drawn to be so.
+    /// Returns the next trace row only if it satisfies `wanted`. A random source always returns a get.
     pub fn next_if(&mut self, wanted: impl Fn(&Request) -> bool) -> Option<Request> {
         match self {
             Self::Drawn { .. } => {
@@ -135,14 +137,14 @@ impl Source {
         }
     }
 
-    /// Other keys become popular; a trace has its own order.
+    /// Changes which keys are popular. Has no effect on a trace.
     pub fn shift(&mut self, shift: Shift) {
         if let Self::Drawn { popularity, .. } = self {
             popularity.shift(shift);
         }
     }
 
-    /// The key at a rank (0 the most popular), where that is known.
+    /// Returns the key with this popularity rank (0 is the most popular), or `None` for a trace.
     #[must_use]
     pub fn key_of_rank(&self, rank: u64) -> Option<u32> {
         match self {

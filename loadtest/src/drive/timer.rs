@@ -1,10 +1,10 @@
-//! An alarm finer than a millisecond, which is as fine as tokio's own timers get: at 5,000 arrivals a second the mean
-//! gap is 200 µs. A timerfd in the runtime's poll set; where there is none, tokio's timers have to do.
+//! A timer with sub-millisecond resolution. Tokio's timers resolve only milliseconds, but at 5,000 requests
+//! per second the mean gap is 200 µs. It uses a timerfd on Linux, and falls back to tokio's timers elsewhere.
 
 #[cfg(target_os = "linux")]
 pub(super) use fine::Alarm;
 
-/// Rings to the millisecond.
+/// Fallback timer with millisecond resolution.
 #[cfg(not(target_os = "linux"))]
 #[derive(Debug)]
 pub(super) struct Alarm(std::sync::Mutex<tokio::time::Instant>);
@@ -53,7 +53,8 @@ mod fine {
             Ok(Self(AsyncFd::with_interest(timer, Interest::READABLE)?))
         }
 
-        /// Rings once after `delay`, in place of any earlier setting. No delay at all is a nanosecond: zero would disarm.
+        /// Arms the timer to fire once after `delay`, replacing any earlier setting. A zero delay becomes 1
+        /// ns, because zero disarms a timerfd.
         pub(in crate::drive) fn set(&self, delay: Duration) -> io::Result<()> {
             let delay = delay.max(Duration::from_nanos(1));
             let value = Timespec {
@@ -71,7 +72,7 @@ mod fine {
             Ok(())
         }
 
-        /// Waits until it has rung.
+        /// Waits until the timer fires.
         pub(in crate::drive) async fn rung(&self) -> io::Result<()> {
             poll_fn(|cx| self.poll_rung(cx)).await
         }

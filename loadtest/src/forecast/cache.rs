@@ -1,33 +1,35 @@
-//! One server's memory, simulated: stock memcached's by its rules, a cache-node's by the node's own store.
+//! Simulates one server's memory. Stock memcached is modeled by its eviction rules, and a cache-node by its
+//! real store.
 
 use cache_node::embedded::{Change, NewItem, Read, Store, StoreConfig};
 use protocol::UnixSeconds;
 
 use super::segmented_lru::SegmentedLru;
 
-/// When every simulation begins, in seconds of the store's.
+/// The Unix time at which the clock of every simulated store starts.
 const START: UnixSeconds = UnixSeconds(1_000_000_000);
-/// The seeds of every simulated store: the same traffic takes the same course.
+/// Fixed seeds keep the simulated stores deterministic.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
-/// Touches between two rounds of a node's background work.
+/// Gets between two rounds of a node's background work.
 const TICK_TOUCHES: u32 = 1_000;
 const TICK_ITEMS: usize = 4_096;
-/// What every value is made of.
+/// Zero bytes that serve as the content of every simulated value.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
-/// What a server can hold.
+/// A simulated server's kind and memory size.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Capacity {
-    /// Stock memcached: so many items of the usual sizes, which is what is left of `-m` by slabs and headers.
+    /// Stock memcached, limited to this many items of typical size. The count already reflects the overhead
+    /// of slabs and headers.
     Items(f64),
-    /// cache-node: `-m` in bytes.
+    /// A cache-node with this memory limit (`-m`), in bytes.
     Bytes(f64),
-    /// Stock memcached by its `-m`, where nobody has counted its items.
+    /// Stock memcached: `-m` in bytes, used when the item count is unknown.
     Slabs(f64),
 }
 
 impl Capacity {
-    /// So many times as much.
+    /// Scales the capacity by `factor`.
     #[must_use]
     pub fn times(self, factor: f64) -> Self {
         match self {
@@ -38,9 +40,9 @@ impl Capacity {
     }
 }
 
-/// The memory of a server.
+/// The simulated item store of one server.
 pub enum Cache {
-    /// By the number of its items, or by their chunks.
+    /// memcached's LRU, limited by item count or, with `by_size`, by slab chunk bytes.
     Memcached {
         lru: SegmentedLru,
         by_size: bool,
@@ -80,7 +82,7 @@ impl Cache {
         }
     }
 
-    /// More or less memory from now on.
+    /// Changes the simulated server's memory limit.
     pub fn resize(&mut self, capacity: Capacity) {
         match (self, capacity) {
             (Self::Memcached { lru, .. }, Capacity::Items(amount) | Capacity::Slabs(amount)) => {
@@ -91,7 +93,7 @@ impl Cache {
         }
     }
 
-    /// Reads a key, `now` in seconds since the start; whether it was there.
+    /// Reads a key and returns whether it was a hit. `now` is in seconds since the start.
     pub fn get(&mut self, key: &[u8], now: f64) -> bool {
         match self {
             Self::Memcached { lru, .. } => lru.get(name(key), now),
@@ -128,7 +130,7 @@ impl Cache {
                     ..NewItem::new(value)
                 };
                 let at = store.seconds(UnixSeconds(at));
-                // What finds no room is not there afterwards, as on the node.
+                // If the store has no space, the item is dropped, as on a real node.
                 let _refused = store.update(store.lookup(key), at, Read::Plain, value, |_| {
                     (Change::Put(item), ())
                 });
@@ -148,7 +150,8 @@ impl Cache {
     }
 }
 
-/// What an item takes of stock memcached's memory: 56 bytes more than key and value, in the next of its chunks, each 1.25 times the last.
+/// Returns the bytes that an item occupies in stock memcached: key, value and a 56-byte header, rounded up to
+/// the next slab chunk size (growth factor 1.25).
 fn chunk(size: u32) -> u32 {
     let needed = f64::from(size + 56);
     let classes = (needed / 96.0).log(1.25).ceil().max(0.0);

@@ -1,15 +1,16 @@
-//! How long keys rest between two touches, from a recording that is shorter than what the caches remember.
+//! Estimates the gaps between accesses to the same key, from a recording that is shorter than the cache's
+//! retention time.
 //!
-//! The clock counts touches, not seconds: the answer does not depend on the time of day.
+//! Time is counted in accesses, not seconds, so the result does not depend on the request rate.
 
-/// Bins grow by this factor.
+/// Each bin of the gap histogram starts at this multiple of the previous bin's start.
 const BIN_GROWTH: f64 = 1.12;
-/// A bin that fewer gaps could have reached says nothing.
+/// The curve ends at the first bin with fewer samples than this.
 const GAPS_MIN: f64 = 1_000.0;
-/// The curve's slope at its end is taken from two stretches, over each of which time grows by this factor.
+/// The tail slope is estimated from two segments of the curve, each spanning this factor in time.
 const STRETCH: f64 = 4.0;
 
-/// Where bins begin, in touches.
+/// Returns the lower edges of the gap histogram's bins, measured in accesses.
 fn edges(end: f64) -> impl Iterator<Item = f64> {
     std::iter::successors(Some(1.0_f64), |edge| {
         Some((edge * BIN_GROWTH).floor().max(edge + 1.0))
@@ -17,20 +18,20 @@ fn edges(end: f64) -> impl Iterator<Item = f64> {
     .take_while(move |edge| *edge < end)
 }
 
-/// The share of touches after which their key rests longer than a time.
+/// The survival function of the gaps between accesses to the same key.
 #[derive(Debug, Clone)]
 pub(super) struct Gaps {
-    /// Touches, and the share that rests at least as long; falling.
+    /// Pairs of gap length and the fraction of gaps at least that long, which decreases.
     curve: Vec<(f64, f64)>,
-    /// By how much the logarithm of that share falls for each of time's, at the end of the curve.
+    /// The negated log-log slope at the end of the curve.
     slope: f64,
-    /// By how much the logarithm of the slope grows.
+    /// The growth of log slope per unit of log time.
     bend: f64,
 }
 
 impl Gaps {
-    /// From keys in the order of their touches, by Kaplan and Meier: a key that was not touched again before the end
-    /// rests at least until then. `None`: too short to say anything.
+    /// Builds the Kaplan-Meier estimate from keys in access order. Each key's last gap is censored by the end
+    /// of the recording. Returns `None` if the recording is too short.
     pub(super) fn of(touched: &[u32]) -> Option<Self> {
         let edges: Vec<f64> = edges(touched.len() as f64).collect();
         let bin = |gap: usize| edges.partition_point(|edge| *edge <= gap as f64) - 1;
@@ -69,25 +70,25 @@ impl Gaps {
         };
         let bend = bend.clamp(-1.0, 1.0);
         Some(Self {
-            // The later one is the slope in the middle of its stretch.
+            // Extrapolate the slope from the middle of the last segment to its end.
             slope: later * STRETCH.powf(bend / 2.0),
             bend,
             curve,
         })
     }
 
-    /// The longest time that was recorded.
+    /// Returns the longest gap that the recording covers, measured in accesses.
     pub(super) fn observed(&self) -> f64 {
         self.curve.last().map_or(1.0, |(time, _)| *time)
     }
 
-    /// How the curve bends at its end: the least surprising way to go on.
+    /// The observed curvature of the tail, which is the default for extrapolation.
     pub(super) fn bend(&self) -> f64 {
         self.bend
     }
 
-    /// Times up to `horizon` with the share of touches whose key rests at least as long. Beyond what was observed the
-    /// curve goes on with its last slope; `bend` makes that steeper (or, below zero, flatter) the further it goes.
+    /// The survival curve up to `horizon`. Beyond the observed range it continues with its last slope. A
+    /// positive `bend` makes it progressively steeper, and a negative one flatter.
     pub(super) fn until(&self, horizon: f64, bend: f64) -> Vec<(f64, f64)> {
         let (end, at_end) = *self.curve.last().expect("it begins with one touch");
         let beyond = edges(horizon * BIN_GROWTH)
@@ -115,7 +116,7 @@ mod tests {
 
     #[test]
     fn gaps_that_the_end_cut_off_are_not_taken_for_short_ones() {
-        // Each of 2,000 keys is asked for every 2,000 touches on average; a third of all rest longer than 2,197.
+        // Each of 2,000 keys is accessed every 2,000 accesses on average. A third of the gaps exceed 2,197.
         let mut random = stream(1, "gaps", 0);
         let touched: Vec<u32> = (0..10_000).map(|_| random.random_range(0..2_000)).collect();
         let gaps = Gaps::of(&touched).unwrap();

@@ -1,12 +1,13 @@
-//! What a change of a full fleet will cost, from a short recording of its traffic. Knows no socket.
+//! Forecasts the cost of changing a fleet whose memory is full, from a short traffic recording. Does no I/O.
 //!
 //! ```text
-//! recording ─▶ Gaps (how long keys rest) ─▶ Population (so many keys at each rate) ─▶ Simulation (servers, look-aside clients)
-//!                   ▲                                                   ▲                 │ hit rate
-//!                   └─ bend: gaps too long to be recorded     or  room: memory that is lost ◀┘ as measured on the fleet
+//! recording ─▶ Gaps (reuse times) ─▶ Population (keys per rate) ─▶ Simulation ─▶ hit rate
 //! ```
 //!
-//! Replaying the recording instead would not do: it is shorter than what the servers remember.
+//! The model is tuned until it matches the measured hit rate. It adjusts `bend` (reuse times too long to be
+//! recorded) or `room` (usable memory).
+//!
+//! Replaying the recording would not work, because it is shorter than the time that items stay cached.
 
 mod cache;
 mod gaps;
@@ -24,53 +25,54 @@ pub use traffic::Traffic;
 use population::Population;
 use simulation::{Scale, Simulation};
 
-/// Items simulated to find a level, and to follow a change. Of a larger fleet a share of the keys stands for all.
+/// Number of items simulated for a steady-state hit rate, and for a change. Larger fleets are simulated with
+/// a sample of their keys.
 const LEVEL_ITEMS: f64 = 40_000.0;
 const CHANGE_ITEMS: f64 = 250_000.0;
-/// The least memory of a simulated cache-node: one much smaller is cut into other pieces.
+/// Minimum memory of a simulated cache-node. A much smaller store uses a different memory layout.
 const NODE_BYTES_MIN: f64 = (4 << 20) as f64;
-/// The hit rate is met so closely, or approached so often, with steps that begin at this.
+/// Parameters of the model fit: hit rate tolerance, maximum attempts and initial step size.
 const MET: f64 = 0.002;
 const ATTEMPTS: u32 = 5;
 const STEP: f64 = 0.5;
-/// So many times as long as the recording the gaps are taken to go on as they did.
+/// Reuse times are extrapolated reliably up to this multiple of the longest observed one.
 const NEARLY: f64 = 2.0;
-/// No mixture of keys makes a steeper end.
+/// Upper limit for `bend`. No mix of key rates gives a steeper tail.
 const BEND_MAX: f64 = 1.0;
-/// A change is simulated so often: what the first gets after it find is a matter of luck.
+/// Number of simulations averaged per change, because the first gets after a change are noisy.
 const RUNS: u64 = 3;
-/// A fleet has settled after so many times the gets it remembers.
+/// Warm-up length, as a multiple of the fleet's retention time in gets.
 const SETTLED: f64 = 5.0;
-/// Keys that rest longer than so many times what the largest fleet remembers are as good as new.
+/// A key counts as new if it was idle for this multiple of the largest simulated fleet's retention time.
 const HORIZON: f64 = 4.0;
-/// The hit rate after a change is told for these ends of time, in units of a few gets for each item.
+/// End points of the reported windows after a change, in multiples of `Model::unit`.
 const WINDOWS: [f64; 7] = [1.0, 2.0, 5.0, 10.0, 20.0, 40.0, 70.0];
-/// The least gets of such a unit.
+/// Minimum value of `Model::unit`, in gets.
 const UNIT_GETS_MIN: f64 = 10_000.0;
-/// Gets over which a level is measured, in units.
+/// Length of a steady-state measurement, in multiples of `Model::unit`.
 const LEVEL_UNITS: f64 = 40.0;
 
-/// A fleet as it is.
+/// The measured state of a running fleet.
 #[derive(Debug, Clone)]
 pub struct Fleet {
     pub members: Vec<Member>,
     pub hash: HashKind,
     pub traffic: Traffic,
-    /// Items that all servers hold together.
+    /// Total number of items on all servers.
     pub items: f64,
     pub hit_rate: f64,
 }
 
-/// What is to be done to it.
+/// The change to forecast.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// These are the members afterwards.
+    /// Replaces the fleet's server list with these members.
     Members(Vec<Member>),
-    /// This one begins anew with nothing.
+    /// The member with this index restarts empty.
     Restart(usize),
 }
 
-/// The hit rate after a change, up to so many gets of the fleet.
+/// The hit rate in a window that ends `until` gets after the change.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Window {
     pub until: f64,
@@ -83,21 +85,21 @@ pub struct Forecast {
     pub for_good: f64,
 }
 
-/// A fleet whose traffic is known well enough to be simulated.
+/// A simulation model of a running fleet, fitted to its recorded traffic and measured hit rate.
 pub struct Model<'a> {
     fleet: &'a Fleet,
-    /// How the gaps go on beyond the recording (see [`gaps::Gaps::until`]).
+    /// The curvature used to extrapolate key reuse gaps beyond the recording (see [`gaps::Gaps::until`]).
     bend: f64,
-    /// The share of the memory that is of use: slabs hold what nobody needs while others are short of room.
+    /// The usable fraction of memory. Some slab classes hold unused items while others must evict.
     room: f64,
-    /// What the simulation says less than the fleet.
+    /// The measured hit rate minus the simulated one.
     missing: f64,
-    /// Gets in which times are told.
+    /// The model's time unit, in gets.
     unit: f64,
 }
 
 impl<'a> Model<'a> {
-    /// Fits the model to the hit rate of the fleet; `progress` is told that a step is done.
+    /// Fits the model to the fleet's hit rate. Calls `progress` once per step.
     pub fn fit(fleet: &'a Fleet, progress: &mut dyn FnMut()) -> Result<Self, PlacementError> {
         let gaps = &fleet.traffic.gaps;
         let mut model = Self {
@@ -107,7 +109,8 @@ impl<'a> Model<'a> {
             missing: 0.0,
             unit: (fleet.items / 12.0).max(UNIT_GETS_MIN),
         };
-        // What the recording covers, or nearly, is known; then it is the memory that is not what it seems.
+        // If the recording roughly covers the retention time, the reuse times are known, so fit the usable
+        // memory instead.
         let all_recorded = model.memory(fleet.items) < NEARLY * gaps.observed();
         let mut off = |lever: f64| {
             if all_recorded {
@@ -118,7 +121,7 @@ impl<'a> Model<'a> {
             progress();
             Ok(model.level(&fleet.members)? - fleet.hit_rate)
         };
-        // More room, or a steeper end of the curve, is more keys that come back in time.
+        // More memory or a steeper tail both raise the hit rate.
         let (mut best, mut step) = ((0.0, off(0.0)?), STEP);
         for _ in 0..ATTEMPTS {
             if best.1.abs() < MET {
@@ -132,18 +135,18 @@ impl<'a> Model<'a> {
                 step /= 2.0;
             }
         }
-        // Back to the best.
+        // Evaluate the best parameter again, which also restores it in the model.
         model.missing = -off(best.0)?;
         Ok(model)
     }
 
-    /// By how much the simulated hit rate of the fleet as it is differs from the measured one.
+    /// Returns the measured hit rate of the unchanged fleet minus its simulated hit rate.
     #[must_use]
     pub fn missing(&self) -> f64 {
         self.missing
     }
 
-    /// Gets until a fleet has seen as many keys as it holds: longer it does not remember.
+    /// The retention time: the number of gets until `items` distinct keys have been requested.
     fn memory(&self, items: f64) -> f64 {
         let mut seen = 0.0;
         let curve = self.fleet.traffic.gaps.until(items * 1e3, self.bend);
@@ -156,7 +159,7 @@ impl<'a> Model<'a> {
             .map_or(items * 1e3, |pair| pair[1].0)
     }
 
-    /// The share of the keys that has so many items, or what is needed for the nodes to be themselves.
+    /// The fraction of keys to simulate: enough for `items` items and for `NODE_BYTES_MIN` per node.
     fn kept(&self, items: f64) -> f64 {
         let least = self.fleet.members.iter().map(|member| match member.capacity {
             Capacity::Items(_) | Capacity::Slabs(_) => 0.0,
@@ -165,7 +168,7 @@ impl<'a> Model<'a> {
         least.fold(items / self.fleet.items, f64::max).min(1.0)
     }
 
-    /// A fleet that has been at it for long.
+    /// Creates a simulation and warms it up to steady state.
     fn simulation(
         &self,
         members: &[Member],
@@ -192,7 +195,7 @@ impl<'a> Model<'a> {
         Ok(simulation)
     }
 
-    /// The hit rate of these servers in the long run.
+    /// Predicts the steady-state hit rate of a fleet with these members.
     pub fn level(&self, members: &[Member]) -> Result<f64, PlacementError> {
         Ok(self
             .simulation(members, LEVEL_ITEMS, 0)?
@@ -200,7 +203,7 @@ impl<'a> Model<'a> {
             + self.missing)
     }
 
-    /// What a change does to the hit rate, at once and for good.
+    /// Predicts the hit rate right after a change and in the long run.
     pub fn forecast(&self, change: &Change) -> Result<Forecast, PlacementError> {
         let mut windows = WINDOWS.map(|units| Window {
             until: units * self.unit,

@@ -1,38 +1,39 @@
-//! Keys that would be touched as those recorded were: so many at each rate, and some that nobody asks for again.
+//! A synthetic key population with the recorded access pattern: classes of keys by access rate, plus one-time
+//! keys.
 
 use rand::RngExt as _;
 
 use crate::workload::seed::Random;
 
-/// Rates of touches, from the hottest to the rarest, each so many times as rare as the one before.
+/// Ratio between the access rates of neighboring classes.
 const RATE_STEP: f64 = 1.6;
-/// Rounds of Richardson and Lucy's method; more change nothing that a simulation could see.
+/// Richardson-Lucy iterations. More would not visibly change the simulation.
 const ROUNDS: usize = 200;
 
-/// Keys of about the same rate.
+/// A group of keys with about the same access rate.
 #[derive(Debug, Clone, Copy)]
 struct Class {
-    /// Share of the touches for this class and those before it.
+    /// Cumulative fraction of accesses, up to and including this class.
     up_to: f64,
     first: u32,
     keys: u32,
 }
 
-/// Which keys there are and how often each is touched.
+/// A synthetic set of keys, grouped by how often each is accessed.
 #[derive(Debug, Clone)]
 pub(super) struct Population {
     classes: Vec<Class>,
     keys: u32,
-    /// The next key that nobody asks for again.
+    /// The number of the latest one-time key.
     lone: u32,
 }
 
 impl Population {
-    /// Keys whose touches lie apart as `gaps` says (times, and the share that rests at least as long). Of these keys the
-    /// share `kept` is made, which have all touches among themselves.
+    /// Fits a population to the survival curve `gaps`. Only the fraction `kept` of the keys is created, and
+    /// those receive all accesses.
     pub(super) fn fit(gaps: &[(f64, f64)], kept: f64) -> Self {
         let horizon = gaps.last().map_or(1.0, |(time, _)| *time);
-        // What ends within a bin, and at last what rests longer than all of them.
+        // The fraction of gaps that end in each bin, followed by the fraction beyond the last bin.
         let observed: Vec<f64> = gaps
             .windows(2)
             .map(|pair| (pair[0].1 - pair[1].1).max(0.0))
@@ -62,7 +63,7 @@ impl Population {
                 reason = "a number of keys, saturating"
             )]
             let keys = (share * kept / -(-rate).exp_m1()).round() as u32;
-            // Too few touches for a key of this rate: they are those of a rarer one.
+            // If this class rounds to zero keys, its accesses carry over to the next, rarer class.
             if keys > 0 {
                 up_to += share;
                 classes.push(Class { up_to, first, keys });
@@ -77,7 +78,7 @@ impl Population {
         }
     }
 
-    /// The key of the next touch.
+    /// Randomly draws the key for the next access.
     pub(super) fn draw(&mut self, random: &mut Random) -> u32 {
         let share: f64 = random.random();
         let class = self.classes.partition_point(|class| class.up_to <= share);
@@ -91,7 +92,8 @@ impl Population {
     }
 }
 
-/// Shares of the components whose mixture is most likely to give what was observed.
+/// Estimates the component weights of the mixture that most likely produced `observed` (Richardson-Lucy
+/// deconvolution).
 fn richardson_lucy(observed: &[f64], expected: &[Vec<f64>]) -> Vec<f64> {
     let mut shares = vec![1.0 / expected.len() as f64; expected.len()];
     for _ in 0..ROUNDS {

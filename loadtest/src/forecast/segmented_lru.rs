@@ -8,11 +8,11 @@
 
 use ahash::AHashMap;
 
-/// Shares of the memory that the queues may take before their oldest items go to `Cold`.
+/// Fractions of the memory that `Hot` and `Warm` may use before their oldest items move to `Cold`.
 const LIMITS: [f64; 2] = [0.2, 0.4];
-/// The same by age: so many times as old as the oldest item of `Cold`.
+/// Age limits of `Hot` and `Warm`, as multiples of the age of the oldest item in `Cold`.
 const AGES: [f64; 2] = [0.2, 2.0];
-/// Items looked at in one go.
+/// Maximum items examined per queue in one maintenance pass.
 const JUGGLED_MAX: usize = 500;
 const NONE: u32 = u32::MAX;
 
@@ -30,7 +30,7 @@ struct Item {
     expires: f64,
     touched: f64,
     queue: Queue,
-    /// Read once; read again since.
+    /// `fetched` is set by the item's first read, and `active` by a further read, as in memcached.
     fetched: bool,
     active: bool,
     newer: u32,
@@ -44,7 +44,8 @@ struct Ends {
     weight: u64,
 }
 
-/// One server's items. Weights are in any unit, times in seconds.
+/// A model of memcached's segmented LRU for one server. Item weights may be in any unit, and times are in
+/// seconds.
 #[derive(Debug)]
 pub struct SegmentedLru {
     capacity: u64,
@@ -69,12 +70,11 @@ impl SegmentedLru {
         }
     }
 
-    /// From now on there is more or less room.
     pub fn set_capacity(&mut self, capacity: u64) {
         self.capacity = capacity;
     }
 
-    /// Reads a key; whether it was there.
+    /// Reads a key and returns whether it was a hit.
     pub fn get(&mut self, key: u64, now: f64) -> bool {
         let Some(&place) = self.places.get(&key) else {
             return false;
@@ -140,7 +140,8 @@ impl SegmentedLru {
         self.queues.iter().map(|queue| queue.weight).sum()
     }
 
-    /// What the maintainer thread does all the time: what was read stays, of the rest what is too much or too old is cold.
+    /// Emulates the LRU maintainer thread. Active items move to `Warm`, and items beyond the size or age
+    /// limits move to `Cold`.
     fn juggle(&mut self, now: f64) {
         let age = |lru: &Self, place: u32| now - lru.items[place as usize].touched;
         let cold = self.queues[Queue::Cold as usize].oldest;
@@ -175,7 +176,7 @@ impl SegmentedLru {
         self.free.push(place);
     }
 
-    /// Makes it the newest of its queue.
+    /// Inserts the item at the head (newest end) of its queue.
     fn link(&mut self, place: u32) {
         let item = &mut self.items[place as usize];
         let ends = &mut self.queues[item.queue as usize];
@@ -220,7 +221,7 @@ mod tests {
             lru.set(key, 1, f64::INFINITY, 0.0);
             assert!(lru.get(key, 0.0) && lru.get(key, 0.0));
         }
-        // Each is read again after 40 new items.
+        // Each of the ten hot keys is read again after every 40 new items.
         for (turn, now) in (0..4_000_u32).map(|turn| (u64::from(turn), f64::from(turn) / 100.0)) {
             lru.set(1_000 + turn, 1, f64::INFINITY, now);
             assert!(turn % 4 != 0 || lru.get(turn / 4 % 10, now), "{turn}");

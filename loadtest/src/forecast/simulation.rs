@@ -1,4 +1,4 @@
-//! Servers and their clients, simulated: each key is asked for at its owner and stored there after a miss.
+//! Simulates a fleet and its clients. Each get goes to the key's owner, and a miss stores the key there.
 
 use cluster::{HashKind, Placement, PlacementError, Server, Topology};
 use rand::RngExt as _;
@@ -8,26 +8,26 @@ use super::population::Population;
 use super::traffic::Traffic;
 use crate::workload::seed::{Random, mix, stream};
 
-/// Keys for which the clients' way of placing them is asked.
+/// Number of sample keys whose placement is computed with the clients' hash.
 const PLACES: u64 = 1 << 14;
 
 /// A server of the fleet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Member {
-    /// As clients call it.
+    /// The server name that clients hash.
     pub name: String,
     pub capacity: Capacity,
 }
 
-/// What is simulated of a fleet.
+/// The factors by which the simulation scales down a fleet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scale {
-    /// Share of the keys; time passes as much faster.
+    /// The fraction of keys simulated. The request rate is scaled by the same factor.
     pub(super) keys: f64,
     pub(super) memory: f64,
 }
 
-/// A fleet under its traffic.
+/// The state of a simulated fleet and of the traffic that it receives.
 pub(super) struct Simulation<'a> {
     traffic: &'a Traffic,
     population: Population,
@@ -35,14 +35,14 @@ pub(super) struct Simulation<'a> {
     hash: HashKind,
     members: Vec<Member>,
     caches: Vec<Cache>,
-    /// Of [`PLACES`] keys; every other key lies with one of them.
+    /// The owners of the [`PLACES`] sample keys. Every simulated key maps to one of those samples.
     owners: Vec<u16>,
     random: Random,
     now: f64,
 }
 
 impl<'a> Simulation<'a> {
-    /// Begins with empty servers.
+    /// Creates a simulation in which all servers are empty.
     pub(super) fn new(
         traffic: &'a Traffic,
         population: Population,
@@ -66,7 +66,7 @@ impl<'a> Simulation<'a> {
         Ok(simulation)
     }
 
-    /// From now on the fleet has these members. Who stays, by name, keeps what it holds.
+    /// Replaces the member list. A server whose name remains keeps its items.
     pub(super) fn become_these(&mut self, members: &[Member]) -> Result<(), PlacementError> {
         let topology = Topology::new(self.hash, members.iter().map(|member| Server::new(&member.name)));
         let placement = Placement::new(&topology)?;
@@ -97,12 +97,12 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// One server loses all it holds.
+    /// Removes all items from one simulated server.
     pub(super) fn empty(&mut self, number: usize) {
         self.caches[number] = Cache::empty(self.members[number].capacity.times(self.scale.memory));
     }
 
-    /// Goes on for so many gets of the whole fleet; the share that hits.
+    /// Simulates the equivalent of `gets` gets on the full fleet and returns the hit rate.
     pub(super) fn run(&mut self, gets: f64) -> f64 {
         let (mut done, mut hits) = (0_u32, 0_u32);
         let Traffic {

@@ -1,4 +1,4 @@
-//! Forecasts against a fleet whose clients are known to the last key, of which the forecast sees a short recording.
+//! Compares forecasts from a short recording with a fully simulated reference fleet.
 
 use std::fmt::Write as _;
 
@@ -14,13 +14,13 @@ use crate::workload::trace::{self, Op, Trace};
 const KEYS: u64 = 30_000;
 const WRITES: f64 = 0.1;
 
-/// The truth.
+/// The reference fleet that forecasts are compared with.
 struct Real {
     popularity: Popularity,
     random: Random,
     placement: Placement,
     caches: Vec<Cache>,
-    /// One touch a millisecond.
+    /// Number of accesses so far. It also serves as the clock, at one access per millisecond.
     touches: u64,
 }
 
@@ -38,7 +38,7 @@ impl Real {
         }
     }
 
-    /// Goes on for so many gets; answers the hit rate and writes down what was touched.
+    /// Runs `wanted` gets and returns the hit rate. Appends the requests to `trace`, if given.
     fn run(&mut self, wanted: f64, mut trace: Option<&mut String>) -> f64 {
         let (mut gets, mut hits) = (0.0, 0.0);
         while gets < wanted {

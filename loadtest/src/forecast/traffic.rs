@@ -1,25 +1,25 @@
-//! What clients ask for, as far as a forecast needs to know it: read off a recording.
+//! The traffic properties that a forecast needs, extracted from a recording.
 
 use super::gaps::Gaps;
 use crate::workload::seed::mix;
 use crate::workload::trace::{Op, Trace};
 
-/// The clients of a fleet.
+/// A statistical summary of the requests that a fleet receives.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     pub(super) gaps: Gaps,
-    /// Shares of the touches that write and that delete; the others read.
+    /// Fraction of the requests that are sets. `deletes` is the fraction of deletes, and the rest are gets.
     pub sets: f64,
     pub deletes: f64,
-    /// Touches a second, of the whole fleet.
+    /// Requests per second to the whole fleet.
     pub rate: f64,
-    /// Sizes and TTLs (in seconds) of keys that were seen, each as often as it was met with.
+    /// The size and TTL (in seconds) of each recorded key. Simulated keys draw theirs from this list.
     items: Vec<(u32, Option<u32>)>,
 }
 
 impl Traffic {
-    /// `kept`: the share of the keys that was recorded; `deletes`: how many there are for each get or delete, which old
-    /// servers do not tell apart. `None`: too little was recorded.
+    /// `kept` is the fraction of keys recorded. `deletes` is the fraction of deletes among gets and deletes,
+    /// which old servers log alike. Returns `None` if the recording is too short.
     #[must_use]
     pub fn of(trace: &Trace, deletes: f64, kept: f64) -> Option<Self> {
         let rows = &trace.rows;
@@ -35,7 +35,7 @@ impl Traffic {
         })
     }
 
-    /// Size and TTL of a simulated key.
+    /// Returns the size and TTL of a simulated key.
     pub(super) fn item(&self, key: u32) -> (u32, Option<u32>) {
         #[expect(clippy::cast_possible_truncation, reason = "below the length")]
         let drawn = (mix(u64::from(key)) % self.items.len() as u64) as usize;
@@ -43,14 +43,15 @@ impl Traffic {
     }
 }
 
-/// Size and TTL of every key. One that was only ever found has a TTL longer than it was watched: it takes after another
-/// key of which that is known.
+/// The size and TTL of every key. A key that was never stored during the recording borrows another key's TTL
+/// that exceeds its own observed lifetime.
 fn items(trace: &Trace) -> Vec<(u32, Option<u32>)> {
     #[derive(Clone, Copy)]
     struct Seen {
         size: u32,
         ttl: Option<u32>,
-        /// Milliseconds that it lived without being stored.
+        /// Milliseconds into the recording that the key was still seen without being stored, which is a lower
+        /// bound for its TTL.
         lived: u32,
     }
     let mut keys = vec![None; trace.keys.len() as usize];
@@ -68,7 +69,7 @@ fn items(trace: &Trace) -> Vec<(u32, Option<u32>)> {
         seen.size = row.value_len;
     }
     let keys: Vec<Seen> = keys.into_iter().flatten().collect();
-    // Zero is never.
+    // A TTL of 0 means no expiry, so treat it as the longest TTL.
     let forever = |ttl: u32| if ttl == 0 { u32::MAX } else { ttl };
     let mut known: Vec<u32> = keys.iter().filter_map(|seen| seen.ttl).map(forever).collect();
     known.sort_unstable();

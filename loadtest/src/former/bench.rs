@@ -1,12 +1,12 @@
-//! Flags of `bench` as memtier_benchmark and mutilate have them, beside those that `bench` itself shows.
+//! Hidden `bench` flags for compatibility with memtier_benchmark and mutilate.
 //!
-//! `-t` and `-d` mean different things to the two: with `-V`, `-r`, `-u` or `-N` on the line they are mutilate's (seconds, depth), else
-//! memtier's (threads, value length).
+//! The two tools use `-t` and `-d` differently. If `-V`, `-r`, `-u` or `-N` is given, they have mutilate's
+//! meaning (seconds, pipeline depth). Otherwise they have memtier's (threads, value length).
 
 use crate::workload::seed::stream;
 use crate::workload::sizes::{Distribution, draw_len};
 
-/// Lengths drawn to tell the mean of a distribution.
+/// Number of samples used to estimate a length distribution's mean.
 const DRAWN: u32 = 10_000;
 
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -80,7 +80,8 @@ pub struct BenchFlags {
     pub verbose: bool,
 }
 
-/// Several rates in place of one.
+/// A benchmark over several request rates: a scan of a range, or a search for the highest rate within a
+/// latency limit.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Sweep {
     Scan {
@@ -88,7 +89,8 @@ pub enum Sweep {
         to: f64,
         step: f64,
     },
-    /// Up to this response time, in µs, at this quantile.
+    /// Searches for the highest rate at which this quantile of the response time stays below `below_us`
+    /// microseconds.
     Search {
         quantile: f64,
         below_us: f64,
@@ -96,7 +98,7 @@ pub enum Sweep {
 }
 
 impl BenchFlags {
-    /// Whose `-t` and `-d` they are.
+    /// Whether `-t` and `-d` have mutilate's meaning rather than memtier's.
     #[must_use]
     pub fn is_mutilate(&self) -> bool {
         let theirs = self.value_size.is_some()
@@ -110,7 +112,8 @@ impl BenchFlags {
         theirs && !memtiers
     }
 
-    /// The server of `-s` and `-p`, as `--target` has it; the default if there is no target.
+    /// Converts `-s` and `-p` to a `--target` value. If neither is given, returns the default server when
+    /// `is_needed`, and otherwise `None`.
     #[must_use]
     pub fn target(&self, is_needed: bool) -> Option<String> {
         if !is_needed && self.server.is_none() && self.port.is_none() {
@@ -125,10 +128,11 @@ impl BenchFlags {
         Some(format!("server={address}{pids}"))
     }
 
-    /// The length of every value, if a flag says one; of lengths that differ the mean.
+    /// Returns the value length that the compatibility flags ask for, if any. For a range or distribution,
+    /// returns the mean.
     ///
     /// # Errors
-    /// The flag cannot be read.
+    /// A flag's value is malformed.
     pub fn value_len(&self) -> Result<Option<u32>, String> {
         if let Some(text) = &self.value_size {
             return length("--valuesize", text, 1 << 27).map(Some);
@@ -148,10 +152,10 @@ impl BenchFlags {
         Ok(Some(rounded(sum / f64::max(weights, 1.0))))
     }
 
-    /// `--scan` or `--search`.
+    /// Parses `--scan` or `--search` into a rate sweep.
     ///
     /// # Errors
-    /// The flag cannot be read.
+    /// The flag's value is malformed.
     pub fn sweep(&self) -> Result<Option<Sweep>, String> {
         if let Some(text) = &self.scan {
             let [from, to, step] = numbers("--scan", text, ':', "MIN:MAX:STEP")?;
@@ -169,7 +173,7 @@ impl BenchFlags {
         Ok(Some(Sweep::Search { quantile, below_us }))
     }
 
-    /// What was asked for and is done otherwise, each in a few words.
+    /// Short descriptions of the given flags that are ignored or approximated.
     #[must_use]
     pub fn without_effect(&self) -> Vec<&'static str> {
         let uniform = self.key_pattern.as_deref().is_none_or(|pattern| pattern == "R:R");
@@ -222,10 +226,10 @@ fn numbers<const N: usize>(flag: &str, text: &str, between: char, form: &str) ->
         .ok_or_else(|| format!("{flag} {text}: expected {form}"))
 }
 
-/// A length as a number or a distribution, of which it is the mean.
+/// Parses a length given as a number or as a distribution. For a distribution, returns its mean.
 ///
 /// # Errors
-/// It is neither.
+/// The text is neither a number nor a distribution.
 pub fn length(flag: &str, text: &str, max: u32) -> Result<u32, String> {
     let distribution =
         Distribution::parse(text, |text| text.parse().ok()).map_err(|why| format!("{flag} {text}: {why}"))?;

@@ -1,4 +1,5 @@
-//! Built-in scenarios that had another name or another purpose. They are kept as they were written, and translated like any file.
+//! Built-in scenarios of earlier releases. They keep their original format and are translated like any old
+//! scenario file.
 
 macro_rules! builtins {
     ($($name:literal)*) => {
@@ -12,7 +13,7 @@ builtins! {
     "ttl-jitter" "ttl-limited" "ttl-sync" "warm-baseline" "warmup-route"
 }
 
-/// The TOML of such a built-in.
+/// Returns the TOML of the old built-in scenario with this name.
 #[must_use]
 pub fn text(name: &str) -> Option<&'static str> {
     BUILTINS

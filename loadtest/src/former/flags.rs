@@ -1,4 +1,4 @@
-//! Commands and flags that had other names, and flags that are still taken without being shown in the help.
+//! Supports renamed commands and flags, and old flags that are still accepted but hidden from the help.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ pub struct RunFlags {
 }
 
 impl RunFlags {
-    /// A file of the run's folder, and where a copy of it is wanted.
+    /// Pairs of a file in the run's folder and the requested path of its copy.
     #[must_use]
     pub fn copies(&self) -> Vec<(&'static str, PathBuf)> {
         let files = [
@@ -59,7 +59,7 @@ impl RunFlags {
             .collect()
     }
 
-    /// Flags that were given and have no effect any more.
+    /// Returns the obsolete flags that were given and are now ignored.
     #[must_use]
     pub fn without_effect(&self) -> Vec<&'static str> {
         let given = [
@@ -73,7 +73,8 @@ impl RunFlags {
     }
 }
 
-/// A command line in today's words (the first is the program's name), and what to tell about that.
+/// Translates old commands and flags to their current names. Returns the arguments, starting with the program
+/// name, and notices to print.
 #[must_use]
 pub fn arguments(args: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     let mut notes = Vec::new();
@@ -129,7 +130,8 @@ pub fn arguments(args: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
             out.push(arg);
             continue;
         }
-        // `--live` may stand alone: what follows is its value only if it looks like one.
+        // The value of `--live` is optional, so take the next argument only if it is an address, `auto` or
+        // `off`.
         let is_value = |next: &OsString| {
             let next = next.to_string_lossy();
             flag != "--live"
@@ -156,7 +158,7 @@ pub fn arguments(args: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     (out, notes)
 }
 
-/// `hash=a,b` was short for `cluster.hash=a,b`.
+/// Expands an old `--axis` shorthand to a full path, such as `hash=a,b` to `cluster.hash=a,b`.
 fn whole_path(axis: &str) -> String {
     let section = match axis.split('=').next().unwrap_or_default().trim() {
         "hash" | "nodes" => "cluster.",

@@ -1,16 +1,16 @@
-//! `run.json` of schema 1, read as the `Outcome` of today.
+//! Converts a `run.json` of schema version 1 to the current `Outcome`.
 
 use serde_json::{Map, Value, json};
 
 use crate::measure::outcome::{Outcome, SCHEMA_VERSION};
 
-/// The schema that is translated.
+/// The old `run.json` schema version that this module converts.
 pub const SCHEMA: u64 = 1;
 
-/// Reads a run of [`SCHEMA`].
+/// Converts a run in the old [`SCHEMA`] to an `Outcome`.
 ///
 /// # Errors
-/// A field has another type than that schema gives it.
+/// A field has the wrong type for that schema.
 pub fn read(old: &Value) -> Result<Outcome, serde_json::Error> {
     let thresholds = each(&old["thresholds"], |threshold| {
         let end = if threshold["passed"] == true {
@@ -58,7 +58,7 @@ fn each(value: &Value, of: impl Fn(&Value) -> Value) -> Value {
     list(value).iter().map(of).collect()
 }
 
-/// What is not there has its default; only fields that may lack a value are null.
+/// Removes null fields so that deserialization uses their defaults.
 fn without_null(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -104,7 +104,7 @@ fn count(value: &Value) -> u64 {
 
 fn totals(old: &Value) -> Value {
     let mut new = old.clone();
-    // Timeouts were counted among the errors.
+    // Schema 1 included timeouts in the error count, so subtract them.
     new["errors"] = count(&old["errors"])
         .saturating_sub(count(&old["timeouts"]))
         .into();
@@ -112,7 +112,7 @@ fn totals(old: &Value) -> Value {
     new
 }
 
-/// The latencies of a phase; an empty name is the whole run.
+/// Copies a phase's latencies from the old run into `new`. An empty phase name means the whole run.
 fn span(old: &Value, phase: &str, mut new: Value) -> Value {
     let latency = list(&old["latency"]).iter().find(|row| row["phase"] == phase);
     if let Some(latency) = latency {
@@ -168,7 +168,8 @@ fn recovery(old: &Value) -> Value {
     }
 }
 
-/// The events; and the cases of a comparison of hashes, each of which was a run with one event.
+/// Converts the old run's events. Each case of an old hash comparison was a run with one event, and becomes
+/// an event too.
 fn events(old: &Value) -> Vec<Value> {
     let event = |card: &Value| {
         let moved = ["remap_all", "remap_measured", "remap_predicted"]
@@ -210,7 +211,7 @@ fn events(old: &Value) -> Vec<Value> {
     list(&old["events"]).iter().map(event).chain(cases).collect()
 }
 
-/// Only events were predicted.
+/// Converts the old run's predictions. Schema 1 had predictions only for events.
 fn predicted(old: &Value) -> Value {
     let event = |card: &Value| {
         let theory = &card["predicted"];

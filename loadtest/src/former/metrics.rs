@@ -1,4 +1,5 @@
-//! Metrics by the names that they had, for thresholds, `explain` and `--fail-on`. A threshold keeps the text that its author wrote.
+//! Old metric names that thresholds, `explain` and `--fail-on` still accept. A threshold keeps the text that
+//! its author wrote.
 
 use crate::measure::metrics::Unit::{Count, Factor, Flag, Seconds, Share};
 use crate::measure::metrics::{Metric, Unit, View, metric};
@@ -19,7 +20,7 @@ pub const UNMEASURED: [&str; 11] = [
     "predicted.recovery_95.requests",
 ];
 
-/// A metric without a title of its own: reports show the metric of today.
+/// Defines an old metric. It has no title, because reports show the title of its current replacement.
 const fn former(
     name: &'static str,
     unit: Unit,
@@ -29,7 +30,7 @@ const fn former(
     metric(name, "", unit, help, read)
 }
 
-/// What each of them reads is what the metric of today in its description reads.
+/// Old metric names. A description in backticks names the current equivalent.
 pub static METRICS: &[Metric] = &[
     former("hit_rate.mean", Share, "`hit_rate`", |v| v.span.totals.hit_rate()),
     former("hit_rate.first_1k", Share, "`first_1k`", |v| v.event?.first_1k),
@@ -94,7 +95,8 @@ pub static METRICS: &[Metric] = &[
     }),
 ];
 
-/// Seconds and gets, which are infinite if the hit rate did not come back.
+/// Returns the seconds and gets until the hit rate was back at 95 % of its baseline. Both are infinite if it
+/// never recovered.
 fn recovery(view: &View<'_>) -> Option<(f64, f64)> {
     match view.event?.after.recovery_95 {
         Recovery::After { seconds, gets } => Some((seconds, gets as f64)),
@@ -108,7 +110,8 @@ pub fn find(name: &str) -> Option<&'static Metric> {
     METRICS.iter().find(|metric| metric.name == name)
 }
 
-/// An expression in which percentiles are written as today: `p99('resize')` is `resize.p99`, and `p99()` is `p99`.
+/// Rewrites old percentile calls in a threshold expression: `p99('resize')` becomes `resize.p99`, and `p99()`
+/// becomes `p99`.
 #[must_use]
 pub fn expression(text: &str) -> String {
     const PERCENTILES: [&str; 7] = ["p50", "p90", "p95", "p99", "p999", "p9999", "p100"];

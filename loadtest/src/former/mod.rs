@@ -1,5 +1,5 @@
-//! What earlier releases took and wrote, translated into today's form: scenario files, built-in scenarios, metrics, flags and kept runs.
-//! The rest of the program knows only today's. Old names stay.
+//! Compatibility with earlier releases. Translates their scenario files, built-in scenarios, metrics, flags
+//! and saved runs, so that other modules handle only the current forms. Old names remain supported.
 
 pub mod bench;
 pub mod builtins;

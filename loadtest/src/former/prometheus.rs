@@ -1,4 +1,5 @@
-//! Names that `/metrics` of a running load test had, beside those of today, for dashboards that ask for them.
+//! Exports a running load test's Prometheus metrics under their old names too, so that existing dashboards
+//! keep working.
 
 use std::fmt::{Display, Write as _};
 
@@ -36,7 +37,7 @@ impl Page {
     }
 }
 
-/// All of them that a run so far can tell.
+/// Renders the old Prometheus metrics for the run so far.
 #[must_use]
 pub fn text(outcome: &Outcome) -> String {
     let mut page = Page(String::new());

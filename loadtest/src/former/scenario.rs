@@ -1,4 +1,5 @@
-//! Scenario files of earlier releases: settings, events and thresholds that had other names or forms.
+//! Translates scenario files of earlier releases, whose settings, events and thresholds had other names or
+//! forms.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use service::amount;
 use super::metrics;
 use crate::document::{Entry, Node, Origin, Value};
 
-/// `--duration`: every measuring phase that is timed takes this long. `false` if there is none.
+/// Applies `--duration` to every timed `measure` phase. Returns false if there is no such phase.
 pub fn set_duration(root: &mut Node, duration: &Node) -> bool {
     let mut is_set = false;
     for phase in root.get_mut("phase").map_or(&mut [][..], Node::items_mut) {
@@ -20,7 +21,7 @@ pub fn set_duration(root: &mut Node, duration: &Node) -> bool {
     is_set
 }
 
-/// Paths of `--set` that lead into what was a table and is one value now.
+/// Maps old `--set` paths into tables that have since become single values.
 #[must_use]
 pub fn path(path: &str) -> &str {
     match path {
@@ -30,12 +31,13 @@ pub fn path(path: &str) -> &str {
     }
 }
 
-/// Keys of a workload that does not say how many.
+/// The default number of keys in a workload.
 const KEYS: f64 = 100_000.0;
-/// Requests per second of a load that does not say how many.
+/// The default request rate, per second.
 const RATE: f64 = 4_000.0;
 
-/// Turns the whole tree into today's form. Returns the settings that have no effect any more.
+/// Rewrites an old scenario tree into the current format. Returns the settings that no longer have any
+/// effect.
 pub fn translate(root: &mut Node) -> Vec<String> {
     let mut lost = Lost(Vec::new());
     if let Some(theory) = take_text(root, "theory").filter(|theory| !theory.is_empty()) {
@@ -90,7 +92,7 @@ pub fn translate(root: &mut Node) -> Vec<String> {
     lost.0
 }
 
-/// Settings without effect, each once.
+/// The list of obsolete settings that were ignored, without duplicates.
 struct Lost(Vec<String>);
 
 impl Lost {
@@ -100,7 +102,7 @@ impl Lost {
         }
     }
 
-    /// Nothing is lost with a value that says what happens anyway.
+    /// Records the setting as ignored, unless its value matches the current behavior.
     fn unless(&mut self, what: &str, happens_anyway: bool) {
         if !happens_anyway {
             self.add(what);
@@ -116,7 +118,7 @@ fn take_text(node: &mut Node, key: &str) -> Option<String> {
     take(node, key).and_then(|node| node.text().map(str::to_owned))
 }
 
-/// Takes a setting that has no meaning now; `usual` is what happens anyway.
+/// Removes an obsolete setting, and records it as ignored unless its value is `usual`.
 fn drop_setting(node: &mut Node, key: &str, usual: &str, path: &str, lost: &mut Lost) {
     if let Some(setting) = take(node, key) {
         let written = setting.text().map_or_else(|| setting.inline(), str::to_owned);
@@ -215,7 +217,7 @@ fn translate_workload(workload: &mut Node, lost: &mut Lost) {
     }
     if let Some(ttl) = workload.get_mut("ttl") {
         let by = take(ttl, "jitter_by");
-        // Without a word of who spreads them the nodes do as they always do.
+        // Without `jitter_by`, a jitter of 0 means that nodes use their default jitter.
         if by.is_none() && ttl.get("jitter").and_then(Node::number) == Some(0.0) {
             drop(ttl.take("jitter"));
         }
@@ -227,7 +229,7 @@ fn translate_workload(workload: &mut Node, lost: &mut Lost) {
     }
 }
 
-/// The stages of the load become events.
+/// Translates the old `[load]` table, and returns its `stages` as `load` events.
 fn translate_load(load: &mut Node, lost: &mut Lost) -> Vec<Vec<(&'static str, Value)>> {
     drop_setting(load, "threads", "1", "load.threads", lost);
     if let Some(arrival) = load.get("arrival").and_then(Node::text)
@@ -287,7 +289,8 @@ fn translate_phases(phases: &mut Node) {
             phase.put("until", text("steady"));
         }
     }
-    // A search had a phase for every rate; now one phase tries them all.
+    // Old scenarios had one search phase per rate. Keep only the first, because one phase now tries all
+    // rates.
     if let Value::Array(items) = &mut phases.value {
         let mut searches = 0;
         items.retain(|phase| {
@@ -298,7 +301,7 @@ fn translate_phases(phases: &mut Node) {
     }
 }
 
-/// Every hash under every case was a run of its own; so it is with `[vary]`.
+/// Translates `[matrix]` to `[vary]`, with one run per hash and case.
 fn translate_matrix(root: &mut Node, mut matrix: Node, lost: &mut Lost) {
     let origin = matrix.origin.clone();
     let hashes = take(&mut matrix, "hash").map_or(Value::Array(Vec::new()), |hashes| hashes.value);
@@ -354,7 +357,7 @@ fn translate_matrix(root: &mut Node, mut matrix: Node, lost: &mut Lost) {
         }
         if let Some(cluster) = root.get_mut("cluster") {
             cluster.put("nodes", nodes.value);
-            // Hashes differ in the keys that move, and those are to start empty.
+            // Disable copying, so that moved keys start cold and the hashes can be compared.
             if let Some(router) = cluster.get_mut("router")
                 && router.get("warm").is_none()
             {
@@ -367,14 +370,15 @@ fn translate_matrix(root: &mut Node, mut matrix: Node, lost: &mut Lost) {
         cases.iter().all(|case| case.get("expected").is_none()),
     );
     root.put("phase", Value::Array(phases));
-    // `--vary` puts the event of a later case here before this is translated.
+    // Keep an existing event, because `--vary` sets a later case's event before this translation runs.
     if root.get("event").is_none() {
         root.put("event", event(first).value);
     }
     root.put("vary", table(&origin, vary).value);
 }
 
-/// When phases begin, and what earlier events leave behind.
+/// Context for translating old events: the phases' start times, the current request rate and the partitioned
+/// nodes.
 struct Timeline {
     starts: Vec<(String, Option<Duration>)>,
     rate: f64,
@@ -401,7 +405,8 @@ impl Timeline {
         }
     }
 
-    /// So much after a moment, counted from the start of the run if that is known: it may lie beyond the phase.
+    /// The moment `after` later than `moment`. It is relative to the run's start if possible, because it may
+    /// fall beyond the phase.
     fn later(&self, moment: &str, after: Duration) -> String {
         let (phase, offset) = moment.split_once('+').unwrap_or((moment, "0s"));
         let Ok(offset) = amount::time(offset) else {
@@ -581,7 +586,8 @@ impl Timeline {
     }
 }
 
-/// Whether the threshold can still be judged.
+/// Translates an old threshold. Returns false if its metric is no longer measured, so that the threshold must
+/// be dropped.
 fn translate_threshold(threshold: &mut Node, lost: &mut Lost) -> bool {
     drop_setting(threshold, "for", "", "threshold: for", lost);
     drop_setting(threshold, "abort", "false", "threshold: abort", lost);

@@ -1,4 +1,5 @@
-//! What happened in an event, as half a sentence: "node5 joined". It stands behind "when", and beside its mark on a chart.
+//! Describes an event in a short clause, such as "node5 joined". Reports use it after "when" and as a chart
+//! label.
 
 use super::outcome::EventSummary;
 

@@ -1,15 +1,15 @@
-//! Latency, told three ways: as users have it (from the intended start to the value), the server's service time (from the send
-//! to the reply), and the generator's lag (from the intended start to the send). A closed loop has no schedule.
+//! Three latency histograms: response time (scheduled start to value), service time (send to reply) and
+//! generator lag (scheduled start to send). A closed loop has no schedule.
 
 use hdrhistogram::Histogram;
 
 use super::outcome::Percentiles;
 
-/// Longest latency told apart, µs: a minute. Longer ones count as this.
+/// The highest recorded latency, one minute in µs. Longer ones are clamped to it.
 const HIGHEST_US: u64 = 60_000_000;
 const DIGITS: u8 = 3;
 
-/// One histogram, 1 µs to 60 s at three digits.
+/// A latency histogram from 1 µs to 60 s, with three significant digits.
 #[derive(Debug, Clone)]
 pub struct Micros(Histogram<u64>);
 
@@ -28,7 +28,7 @@ impl Micros {
     }
 
     pub fn add(&mut self, other: &Self) {
-        // Same bounds on both sides: nothing can be out of range.
+        // Adding cannot fail, because both histograms have the same bounds.
         self.0.add(&other.0).expect("both have the same bounds");
     }
 
@@ -69,7 +69,7 @@ impl Micros {
     }
 }
 
-/// The three together.
+/// The response time, service time and lag histograms.
 #[derive(Debug, Clone, Default)]
 pub struct Latencies {
     pub response: Micros,
@@ -78,7 +78,8 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    /// One request: when it was meant to start, was sent, and had its answer; nanoseconds on one clock.
+    /// Records one request from its scheduled start, send time and reply time, all in nanoseconds on the same
+    /// clock.
     pub fn record(&mut self, intended: u64, sent: u64, done: u64) {
         self.response.record(done.saturating_sub(intended));
         self.service.record(done.saturating_sub(sent));

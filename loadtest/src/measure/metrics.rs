@@ -1,25 +1,27 @@
-//! The metrics of a run: the name for expressions and JSON, the title for people, the unit, the meaning and the source of each.
+//! Defines a run's metrics. Each has a name for expressions and JSON, a display title, a unit, a description
+//! and a function that computes it.
 //!
-//! Thresholds, reports, comparisons, `/metrics`, `loadtest explain` and the table in the manual are generated from this list.
+//! Thresholds, reports, comparisons, `/metrics`, `loadtest explain` and the table in the manual are generated
+//! from this list.
 
 use super::outcome::{After, EventSummary, Figures, Outcome, Recovery, Span, ratio};
 use crate::number;
 
-/// What a number is.
+/// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     Count,
-    /// A fraction of one.
+    /// A fraction from 0 to 1, shown as a percentage.
     Share,
-    /// So many times.
+    /// A multiple, such as 2×.
     Factor,
     Seconds,
-    /// 0 or 1.
+    /// A yes-or-no value, stored as 1 or 0.
     Flag,
 }
 
 impl Unit {
-    /// A value for a person.
+    /// Formats a value of this unit for display.
     #[must_use]
     pub fn text(self, value: f64) -> String {
         match self {
@@ -44,16 +46,17 @@ pub enum Better {
 
 #[derive(Debug)]
 pub struct Metric {
-    /// For expressions and JSON: `first_1k`.
+    /// The metric's identifier in expressions and JSON, such as `first_1k`.
     pub name: &'static str,
-    /// For people: "Hit rate in the first 1,000 requests after the change".
+    /// The metric's display title, such as "Hit rate in the first 1,000 requests after the change".
     title: &'static str,
     pub unit: Unit,
     pub help: &'static str,
     pub better: Better,
-    /// Void when the generator did not keep its schedule.
+    /// Whether the metric depends on timing, which makes it invalid if the load generator fell behind its
+    /// schedule.
     pub of_time: bool,
-    /// Describes one event, not a span of time.
+    /// Whether the metric describes a single event rather than a phase or the whole run.
     pub of_change: bool,
     read: fn(&View<'_>) -> Option<f64>,
 }
@@ -64,18 +67,19 @@ impl PartialEq for Metric {
     }
 }
 
-/// What a metric is read from: the whole run or a phase of it, measured or predicted.
+/// The data that a metric is computed from: the whole run or one phase, either measured or predicted.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     pub outcome: &'a Outcome,
     pub figures: &'a Figures,
     pub span: &'a Span,
-    /// The first event of the phase; of a run the only one.
+    /// The phase's first event. For the whole run, set only if there is exactly one event.
     pub event: Option<&'a EventSummary>,
 }
 
 impl<'a> View<'a> {
-    /// `phase` is empty for the whole run. `None`: there was no such phase, or nothing was predicted. A simulation is its own prediction.
+    /// Selects a phase, or the whole run if `phase` is empty. Returns `None` if the phase or the requested
+    /// prediction does not exist. A simulated run serves as its own prediction.
     #[must_use]
     pub fn of(outcome: &'a Outcome, phase: &str, predicted: bool) -> Option<Self> {
         let figures = if predicted && !outcome.simulated {
@@ -104,7 +108,7 @@ impl<'a> View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// Of one event alone.
+    /// A view of a single event.
     #[must_use]
     pub fn of_event(outcome: &'a Outcome, event: &'a EventSummary) -> Self {
         Self {
@@ -117,7 +121,8 @@ impl<'a> View<'a> {
 }
 
 impl Metric {
-    /// The name for people. A metric of an earlier release names its successor in its description, and has that one's title.
+    /// Returns the metric's display title. An old metric uses the title of the replacement that its
+    /// description names.
     #[must_use]
     pub fn title(&self) -> &'static str {
         let successor = || find(self.help.trim_matches('`')).map_or(self.help, |metric| metric.title);
@@ -179,7 +184,7 @@ fn count(value: u64) -> Option<f64> {
     Some(value as f64)
 }
 
-/// Microseconds of something that happened.
+/// Converts microseconds to seconds. Zero means that nothing was measured.
 fn micros(value: u64) -> Option<f64> {
     (value > 0).then_some(value as f64 / 1e6)
 }

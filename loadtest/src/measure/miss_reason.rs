@@ -1,28 +1,31 @@
-//! Why a get missed. First match decides: compulsory, invalidated, expired, node cold, remapped, evicted.
+//! Classifies why a get missed. The first matching reason wins: compulsory, invalidated, expired, remapped,
+//! node cold, evicted.
 
 use super::outcome::MissCounts;
 
-/// Where a key was stored, and how often any node had lost its memory by then.
+/// The node where a key was stored, and the cluster's count of data losses at that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Home {
     pub node: u16,
     pub losses: u16,
 }
 
-/// Who is asked for a key, and which of all losses was its last; of a replicated pool, the last that took the key's last copy.
+/// A key's current node and the sequence number of its last data loss. In a replicated pool, this is the last
+/// loss that left no copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Owner {
     pub node: u16,
     pub last_loss: u16,
 }
 
-/// What is remembered of a key's last store.
+/// The facts about a key's last store that are needed to classify a miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastStore {
     pub home: Home,
-    /// Deleted by a client since.
+    /// Whether a client has deleted the key since it was stored.
     pub deleted: bool,
-    /// Seconds since the start of the run from which on it may have expired; 0 is never.
+    /// The earliest time at which the item may expire, in seconds since the start of the run. 0 means no
+    /// expiry.
     pub expires_at: u32,
 }
 
@@ -36,7 +39,7 @@ pub enum Reason {
     Evicted,
 }
 
-/// Why a get missed at `now` (seconds since the start), when `owner` was asked.
+/// Determines why a get sent to `owner` missed. `now` is in seconds since the start of the run.
 #[must_use]
 pub fn classify(last: Option<LastStore>, owner: Owner, now: u32) -> Reason {
     match last {

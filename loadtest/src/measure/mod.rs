@@ -1,5 +1,5 @@
-//! What a run measured: windows, miss reasons, what an event cost, and the outcome that every report is drawn from.
-//! Sans-io: told what happened and when, it names no socket and no clock.
+//! A run's measurements: windows, miss reasons, the cost of events, and the outcome that all reports are
+//! built from. The module does no I/O and reads no clock. Callers pass in what happened and when.
 
 pub mod event;
 pub mod histogram;

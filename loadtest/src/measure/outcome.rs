@@ -1,86 +1,92 @@
-//! `Outcome`: everything a run has to say, and the schema of `run.json`.
+//! Defines `Outcome`, which holds all results of a run and is the schema of `run.json`.
 //!
-//! Reports are drawn from this alone. Rates and shares are fractions of one, times are seconds from the start of the run,
-//! latencies microseconds. What was never measured is `None`, never zero; "never recovered" is a value of its own.
+//! Reports are built from it alone. Hit rates and shares are fractions from 0 to 1, times are seconds since
+//! the start of the run, and latencies are microseconds. A value that was not measured is `None`, never zero.
+//! "Never recovered" is a separate value.
 
 use serde::{Deserialize, Serialize};
 
-/// Version of this schema. A field added keeps it; a field changed or removed raises it.
+/// The version of the `run.json` schema. Increment it when a field is changed or removed, but not when one is
+/// added.
 pub const SCHEMA_VERSION: u32 = 2;
 
-/// One run, whole.
+/// The complete results of one run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outcome {
-    /// [`SCHEMA_VERSION`] of the writer.
+    /// The [`SCHEMA_VERSION`] of the program that wrote this file.
     pub schema: u32,
-    /// `name` of the scenario.
+    /// The scenario's name.
     pub scenario: String,
     pub description: String,
-    /// The one seed everything random was drawn from.
+    /// The seed from which all of the run's random numbers were derived.
     pub seed: u64,
     /// When the run began, Unix seconds.
     pub started_unix_seconds: u64,
-    /// How long it took, cluster start and stop included.
+    /// The run's duration, including cluster startup and shutdown.
     pub elapsed_seconds: f64,
-    /// The run was cut short; the figures cover what was driven until then.
+    /// Whether the run was interrupted. If so, the results cover only the load until then.
     pub interrupted: bool,
-    /// Nothing was started: the cluster, its clients and the time are those of a simulation.
+    /// Whether this was a dry run, in which the cluster, the clients and the clock were simulated.
     pub simulated: bool,
-    /// What was driven and with what, a line each.
+    /// One-line descriptions of the cluster and the workload.
     pub cluster: String,
     pub workload: String,
-    /// Program, command line and machine.
+    /// A description of the program version, the machine and the command line.
     pub environment: String,
     pub measured: Figures,
-    /// The same run, simulated beforehand.
+    /// The results that a simulation predicted for this run.
     pub predicted: Option<Figures>,
-    /// If the overload outlived its cause: the same run, simulated with routers that refuse misses beyond their limit.
+    /// For a metastable run: the results of simulating it again with routers that reject misses above their
+    /// limit.
     pub protected: Option<Figures>,
-    /// Why nothing was predicted.
+    /// The reason why there is no prediction, if there is none.
     pub unpredictable: Option<String>,
-    /// One row per second (the last may be shorter), and one per window of equal numbers of gets.
+    /// The run's time series, with one row per second (the last may be shorter). `windows` has one row per
+    /// fixed number of gets instead.
     pub series: Vec<Row>,
     pub windows: Vec<Row>,
-    /// One row per node and second.
+    /// Server statistics, with one row per node and second.
     pub nodes: Vec<NodeRow>,
     pub generator: Generator,
-    /// The first of the wrong and of the stale values, in words.
+    /// Descriptions of the first wrong or stale values that were read.
     pub examples: Vec<String>,
-    /// Rates that a search tried.
+    /// The request rates that a capacity search tried, with their results.
     pub probes: Vec<Probe>,
     pub thresholds: Vec<ThresholdResult>,
 }
 
 impl Outcome {
-    /// Whether the requests of a trace were sent as fast as the servers answer. Times then depend on the machine.
+    /// Returns whether the workload replays a trace. A replay usually runs as fast as the servers reply, so
+    /// its times depend on the machine.
     #[must_use]
     pub fn is_replay(&self) -> bool {
         self.workload.starts_with("trace")
     }
 }
 
-/// What a metric can be read from: measured, or predicted.
+/// The measured or predicted results of a run, from which metrics are computed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
     pub run: Span,
-    /// In the order they ran.
+    /// The results of each phase, in the order the phases ran.
     pub phases: Vec<Span>,
-    /// In the order they fired.
+    /// The results of each event, in the order the events fired.
     pub events: Vec<EventSummary>,
-    /// The overload outlived its cause.
+    /// Whether the backing store stayed overloaded after the cause of the overload was gone.
     pub metastable: bool,
-    /// Of a simulation: the misses that all routers gave out at a time while clients had to wait for them, as a median.
+    /// Simulations only: the median of the routers' total miss limit, over the times when a limit was
+    /// reached.
     pub miss_limit: Option<u64>,
 }
 
-/// The whole run, or a phase of it.
+/// Counters, hit rates and latencies for the whole run or for one phase.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Span {
     pub name: String,
-    /// `warmup`, `baseline`, `measure`, `search` or `cooldown`; empty for the run.
+    /// The phase's kind: `warmup`, `baseline`, `measure`, `search` or `cooldown`. Empty for the whole run.
     pub kind: String,
     pub start_seconds: f64,
     pub end_seconds: f64,
@@ -88,19 +94,20 @@ pub struct Span {
     /// Lowest and highest hit rate of a window.
     pub hit_rate_min: Option<f64>,
     pub hit_rate_max: Option<f64>,
-    /// The hit rate stood still, but for chance.
+    /// Whether the hit rate was constant within random noise.
     pub is_steady: Option<bool>,
     /// The most reads of the backing store in any one second.
     pub backend_peak: Option<f64>,
-    /// From the intended start to the value in the client's hands, the backing store's answer included.
+    /// Time from a request's scheduled start until the client has the value, including any backing store
+    /// read.
     pub latency: Percentiles,
-    /// From the send to the cache's reply.
+    /// Time from sending a request until the cache's reply.
     pub service: Percentiles,
-    /// From the intended start to the send: how late the generator was.
+    /// Time from a request's scheduled start until it was sent, which shows how late the generator was.
     pub lag: Percentiles,
 }
 
-/// A latency histogram, told. Microseconds.
+/// Summary of a latency histogram, in microseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Percentiles {
@@ -113,82 +120,84 @@ pub struct Percentiles {
     pub max_us: u64,
 }
 
-/// Counts; each is one client-visible request unless the name says otherwise.
+/// Request counters. Each counts client-visible requests, unless its name says otherwise.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Totals {
-    /// Arrivals that were sent or dropped.
+    /// Number of scheduled requests, whether they were sent or dropped.
     pub offered: u64,
-    /// Answered, and not with an error.
+    /// Number of requests that got a reply other than an error.
     pub done: u64,
     pub gets: u64,
     pub hits: u64,
     pub misses: u64,
-    /// Writes of the workload itself, not fills.
+    /// Number of sets in the workload itself, excluding those that fill a miss.
     pub sets: u64,
     pub deletes: u64,
-    /// Sets that filled a miss, and those that the cache refused or did not answer: the user has the value already.
+    /// Sets sent to fill a miss, and those that failed. A failed fill is not a client error, because the
+    /// client already has the value.
     pub fills: u64,
     pub fill_errors: u64,
-    /// Error replies and broken connections.
+    /// Number of requests that got an error reply or whose connection broke.
     pub errors: u64,
-    /// Not answered in time.
+    /// Number of requests that timed out.
     pub timeouts: u64,
-    /// Arrivals never sent because `max_in_flight` was reached.
+    /// Number of scheduled requests that were never sent because `max_in_flight` was reached.
     pub dropped: u64,
-    /// Reads the backing store was asked for, and those given up on.
+    /// Backing store reads, and how many of them failed or timed out.
     pub backend_reads: u64,
     pub backend_failed: u64,
-    /// Hits whose value was checked for key and version; another key's, damaged, or of a version never written.
+    /// Hits whose value was verified, and those with a wrong value: another key's, corrupt, or a version
+    /// never written.
     pub verified: u64,
     pub mismatches: u64,
-    /// Hits with a version that was impossible by then: a write that began after it had ended was acknowledged before
-    /// the get was sent. Of these, hits of keys whose last acknowledged change was a delete.
+    /// Hits that returned a version that an acknowledged write had replaced before the get was sent.
+    /// `lost_deletes` counts those where the key's last change was a delete.
     pub stale_reads: u64,
     pub lost_deletes: u64,
     pub misses_by_reason: MissCounts,
 }
 
 impl Totals {
-    /// Hits over hits and misses; errors are in neither. `None` without gets.
+    /// Returns hits divided by hits plus misses, ignoring failed gets. Returns `None` if there were neither.
     #[must_use]
     pub fn hit_rate(&self) -> Option<f64> {
         ratio(self.hits, self.hits + self.misses)
     }
 
-    /// Requests that came to nothing.
+    /// Errors, timeouts and dropped requests combined.
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.errors + self.timeouts + self.dropped
     }
 }
 
-/// `part / whole`, `None` for an empty whole.
+/// Returns `part / whole`, or `None` if `whole` is 0.
 #[must_use]
 pub fn ratio(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| part as f64 / whole as f64)
 }
 
-/// Misses by reason, in the order in which the first match decides. They sum to the misses.
+/// Miss counts by reason. Each miss is counted under exactly one reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissCounts {
-    /// Never stored in this run.
+    /// Misses on keys that were never stored in this run.
     pub compulsory: u64,
-    /// Deleted by a client since it was stored.
+    /// Misses on keys that a client had deleted.
     pub invalidated: u64,
-    /// Its TTL had run out.
+    /// Misses on keys whose TTL had run out.
     pub expired: u64,
-    /// Its owner, or every replica, lost its memory since, or cannot be reached.
+    /// Misses because the key's node, or every replica, had lost its items or was unreachable.
     pub node_cold: u64,
-    /// Its owner changed since it was stored.
+    /// Misses because the key was assigned to another node after it was stored.
     pub remapped: u64,
-    /// None of these: lost for space.
+    /// Misses with no other explanation, which are attributed to eviction.
     pub evicted: u64,
 }
 
 impl MissCounts {
-    /// Names and counts, in the order in which the first match decides.
+    /// The name and count of each miss reason.
     #[must_use]
     pub fn named(&self) -> [(&'static str, u64); 6] {
         [
@@ -201,82 +210,83 @@ impl MissCounts {
         ]
     }
 
-    /// Misses because the servers had changed.
+    /// Returns the number of misses caused by cluster changes: remapped keys and cold nodes.
     #[must_use]
     pub fn of_changes(&self) -> u64 {
         self.remapped + self.node_cold
     }
 }
 
-/// What one event did to the cluster.
+/// The measured effect of one scenario event on the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EventSummary {
-    /// `add_node`, `flush`, ….
+    /// The event's action name, such as `add_node` or `flush`.
     pub action: String,
-    /// For a person: `add node node5`.
+    /// A human-readable label for the event, such as `add node node5`.
     pub label: String,
-    /// The phase it fired in.
+    /// The name of the phase in which the event fired.
     pub phase: String,
     pub at_seconds: f64,
-    /// The next get to be sent was number …
+    /// The sequence number of the first get after the event.
     pub at_get: u64,
-    /// Why it failed, if it did.
+    /// The error message, if the event failed.
     pub error: Option<String>,
-    /// Share of the keys asked for so far that changed owner.
+    /// The fraction of the keys requested so far that the event moved to another node.
     pub remapped: Option<f64>,
-    /// Hit rate just before it.
+    /// The hit rate just before the event.
     pub baseline: Option<f64>,
     pub after: After,
-    /// Hit rate over the first so many gets after it; `None` if there were fewer.
+    /// Hit rate over the first 1,000, 5,000 and 20,000 gets after the event. `None` if there were fewer.
     pub first_1k: Option<f64>,
     pub first_5k: Option<f64>,
     pub first_20k: Option<f64>,
 }
 
-/// What became of the hit rate after an event, until the next one.
+/// How the hit rate developed between an event and the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct After {
-    /// Lowest window until it was back (or until the end).
+    /// The lowest window hit rate before recovery, or before the end if there was none.
     pub minimum: Option<f64>,
     pub recovery: Recovery,
-    /// When the hit rate was back at 95 % of that from before.
+    /// When the hit rate was back at 95 % of its level before the event.
     pub recovery_95: Recovery,
-    /// Misses beyond those of before, until it was back.
+    /// Misses above the baseline rate, from the event until recovery.
     pub excess_misses: Option<f64>,
-    /// The hit rate fell by more than chance.
+    /// Whether the hit rate fell by more than random noise.
     pub fell: bool,
-    /// Database reads that the event caused: misses because a key's server was new, empty or away, until the next event. If more was
-    /// missed for another reason, `excess_misses`.
+    /// Database reads caused by the event: misses because a key's server was new, empty or unreachable.
+    /// Equals `excess_misses` if that estimate is higher.
     pub extra_reads: Option<f64>,
-    /// From the event until nine of ten of them had come.
+    /// Time from the event until 90 % of the extra reads had occurred.
     pub extra_reads_within: Recovery,
-    /// The hit rate from then on, if it stands still at the end.
+    /// The final hit rate, if it has stabilized.
     pub level: Option<f64>,
 }
 
-/// When no more was missed than before.
+/// When the miss rate returned to its level before the event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum Recovery {
-    /// Nothing to compare with.
+    /// Recovery cannot be determined, because there is no baseline or no data.
     #[default]
     Unknown,
-    /// Not before the next event or the end of the run: infinite to a threshold.
+    /// The hit rate did not recover before the next event or the end of the run. Thresholds treat this as
+    /// infinite.
     Never,
-    /// Seconds and gets from the event to the end of the first window that was back.
+    /// The hit rate recovered. The fields count from the event to the end of the first recovered window.
     After { seconds: f64, gets: u64 },
 }
 
-/// One second of the run, or one window of gets.
+/// The measurements for one second of the run, or for one window of gets.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Row {
-    /// Start and length, seconds.
+    /// The row's start time in seconds. `seconds` is its duration.
     pub t: f64,
     pub seconds: f64,
-    /// Number of the first get in it.
+    /// The sequence number of the first get in this row.
     pub first_get: u64,
     pub phase: String,
     pub offered: u64,
@@ -286,9 +296,9 @@ pub struct Row {
     pub failed: u64,
     pub stale: u64,
     pub misses_by_reason: MissCounts,
-    /// The hit rate that the simulation had for these gets.
+    /// The hit rate that the simulation predicted for this row's gets.
     pub predicted: Option<f64>,
-    /// Reads that reached the backing store, and how many waited there in the end.
+    /// Backing store reads in this row, and the queue length at its end.
     pub backend_reads: u64,
     pub backend_queue: u64,
     pub p50_us: u64,
@@ -302,56 +312,56 @@ impl Row {
     }
 }
 
-/// One node in one second, from its `stats` and from /proc.
+/// One second's sample of a node, taken from its `stats` and from `/proc`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeRow {
     pub t: f64,
     pub node: String,
     pub up: bool,
-    /// Since the last row.
+    /// Gets since the node's previous sample. `hits` and `evictions` are deltas too.
     pub gets: u64,
     pub hits: u64,
     pub evictions: u64,
-    /// As they stand.
+    /// Current item count and bytes, not deltas.
     pub items: u64,
     pub bytes: u64,
-    /// Resident memory and CPU seconds since the last row, when the process is ours to look at.
+    /// Resident memory, and CPU seconds since the last row. Only known for processes that loadtest started.
     pub rss_bytes: Option<u64>,
     pub cpu_seconds: Option<f64>,
 }
 
-/// Whether the generator kept its schedule. If not, latencies tell of it and not of the cluster; hit rates stand.
+/// Whether the generator kept its schedule. If it did not, latencies are invalid but hit rates remain valid.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Generator {
-    /// Why what depends on time is void.
+    /// The reason why timing results are invalid, if they are.
     pub late: Option<String>,
-    /// CPU seconds of the generator while it drove.
+    /// CPU seconds that the load generator used during the run.
     pub cpu_seconds: f64,
 }
 
-/// One rate that a search tried.
+/// The result of one request rate tried in a capacity search.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Probe {
     pub rate: f64,
-    /// At the search's quantile; and what of it is the generator's own lateness.
+    /// Latency at the search's quantile. `lag_us` is the generator's lag at the same quantile.
     pub latency_us: u64,
     pub lag_us: u64,
     pub held: bool,
 }
 
-/// One threshold after the run.
+/// The result of evaluating one threshold after the run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThresholdResult {
     pub expr: String,
-    /// The expression with the titles of its metrics, for people.
+    /// A human-readable form of the expression, with metric titles instead of names.
     pub words: String,
     pub why: String,
     pub end: ThresholdEnd,
-    /// The two sides as they came out: `0.661 >= 0.543`.
+    /// The comparison with its actual values, such as `0.661 >= 0.543`.
     pub detail: String,
 }
 
@@ -361,6 +371,6 @@ pub enum ThresholdEnd {
     Held,
     #[default]
     Failed,
-    /// It asks about time, and the generator was late.
+    /// The threshold depends on timing and was not judged, because the generator fell behind.
     Void,
 }

@@ -1,5 +1,5 @@
-//! Counts everything as it comes: totals, phases, one row per second, and steps of 1,000 gets counted from the start
-//! and again from every event. Told the time; never asks for it.
+//! Records a run's measurements: totals, phases, one row per second, and steps of 1,000 gets that restart at
+//! every event. The caller passes in the time.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use super::recovery::{self, Point, is_steady};
 use crate::workload::arrival::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
-/// Seconds without any reply are still rows, but not for ever: a suspended machine wakes to one row.
+/// Maximum number of empty rows added after a gap in time, such as a suspended machine.
 const EMPTY_ROWS_MAX: u64 = 3600;
-/// Gets counted together.
+/// Number of gets per measurement step.
 pub const STEP: u64 = 1000;
-/// Without a baseline phase the hit rate before an event is that of the last so many gets.
+/// Number of recent gets that define the baseline hit rate if there is no baseline phase.
 const BASELINE_GETS: u64 = 100_000;
 
-/// How a get ended.
+/// The result of a get: a hit, a miss with its reason, or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GetEnd {
     Hit,
@@ -25,7 +25,7 @@ pub enum GetEnd {
     Error,
 }
 
-/// One thousand gets by their number.
+/// Counters for 1,000 consecutive gets.
 #[derive(Debug, Clone, Copy, Default)]
 struct Step {
     hits: u64,
@@ -35,21 +35,21 @@ struct Step {
     ended_at: Nanos,
 }
 
-/// The gets between two events.
+/// The counters for the gets between two consecutive events.
 #[derive(Debug, Clone, Default)]
 struct Epoch {
-    /// Number of its first get, and when it began.
+    /// The sequence number of the epoch's first get. `at` is the epoch's start time.
     base: u64,
     at: Nanos,
     steps: Vec<Step>,
 }
 
-/// The hit rates of a run, step after step: of a simulated one, to be held beside the real one.
+/// Hit rates per epoch and step, used to compare a simulation with the real run.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Curves(Vec<Vec<f64>>);
 
 impl Curves {
-    /// Of the get that is number `since` after event number `epoch` (0: since the start).
+    /// The hit rate `since` gets after event number `epoch`. Epoch 0 is the start of the run.
     fn at(&self, epoch: usize, since: u64) -> Option<f64> {
         let steps = self.0.get(epoch)?;
         steps.get(usize::try_from(since / STEP).ok()?).copied()
@@ -60,12 +60,12 @@ impl Curves {
 struct OpenSpan {
     span: Span,
     latencies: Latencies,
-    /// Rows of the series and gets before it.
+    /// The first series row and the first get of this span.
     first_row: usize,
     first_get: u64,
 }
 
-/// The second being counted.
+/// The time series row for the current, unfinished second.
 #[derive(Debug, Default)]
 struct OpenRow {
     row: Row,
@@ -80,15 +80,16 @@ pub struct Recorder {
     row_start: Nanos,
     series: Vec<Row>,
     epochs: Vec<Epoch>,
-    /// Steps per window.
+    /// Number of 1,000-get steps in one measurement window.
     window_steps: usize,
     predicted: Option<Arc<Curves>>,
-    /// Hits and misses since they were last asked for.
+    /// Hits and misses since the last call of `take_recent`.
     recent: (u64, u64),
 }
 
 impl Recorder {
-    /// `window_gets` is how many gets one window has, in which dips and recovery are read: a multiple of 1,000.
+    /// Creates a recorder that measures hit rate dips and recovery in windows of `window_gets` gets, a
+    /// multiple of 1,000.
     #[must_use]
     pub fn new(window_gets: u64) -> Self {
         Self {
@@ -104,7 +105,7 @@ impl Recorder {
         }
     }
 
-    /// What is to be held beside the measurement, in place of what was.
+    /// Sets or replaces the predicted curves, and updates existing rows.
     pub fn predict(&mut self, curves: Arc<Curves>) {
         self.predicted = Some(curves);
         let mut series = std::mem::take(&mut self.series);
@@ -114,7 +115,7 @@ impl Recorder {
         self.series = series;
     }
 
-    /// What was predicted of the gets of a second.
+    /// The mean predicted hit rate for the row's gets.
     fn predicted(&self, row: &Row) -> Option<f64> {
         let curves = self.predicted.as_ref()?;
         let gets = row.first_get..row.first_get + row.hits + row.misses;
@@ -126,9 +127,10 @@ impl Recorder {
         (n > 0).then(|| sum / f64::from(n))
     }
 
-    // ---- what happens ----
+    // ---- recording ----
 
-    /// Closes every second that has passed by `now`. `backend_queue` is the queue as it stands.
+    /// Finishes a time series row for every full second that has passed by `now`. `backend_queue` is the
+    /// backing store's current queue length.
     pub fn tick(&mut self, now: Nanos, backend_queue: u64) {
         if now < self.row_start + SECOND {
             return;
@@ -140,12 +142,12 @@ impl Recorder {
         self.row_start = self.row_start.max(now - now % SECOND);
     }
 
-    /// The run, or its clock, starts at `now`.
+    /// Starts the first time series row at `now`.
     pub fn start(&mut self, now: Nanos) {
         self.row_start = now;
     }
 
-    /// Counts the last, shorter second.
+    /// Ends the recording, and adds a row for the final partial second.
     pub fn finish(&mut self, now: Nanos, backend_queue: u64) {
         self.tick(now, backend_queue);
         if now > self.row_start && self.row.row.offered + self.row.row.done > 0 {
@@ -155,7 +157,7 @@ impl Recorder {
         self.end_phase(now);
     }
 
-    /// Any counter that has no row of its own.
+    /// Updates the totals of the run and of the current phase.
     pub fn count(&mut self, change: impl Fn(&mut Totals)) {
         change(&mut self.run.span.totals);
         if let Some(open) = self.phases.last_mut() {
@@ -173,7 +175,7 @@ impl Recorder {
         self.count(|totals| totals.dropped += 1);
     }
 
-    /// The cache answered get number `get`, sent at `sent`; a miss may still have to wait for its value.
+    /// Records the cache's result for get number `get`. A miss may still be waiting for the backing store.
     pub fn get(&mut self, get: u64, end: GetEnd, now: Nanos) {
         let newest = self.epochs.iter().rposition(|epoch| epoch.base <= get);
         let epoch = &mut self.epochs[newest.unwrap_or(0)];
@@ -213,7 +215,7 @@ impl Recorder {
         self.done();
     }
 
-    /// A write of the workload was carried out.
+    /// Counts a completed set or delete of the workload.
     pub fn written(&mut self) {
         self.done();
     }
@@ -223,7 +225,8 @@ impl Recorder {
         self.count(|totals| totals.done += 1);
     }
 
-    /// A request sent at `sent`, meant to be sent at `intended`, had the cache's reply.
+    /// Records the service time and generator lag of a request that the cache has replied to. `intended` is
+    /// its scheduled start.
     pub fn served(&mut self, intended: Nanos, sent: Nanos, now: Nanos) {
         let spans = std::iter::once(&mut self.run).chain(self.phases.last_mut());
         for open in spans {
@@ -232,7 +235,7 @@ impl Recorder {
         }
     }
 
-    /// The client has what it wanted, or gives up wanting it.
+    /// Records the response time of a request that has completed or failed.
     pub fn answered(&mut self, intended: Nanos, now: Nanos) {
         let took = now.saturating_sub(intended);
         let spans = std::iter::once(&mut self.run).chain(self.phases.last_mut());
@@ -258,7 +261,7 @@ impl Recorder {
         self.count(|totals| totals.backend_reads += 1);
     }
 
-    /// A get returned a version that had been impossible, `deleted` or overwritten since.
+    /// Records a stale read. `deleted` means that the key's last change was a delete.
     pub fn stale(&mut self, deleted: bool) {
         self.row.row.stale += 1;
         self.count(|totals| {
@@ -292,7 +295,7 @@ impl Recorder {
         }
     }
 
-    /// An event takes effect: gets from now on are counted anew. Its number, for [`Recorder::after`].
+    /// Starts a new epoch for an event, and returns its number for [`Recorder::after`].
     pub fn event(&mut self, now: Nanos) -> usize {
         self.epochs.push(Epoch {
             base: self.totals().gets,
@@ -319,7 +322,7 @@ impl Recorder {
         self.row_start = end;
     }
 
-    // ---- what was found ----
+    // ---- results ----
 
     #[must_use]
     pub fn totals(&self) -> &Totals {
@@ -331,13 +334,13 @@ impl Recorder {
         &self.series
     }
 
-    /// The hit rate since this was last asked.
+    /// The hit rate since the previous call.
     pub fn take_recent(&mut self) -> Option<f64> {
         let (hits, misses) = std::mem::take(&mut self.recent);
         ratio(hits, hits + misses)
     }
 
-    /// The phase that goes on: its sums, and at a quantile its latency and how late the generator was, µs.
+    /// The current phase's totals, plus its latency and generator lag at `quantile`, in µs.
     #[must_use]
     pub fn phase_so_far(&self, quantile: f64) -> (Totals, u64, u64) {
         self.phases.last().map_or_else(Default::default, |open| {
@@ -350,8 +353,9 @@ impl Recorder {
         })
     }
 
-    /// The hit rate before an event now: of the latest baseline phase since the last event, else of the last 100,000 gets
-    /// since then. After an earlier event only the last third of the gets counts, because the first ones contain its dip.
+    /// Returns the baseline hit rate for an event that fires now. It comes from the latest baseline phase
+    /// since the last event, or else from the last 100,000 gets since then. After an earlier event only the
+    /// last third of the gets counts, because the first ones contain that event's dip.
     #[must_use]
     pub fn baseline(&self) -> Option<f64> {
         let epoch = self.epochs.last()?;
@@ -364,7 +368,7 @@ impl Recorder {
         let steps = usize::try_from(BASELINE_GETS / STEP).unwrap_or(usize::MAX);
         let steps = match self.epochs.len() {
             1 => steps,
-            // The last step may have only a few gets.
+            // Take one extra step, because the last step may have only a few gets.
             _ => steps.min(epoch.steps.len() / 3 + 1),
         };
         let last = epoch.steps.iter().rev().take(steps);
@@ -374,7 +378,7 @@ impl Recorder {
         ratio(hits, all)
     }
 
-    /// What became of the hit rate after an event.
+    /// Analyzes the hit rate after an event: its dip, its recovery and the extra misses.
     #[must_use]
     pub fn after(&self, event: usize, baseline: Option<f64>, felt_after_seconds: f64) -> After {
         let epoch = &self.epochs[event];
@@ -401,7 +405,7 @@ impl Recorder {
         recovery::with_caused(recovery::after(&points, baseline, felt_after_seconds), &caused)
     }
 
-    /// Hit rate over the first `gets` after an event; `None` if fewer came.
+    /// Returns the hit rate over the first `gets` gets after an event, or `None` if there were fewer.
     #[must_use]
     pub fn first(&self, event: usize, gets: u64) -> Option<f64> {
         let steps = self.epochs[event]
@@ -414,7 +418,7 @@ impl Recorder {
             .flatten()
     }
 
-    /// To be held beside another run of the same requests.
+    /// The hit rate curves, for comparison with another run of the same requests.
     #[must_use]
     pub fn curves(&self) -> Curves {
         let rates = |epoch: &Epoch| {
@@ -424,7 +428,7 @@ impl Recorder {
         Curves(self.epochs.iter().map(rates).collect())
     }
 
-    /// The run and its phases.
+    /// Returns the results of the whole run and of each phase.
     #[must_use]
     pub fn spans(&self) -> (Span, Vec<Span>) {
         (
@@ -467,7 +471,8 @@ impl Recorder {
         span
     }
 
-    /// The run in windows of equal numbers of gets, which is how a fast replay is read: its seconds mean nothing.
+    /// The run in windows with equal numbers of gets. Used for unthrottled replays, whose timing depends on
+    /// the machine.
     #[must_use]
     pub fn windows(&self) -> Vec<Row> {
         let mut rows = Vec::new();
@@ -543,7 +548,7 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// So many gets, a millisecond apart, of which every `nth` misses.
+    /// Records `gets` gets, a millisecond apart, of which every `nth` misses.
     fn drive(recorder: &mut Recorder, gets: u64, nth: u64) {
         for _ in 0..gets {
             let get = recorder.totals().gets;
@@ -604,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_takes_as_long_as_its_value() {
+    fn miss_latency_includes_the_backing_store_read() {
         let mut recorder = Recorder::new(1000);
         drive(&mut recorder, 1_000, 20);
         let (run, _) = recorder.spans();

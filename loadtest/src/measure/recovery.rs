@@ -1,22 +1,22 @@
-//! From a series of windows after an event: how low it went, when no more was missed than before, what it cost, and where it
-//! leads to.
+//! Analyzes the windows after an event: lowest hit rate, recovery time, extra misses and final hit rate.
 //!
-//! In misses, because that is what the database gets: a hit rate that is "back to 95 %" of 99 % may be five times the misses.
+//! Recovery is defined by misses, because they are the database's load. A hit rate at 95 % of a 99 % baseline
+//! is about six times the misses.
 
 use super::outcome::{After, Recovery, ratio};
 
-/// Back means at most so many times the misses from before the event …
+/// A window has recovered if its misses are at most this multiple of the baseline, plus noise.
 const BACK: f64 = 1.1;
-/// … and what chance does to a window: so many standard deviations …
+/// The allowance for random noise, in standard deviations.
 const CHANCE: f64 = 2.0;
-/// … held for so many windows, the first among them.
+/// Number of consecutive recovered windows required.
 const HOLD: usize = 3;
-/// The hit rate is nearly back at this share of that from before.
+/// The fraction of the baseline hit rate that must be reached for `recovery_95`.
 const NEARLY: f64 = 0.95;
-/// The level is that of the last third of the windows, if there are so many in it.
+/// Minimum number of windows needed to judge a hit rate as steady.
 const LEVEL_WINDOWS_MIN: usize = 3;
 
-/// Hits and misses of one window; `gets` and `seconds` say where it ends, counted from the event.
+/// The hits and misses of one window. `gets` and `seconds` give the window's end, counted from the event.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Point {
     pub hits: u64,
@@ -30,16 +30,16 @@ impl Point {
         ratio(self.hits, self.hits + self.misses)
     }
 
-    /// Misses of as many gets before the event.
+    /// The misses that this window would have at the baseline hit rate.
     fn expected(&self, baseline: f64) -> f64 {
         (1.0 - baseline) * (self.hits + self.misses) as f64
     }
 }
 
-/// Reads the windows that follow an event (until the next one) against the hit rate before it.
+/// Compares the windows after an event with the baseline hit rate.
 ///
-/// A window near the end of the series is back if it and all after it are. None is before `felt_after_seconds`: a hit rate
-/// that has not fallen yet is not back.
+/// Near the end of the series, fewer than `HOLD` recovered windows suffice. Recovery cannot happen before
+/// `felt_after_seconds`, because the hit rate may not have fallen yet.
 #[must_use]
 pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -> After {
     let level = is_steady(&points[points.len() - points.len() / 3..]);
@@ -70,7 +70,7 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
     let excess = until
         .iter()
         .map(|point| point.misses as f64 - point.expected(baseline));
-    // A first window that is like those of before is no fall, and what it has more or fewer misses is chance.
+    // If no window exceeds the noise allowance, the hit rate did not fall and the excess is noise.
     let fell = until.iter().any(|point| !back(point));
     let excess = excess.sum::<f64>().max(0.0);
     After {
@@ -85,13 +85,15 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
     }
 }
 
-/// The extra reads count as over when this share has come. A few keys are read again only hours later.
+/// Extra database reads count as finished once this fraction of them has occurred, because a few keys are
+/// only read again hours later.
 const MOST: f64 = 0.9;
-/// If the hit rate does not come back, and that takes more than this share of the time until the next event, they had not stopped by then.
+/// Without recovery, extra reads count as never ending if reaching `MOST` takes more than this fraction of
+/// the gets until the next event.
 const STOPPED: f64 = 0.85;
 
-/// Replaces the estimate of the extra reads by their exact number, unless the estimate is higher. The misses of `caused` are only
-/// those that changed servers caused.
+/// Replaces the estimated number of extra database reads with the exact count, unless the estimate is higher.
+/// `caused` contains only the misses that server changes caused.
 #[must_use]
 pub fn with_caused(mut after: After, caused: &[Point]) -> After {
     let all = caused.iter().map(|point| point.misses).sum::<u64>() as f64;
@@ -117,11 +119,11 @@ pub fn with_caused(mut after: After, caused: &[Point]) -> After {
     after
 }
 
-/// Beyond this a hit rate is still moving: half a point from one end to the other.
+/// Maximum drift of a steady hit rate from the first to the last window: half a percentage point.
 const STEADY_DRIFT: f64 = 0.005;
 
-/// The hit rate of windows that stand still but for chance: a straight line through them neither rises nor falls by more than
-/// half a point and two standard errors. `None` if they do, or are fewer than three.
+/// Returns the mean hit rate if it is steady: a fitted line drifts by at most half a point plus two standard
+/// errors. Returns `None` otherwise, or with fewer than three windows.
 #[must_use]
 pub fn is_steady(points: &[Point]) -> Option<f64> {
     let rates: Vec<f64> = points.iter().filter_map(Point::hit_rate).collect();
@@ -140,7 +142,7 @@ pub fn is_steady(points: &[Point]) -> Option<f64> {
         .map(|(rate, at)| (f64::from(at) - middle) * rate)
         .sum::<f64>()
         / spread;
-    // Of a line's slope, where each window is off by the chance of its gets.
+    // The slope's standard error, from the binomial variance of each window.
     let variance = level * (1.0 - level) / ((hits + misses) as f64 / n);
     let error = (variance / spread).sqrt();
     ((slope.abs() - CHANCE * error) * (n - 1.0) <= STEADY_DRIFT).then_some(level)
@@ -151,7 +153,7 @@ mod tests {
     use super::{Point, after, is_steady, with_caused};
     use crate::measure::outcome::{After, Recovery};
 
-    /// Windows of 1,000 gets and one second with so many misses.
+    /// Builds one-second windows of 1,000 gets each, with the given miss counts.
     fn points(misses: &[u64]) -> Vec<Point> {
         (1..)
             .zip(misses)
@@ -172,8 +174,8 @@ mod tests {
     }
 
     #[test]
-    fn back_is_as_few_misses_as_before_and_not_nearly_the_hit_rate() {
-        // 95 % of a hit rate of 99 % would be 60 misses: six times as many.
+    fn recovery_is_judged_by_misses_not_by_hit_rate() {
+        // Reaching 95 % of a 99 % hit rate would still allow 60 misses, six times the baseline.
         for (misses, expected) in [
             (&[300, 60, 40, 20, 14, 9, 11][..], back_after(5)),
             (&[300, 12, 60, 12, 12, 12][..], back_after(4)),
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_cost_ends_with_the_recovery_and_where_it_leads_is_told() {
+    fn excess_misses_end_at_recovery_and_the_final_level_is_reported() {
         let told = after(
             &points(&[400, 300, 210, 200, 190, 205, 200, 195, 200]),
             Some(0.8),
@@ -199,7 +201,7 @@ mod tests {
         );
         assert_eq!((told.minimum, told.recovery), (Some(0.6), back_after(3)));
         assert!((told.excess_misses.unwrap() - 310.0).abs() < 1e-6, "{told:?}");
-        // A third of the hits is gone for good: that is a level, and no recovery.
+        // The hit rate drops permanently, so there is a new steady level but no recovery.
         let shrunk = after(
             &points(&[500, 440, 420, 425, 415, 422, 419, 421, 420]),
             Some(0.8),
@@ -212,13 +214,13 @@ mod tests {
     #[test]
     fn extra_reads_are_those_that_the_servers_caused_or_else_those_above_the_usual_number() {
         let extra = |after: &After| (after.extra_reads.map(f64::round), after.extra_reads_within);
-        // Keys expired: no server changed.
+        // When keys expire, no miss is caused by a server change, so the estimate is kept.
         let expired = after(&points(&[400, 300, 210, 200, 190]), Some(0.8), 0.0);
         assert_eq!(
             extra(&with_caused(expired, &points(&[0, 0]))),
             (Some(310.0), back_after(3))
         );
-        // The counted misses go on after the hit rate is back.
+        // The exact count includes misses that occur after the hit rate has recovered.
         let moved = with_caused(expired, &points(&[250, 200, 46, 4, 0]));
         assert_eq!(extra(&moved), (Some(500.0), back_after(2)));
         let low = after(&points(&[450, 450, 450, 450]), Some(0.8), 0.0);
@@ -229,13 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_felt_later_is_no_recovery_before_it() {
+    fn recovery_cannot_precede_a_delayed_effect() {
         let later = after(&points(&[200, 200, 200, 700, 500, 210, 200, 200]), Some(0.8), 3.0);
         assert_eq!((later.minimum, later.recovery), (Some(0.3), back_after(6)));
     }
 
     #[test]
-    fn steady_is_what_stands_still_but_for_chance() {
+    fn a_steady_hit_rate_varies_only_by_noise() {
         assert!(is_steady(&points(&[200, 230, 190, 215, 180, 210])).is_some());
         assert_eq!(is_steady(&points(&[400, 350, 300, 250, 200, 150])), None);
         assert_eq!(is_steady(&points(&[200, 200])), None);

@@ -8,11 +8,11 @@ use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome, Recovery, ThresholdEnd, ratio};
 use crate::number::{count, percent, seconds, three_digits, whole};
 
-/// A question and its answer in a few sentences.
+/// One of a report's opening questions, with its answer in a few sentences.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Answer {
     pub question: &'static str,
-    /// The run that each text is about, if there are several.
+    /// Pairs of run name and answer text. The name is empty for a single run.
     pub parts: Vec<(String, String)>,
 }
 
@@ -25,7 +25,7 @@ impl Answer {
     }
 }
 
-/// Questions and answers in lines of at most `width` characters.
+/// Formats the questions and answers as text, wrapped at `width` characters.
 #[must_use]
 pub(super) fn text(answers: &[Answer], width: usize) -> String {
     let mut out = String::new();
@@ -51,16 +51,16 @@ pub(super) const QUESTIONS: [&str; 3] = [
     "What should I do?",
 ];
 
-/// A lowest window with fewer misses than this, compared with before, is chance.
+/// The hit rate counts as fallen only if the worst window has at least this multiple of the baseline misses.
 const FALL: f64 = 1.2;
-/// Above this, "so many times as many" says less than the share of the reads.
+/// Above this multiple, the report gives the fraction of reads that missed instead of the multiple.
 const TIMES_MAX: f64 = 20.0;
-/// A smaller share of failed requests is no headline.
+/// The headline mentions failed requests only above this fraction.
 const FAILED: f64 = 0.01;
-/// A larger share of reads that miss for one reason is worth an advice.
+/// The report gives advice if evictions or expiry make more than this fraction of reads miss.
 const AVOIDABLE: f64 = 0.02;
 
-/// All three, in the order of [`QUESTIONS`].
+/// Answers the report's three opening questions, in the order of [`QUESTIONS`].
 #[must_use]
 pub(super) fn answers(outcome: &Outcome) -> Vec<Answer> {
     let texts = [hit_rate(outcome), database(outcome), advice(outcome)];
@@ -69,7 +69,7 @@ pub(super) fn answers(outcome: &Outcome) -> Vec<Answer> {
         .collect()
 }
 
-/// The first sentence of a report: what the change cost, behind worse news.
+/// The report's first sentence: the cost of the change, unless there is a failure to report first.
 #[must_use]
 pub(super) fn headline(outcome: &Outcome) -> String {
     let totals = &outcome.measured.run.totals;
@@ -112,7 +112,7 @@ pub(super) fn headline(outcome: &Outcome) -> String {
     format!("{news}{cost}")
 }
 
-/// Events that changed the cluster, as far as their effect was measured.
+/// Returns the events whose effect on the hit rate was measured.
 #[must_use]
 pub(super) fn changes(outcome: &Outcome) -> Vec<&EventSummary> {
     let events = outcome.measured.events.iter();
@@ -121,7 +121,7 @@ pub(super) fn changes(outcome: &Outcome) -> Vec<&EventSummary> {
         .collect()
 }
 
-/// Database reads that an event caused.
+/// Returns the number of extra database reads that an event caused.
 pub(super) fn extra(event: &EventSummary) -> f64 {
     event
         .after
@@ -136,7 +136,8 @@ fn costliest(outcome: &Outcome) -> Option<&EventSummary> {
         .max_by(|a, b| extra(a).total_cmp(&extra(b)))
 }
 
-/// Misses in the worst moment, compared with before; `None` if the hit rate did not fall.
+/// Returns the worst window's miss rate as a multiple of the baseline miss rate, or `None` if the hit rate
+/// did not fall.
 fn worst(event: &EventSummary) -> Option<f64> {
     let (before, lowest) = (event.baseline?, event.after.minimum?);
     let times = (1.0 - lowest) / (1.0 - before).max(1e-6);
@@ -209,7 +210,8 @@ fn hit_rate(outcome: &Outcome) -> String {
     }
 }
 
-/// How long something took. A replay is as fast as the machine, so its time is counted in reads.
+/// Formats a recovery time. For a replay it is given in reads, because seconds would depend on the machine's
+/// speed.
 fn long(outcome: &Outcome, after: Recovery) -> Option<String> {
     match after {
         Recovery::After { gets, .. } if outcome.is_replay() => Some(format!("{} reads", count(gets))),
@@ -276,7 +278,7 @@ fn extra_reads(outcome: &Outcome) -> String {
     format!("{many} {duration}{peak}")
 }
 
-/// `1.3 times`, `2 times`.
+/// Formats a factor in words, such as `1.3 times` or `2 times`.
 fn times_words(times: f64) -> String {
     format!("{} times", three_digits((times * 10.0).round() / 10.0))
 }
@@ -310,7 +312,7 @@ fn advice(outcome: &Outcome) -> String {
     }
 }
 
-/// What helps a cache that stays cold, because its database stays overloaded.
+/// Advice for a cache that stays cold because its database stays overloaded.
 fn protection(outcome: &Outcome) -> String {
     const CAUSE: &str =
         "The database stayed overloaded after the cause was gone, so the cache could not fill again.";
@@ -331,7 +333,7 @@ fn protection(outcome: &Outcome) -> String {
     }
 }
 
-/// How the database gets fewer requests, if the run shows a way.
+/// Advice on reducing database load, if the run suggests any.
 fn improvement(outcome: &Outcome) -> Option<String> {
     if outcome.measured.metastable {
         return Some(protection(outcome));
@@ -357,7 +359,7 @@ fn improvement(outcome: &Outcome) -> Option<String> {
     })
 }
 
-/// How the same change costs less.
+/// Advice on making this kind of event cost fewer hits.
 fn remedy(event: &EventSummary) -> &'static str {
     match event.action.as_str() {
         "replace_node" => {

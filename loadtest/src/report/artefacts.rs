@@ -1,4 +1,5 @@
-//! The folder of a run. It is created before the run starts, so that an error shows early, and filled when the run ends.
+//! A run's output folder. It is created before the run starts, so that errors show early, and filled when the
+//! run ends.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,9 +9,9 @@ use crate::clock;
 use crate::former::kept_run;
 use crate::measure::outcome::{Outcome, Row, SCHEMA_VERSION};
 
-/// Longest part of a folder's name that comes from the scenario.
+/// Maximum number of characters of the scenario's name in a run folder's name.
 const SLUG_CHARS_MAX: usize = 60;
-/// Runs of one scenario that may start in the same second.
+/// Maximum number of run folders for the same scenario and start second.
 const SAME_SECOND_MAX: u32 = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +26,7 @@ pub enum ArtefactError {
     NotARun { path: PathBuf, why: String },
 }
 
-/// An I/O error without the number behind it.
+/// Describes an I/O error in plain words, without the OS error number for common errors.
 fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::StorageFull => "the disk is full".to_owned(),
@@ -37,7 +38,7 @@ fn plain(error: &io::Error) -> String {
     }
 }
 
-/// Where one run's files go.
+/// The folder that holds one run's output files.
 #[derive(Debug, Clone)]
 pub struct Artefacts {
     folder: PathBuf,
@@ -88,10 +89,11 @@ impl Artefacts {
         self.folder.join("report.html")
     }
 
-    /// Writes all files of a run. The most important one comes first, in case the disk becomes full.
+    /// Writes all of a run's output files. `run.json` comes first, because it matters most if the disk fills
+    /// up.
     ///
     /// # Errors
-    /// A file could not be written; those before it stand.
+    /// A file could not be written. Files written before it are kept.
     pub fn write(&self, outcome: &Outcome) -> Result<(), ArtefactError> {
         let json = serde_json::to_string(outcome).expect("plain numbers and text always serialise");
         self.put("run.json", &(json + "\n"))?;
@@ -102,10 +104,10 @@ impl Artefacts {
         self.put("series.csv", &series(&outcome.series))
     }
 
-    /// Puts a copy of one of the files somewhere else, in a folder that is made if there is none.
+    /// Copies one of the run's output files to another path, creating its folder if needed.
     ///
     /// # Errors
-    /// It cannot be written there.
+    /// The copy cannot be written.
     pub fn copy(&self, name: &str, copy: &Path) -> Result<(), ArtefactError> {
         let folder = copy.parent().filter(|folder| !folder.as_os_str().is_empty());
         folder
@@ -123,7 +125,7 @@ impl Artefacts {
     }
 }
 
-/// One row per second.
+/// Formats the time series as CSV, with one row per second.
 fn series(rows: &[Row]) -> String {
     let number = |value: Option<f64>| value.map_or_else(String::new, |value| format!("{value:.4}"));
     let mut out = "t,phase,offered,done,failed,hits,misses,hit_rate,predicted,backend_reads,backend_queue,p50_us,p99_us\n".to_owned();
@@ -145,10 +147,10 @@ fn series(rows: &[Row]) -> String {
     out
 }
 
-/// Writes a file.
+/// Writes a text file.
 ///
 /// # Errors
-/// It could not be written.
+/// Returns an error that names the path if the write fails.
 pub fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
     std::fs::write(path, text).map_err(|source| ArtefactError::Write {
         path: path.to_owned(),
@@ -156,10 +158,10 @@ pub fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
     })
 }
 
-/// Reads a run back, by its folder or its run.json.
+/// Loads a saved run from its folder or its `run.json`.
 ///
 /// # Errors
-/// There is no run there, or it is of another schema.
+/// The file is missing, damaged or has an unsupported schema version.
 pub fn read(path: &Path) -> Result<Outcome, ArtefactError> {
     let path = if path.is_dir() {
         path.join("run.json")
@@ -190,7 +192,7 @@ pub fn read(path: &Path) -> Result<Outcome, ArtefactError> {
     Err(ArtefactError::NotARun { path, why })
 }
 
-/// A scenario's name as part of a folder's name.
+/// Converts a scenario's name to a form that is safe in a folder name.
 fn slug(name: &str) -> String {
     let slug: String = name
         .chars()

@@ -1,4 +1,5 @@
-//! The end card: the report in a terminal of 80 columns. It has the words of the page in the same order.
+//! The end card, which is a run's report for an 80-column terminal. It uses the same wording and order as the
+//! HTML page.
 
 use super::answers::{self, answers, headline};
 use super::expectations::Expectations;
@@ -10,12 +11,12 @@ use crate::measure::outcome::{Outcome, ThresholdEnd};
 use crate::number::{count, percent, seconds};
 
 const WIDTH: usize = 80;
-/// The figures of a change that a terminal shows. The page has all.
+/// The metrics of a change that the terminal report shows. The HTML page shows all of them.
 const FIGURES: [&str; 5] = ["baseline", "minimum", "extra_reads", "recovery.seconds", "level"];
-/// Changes that have room beside one another.
+/// Maximum number of changes shown side by side.
 const CHANGES_MAX: usize = 4;
 
-/// The card, without the line that says where the report is.
+/// Formats the terminal summary of a run, without the line with the HTML report's path.
 #[must_use]
 pub fn text(outcome: &Outcome) -> String {
     let simulated = if outcome.simulated { "Simulated: " } else { "" };
@@ -34,7 +35,8 @@ pub fn text(outcome: &Outcome) -> String {
     out + &facts(outcome)
 }
 
-/// The expectations that were not met. The page folds the others away, too.
+/// Lists the thresholds that failed or were not judged. Passed ones are omitted, just as the HTML page
+/// collapses them.
 fn expectations(outcome: &Outcome) -> String {
     let Expectations { title, rows } = Expectations::of(outcome);
     let mut out = String::new();
@@ -54,11 +56,11 @@ fn expectations(outcome: &Outcome) -> String {
     }
 }
 
-/// The main figures of the first changes.
+/// Formats a table with the main metrics of the first few cluster changes.
 fn changes(outcome: &Outcome) -> String {
     let mut table = of_changes(outcome);
     let all = table.columns.len();
-    // The answers have the figures of a single change.
+    // With a single change, the answers already contain its figures.
     if all < 2 {
         return String::new();
     }
@@ -75,7 +77,7 @@ fn changes(outcome: &Outcome) -> String {
     format!("What each change did\n{}{more}", table.text(WIDTH))
 }
 
-/// The last line, which begins with the word that scripts look for.
+/// Formats the summary's last line: the verdict word that scripts match on, followed by the run's totals.
 fn facts(outcome: &Outcome) -> String {
     let totals = &outcome.measured.run.totals;
     let latency = &outcome.measured.run.latency;
@@ -110,7 +112,7 @@ fn facts(outcome: &Outcome) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Text broken into lines that fit, each behind `indent`.
+/// Wraps text to the terminal width and prefixes each line with `indent`.
 fn lines(text: &str, indent: &str) -> String {
     let lines = wrapped(text, WIDTH - indent.len());
     lines.iter().map(|line| format!("{indent}{line}\n")).collect()

@@ -1,7 +1,7 @@
-//! Runs beside one another, the first as the baseline; and what of their differences is more than noise.
+//! Compares runs with the first as the baseline, and decides which differences exceed noise.
 //!
-//! Of a run that was repeated the noise is known: a difference counts if the 95 % intervals of the two means are apart. Of a single run it is
-//! not; then a difference counts that is larger than such runs usually differ by.
+//! For repeated runs, a difference counts if the 95 % confidence intervals do not overlap. For single runs,
+//! it must exceed a fixed noise estimate.
 
 use super::answers::{self, Answer, QUESTIONS, answers, changes, extra};
 use super::spans::{shown, twin, value};
@@ -12,17 +12,18 @@ use crate::measure::outcome::Outcome;
 use crate::number::three_digits;
 use crate::text::lower_first as lower;
 
-/// Columns of a terminal.
+/// The terminal width, in columns, that the comparison is formatted for.
 const WIDTH: usize = 80;
-/// Two single runs are the same if they differ by less: points of a share, or parts of anything else.
+/// Assumed noise of single runs. `SHARE_NOISE` is absolute and applies to fractions. `NOISE` is relative and
+/// applies to other metrics.
 const SHARE_NOISE: f64 = 0.01;
 const NOISE: f64 = 0.25;
-/// Decide which run is better, in this order, before all others.
+/// The metrics that decide which run is better, in order of priority.
 const MAIN: [&str; 2] = ["extra_reads", "hit_rate"];
-/// Student's t for 95 % and so many degrees of freedom, from one on; then nearly the last.
+/// Student's t at 95 % for 1 to 10 degrees of freedom. Larger samples use the last value.
 const STUDENT: [f64; 10] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23];
 
-/// Runs that differ in nothing but chance.
+/// Repetitions of the same run.
 #[derive(Debug, Clone)]
 pub struct Group {
     pub name: String,
@@ -30,7 +31,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Answers and charts show only the first run.
+    /// Returns the group's label for answers and charts, which show only the first of its repeated runs.
     pub(super) fn name_of_first_run(&self) -> String {
         match self.runs.len() {
             1 => self.name.clone(),
@@ -39,7 +40,7 @@ impl Group {
     }
 }
 
-/// A mean, and how far from it the truth may lie.
+/// A mean and the half-width of its 95 % confidence interval.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Figure {
     mean: f64,
@@ -50,7 +51,7 @@ struct Figure {
 pub struct Comparison {
     pub title: String,
     pub sentence: String,
-    /// What to do, if there is more to say than which run is better.
+    /// Custom advice that replaces the default recommendation of the better run.
     pub advice: Option<String>,
     names: Vec<String>,
     rows: Vec<Row>,
@@ -58,26 +59,26 @@ pub struct Comparison {
 
 #[derive(Debug)]
 struct Row {
-    /// For `--fail-on`: `resize.minimum`.
+    /// The row's name as `--fail-on` matches it, such as `resize.minimum`.
     name: String,
-    /// Empty for the whole run.
+    /// The phase that the row covers, or empty for the whole run.
     phase: String,
     metric: &'static Metric,
     cells: Vec<Option<Figure>>,
 }
 
-/// How a group stands to the baseline in one metric.
+/// How a group of runs compares with the baseline in one metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     Better,
     Worse,
-    /// It differs, and that is no news.
+    /// The metric differs, but neither direction is better.
     Other,
     None,
 }
 
 impl Change {
-    /// Stands beside a difference.
+    /// The label printed next to a difference.
     fn word(self) -> &'static str {
         match self {
             Self::Better => "better",
@@ -88,7 +89,7 @@ impl Change {
     }
 }
 
-/// How to read the differences of these groups.
+/// Returns a note that explains how the comparison tells real differences from noise.
 pub(super) fn noise(groups: &[Group]) -> String {
     let mut notes = Vec::new();
     if groups.len() > 1 {
@@ -112,7 +113,7 @@ pub(super) fn noise(groups: &[Group]) -> String {
 
 fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
     let read = |outcome: &Outcome| match changes(outcome) {
-        // The answers name this sum, too.
+        // With several changes, sum their extra reads, to match the total in the report's answers.
         several if several.len() > 1 && phase.is_empty() && metric.name == "extra_reads" => {
             Some(several.into_iter().map(extra).sum::<f64>().round())
         }
@@ -151,7 +152,8 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
     let noise = match (before.within, now.within, metric.unit) {
         (Some(before), Some(now), _) => before + now,
         (_, _, Unit::Share) => SHARE_NOISE,
-        // A handful more or less is chance, whatever the share. But the first error or wrong value is news.
+        // Small differences in counts are noise, even if large in relative terms. The first error or wrong
+        // value still counts.
         (_, _, Unit::Count) if metric.better == Better::Neither => {
             (NOISE * before.mean.abs()).max(3.0 * before.mean.max(now.mean).sqrt())
         }
@@ -167,13 +169,13 @@ fn change(metric: &Metric, before: Figure, now: Figure) -> Change {
     }
 }
 
-/// What a change from the baseline may be at most: `hit_rate.min < -1pp`, `p99 > 10%`.
+/// A `--fail-on` limit on a metric's change from the baseline, such as `hit_rate.min < -1pp` or `p99 > 10%`.
 struct Limit {
     phase: String,
     metric: &'static Metric,
     is_below: bool,
     number: f64,
-    /// The number is a share of the baseline.
+    /// Whether the limit is a fraction of the baseline value rather than an absolute amount.
     is_relative: bool,
 }
 
@@ -215,11 +217,11 @@ impl Limit {
     }
 }
 
-/// What is not accepted of the groups after the first, in words. `wanted` is the beginning of metrics' names, of which none may get worse
-/// by more than noise, or a metric with the change that it may have.
+/// Describes each `--fail-on` violation by the groups after the first. `wanted` is a metric name prefix,
+/// whose metrics may not worsen beyond noise, or a metric with an explicit limit.
 ///
 /// # Errors
-/// `wanted` cannot be read.
+/// `wanted` cannot be parsed.
 pub fn broken(groups: &[Group], comparison: &Comparison, wanted: &str) -> Result<Vec<String>, String> {
     if !wanted.contains(['<', '>']) {
         return Ok(comparison.worse(wanted));
@@ -232,7 +234,7 @@ pub fn broken(groups: &[Group], comparison: &Comparison, wanted: &str) -> Result
     let limit = Limit::parse(wanted, &phases)?;
     let unit = limit.metric.unit;
     let judge = |group: &Group| {
-        // A figure that one of the two lacks cannot be told from a bad one.
+        // A metric missing from either group counts as a violation.
         let figures =
             figure(baseline, &limit.phase, limit.metric).zip(figure(group, &limit.phase, limit.metric));
         let Some((before, now)) = figures else {
@@ -267,7 +269,8 @@ pub fn broken(groups: &[Group], comparison: &Comparison, wanted: &str) -> Result
 }
 
 impl Comparison {
-    /// At least one group; all of scenarios that have the same phases.
+    /// Compares groups of runs, with the first as the baseline. There must be at least one group, and all
+    /// must have the same phases.
     #[must_use]
     pub fn of(groups: &[Group]) -> Self {
         let first = groups
@@ -359,7 +362,7 @@ impl Comparison {
         )
     }
 
-    /// The metrics in which a group is worse than the baseline, of those whose names begin like this.
+    /// Describes each metric whose name starts with `wanted` and in which a group is worse than the baseline.
     #[must_use]
     pub fn worse(&self, wanted: &str) -> Vec<String> {
         let worse = |group: usize| {
@@ -380,7 +383,7 @@ impl Comparison {
         (1..self.names.len()).flat_map(worse).collect()
     }
 
-    /// The comparison in a terminal, with the words of the page in the same order.
+    /// Formats the comparison for a terminal, with the same wording and order as the HTML page.
     #[must_use]
     pub fn text(&self, groups: &[Group]) -> String {
         let table = self.table();
@@ -396,7 +399,7 @@ impl Comparison {
         format!("{text}\n{}\n", wrapped(&noise(groups), WIDTH).join("\n"))
     }
 
-    /// Stands above the table.
+    /// The table's heading.
     pub(super) fn heading(&self) -> &'static str {
         if self.names.len() > 1 {
             "What differs"
@@ -405,7 +408,7 @@ impl Comparison {
         }
     }
 
-    /// What the rows that are folded away have in common.
+    /// Returns the phrase that explains why rows are hidden from the table.
     pub(super) fn quiet(&self) -> &'static str {
         if self.names.len() > 1 {
             "within the noise or cannot be compared"
@@ -414,7 +417,8 @@ impl Comparison {
         }
     }
 
-    /// The questions of a report, answered for the first run of every group. What to do follows from the difference.
+    /// Answers the report's three questions for the first run of each group. With several groups, the advice
+    /// says which to choose.
     #[must_use]
     pub(super) fn answers(&self, groups: &[Group]) -> Vec<Answer> {
         let mut all = QUESTIONS.map(|question| Answer {
@@ -483,7 +487,8 @@ impl Comparison {
         "Choose freely. Neither the hit rate nor the database reads differ by more than the noise.".to_owned()
     }
 
-    /// Whether a row shows nothing but noise and gaps. Without a second group: nothing but zeros.
+    /// Returns whether a row has only differences within the noise or missing values. With a single group,
+    /// returns whether the value is zero or missing.
     fn is_quiet(row: &Row) -> bool {
         match &row.cells[..] {
             [only] => only.is_none_or(|figure| figure.mean == 0.0),
@@ -495,14 +500,14 @@ impl Comparison {
         }
     }
 
-    /// Every figure once, with its difference from the baseline. One that does not differ by more than the noise is quiet, unless it is
-    /// one of those that decide.
+    /// Builds the comparison table, with each metric once and its difference from the baseline. Rows within
+    /// the noise are collapsed, except for the main metrics.
     #[must_use]
     pub fn table(&self) -> Table {
         let mut phases: Vec<&str> = self.rows.iter().map(|row| row.phase.as_str()).collect();
         phases.dedup();
-        // A figure of the run's only change is that of its phase, too. The only phase is nearly the whole run: it is listed only where
-        // it shows a difference that the whole run hides.
+        // Omit phase rows that repeat the whole run's values. A single measured phase is nearly the whole
+        // run, so list its row only if it shows a difference that the whole run hides.
         let repeats = |row: &Row, of_run: &Row| {
             of_run.cells == row.cells
                 || (phases.len() == 2 && (Self::is_quiet(row) || !Self::is_quiet(of_run)))
@@ -552,7 +557,8 @@ impl Comparison {
     }
 }
 
-/// With its sign: `−4.3 points`, `+120`. Empty if the figures read the same, or if they are not numbers.
+/// Formats a signed difference, such as `−4.3 points` or `+120`. It is empty if both values print the same,
+/// or are not finite numbers.
 fn difference(unit: Unit, before: f64, now: f64) -> String {
     let difference = now - before;
     let size = match unit {
@@ -625,7 +631,7 @@ mod tests {
             ("hit_rate > 0", 0),
             ("misses > 100%", 0),
         ] {
-            // Without gets there is no effective hit rate, which is as bad as a bad one.
+            // A run without gets has no effective hit rate, which counts as a violation.
             assert_eq!(
                 broken(&groups, &comparison, wanted).unwrap().len(),
                 count,

@@ -1,10 +1,10 @@
-//! The thresholds of a scenario in words, for the page and for the terminal.
+//! Describes a scenario's thresholds in words, for the HTML page and the terminal.
 
 use serde::Serialize;
 
 use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
 
-/// All thresholds of a run under one heading.
+/// The results of all thresholds of a run, with a summary heading.
 #[derive(Debug, Serialize)]
 pub(super) struct Expectations<'a> {
     pub title: String,
@@ -16,7 +16,7 @@ pub(super) struct Expectations<'a> {
 pub(super) struct Expectation<'a> {
     pub words: &'a str,
     pub why: &'a str,
-    /// As the scenario has it. A page shows it in a tooltip.
+    /// The threshold expression as written in the scenario. The HTML page shows it in a tooltip.
     pub expr: &'a str,
     pub end: ThresholdEnd,
     pub result: String,
@@ -47,7 +47,8 @@ impl<'a> Expectations<'a> {
     }
 }
 
-/// `81.8 % > 90.0 %` reads like a claim, and a false one if the threshold failed.
+/// Rewrites `81.8 % > 90.0 %` as measured and expected values, so that a failed threshold does not read as a
+/// false claim.
 fn measured(detail: &str) -> String {
     let comparison = |text: &str| {
         let operators = [

@@ -1,32 +1,33 @@
-//! How many hits a change of servers cost, of several runs in one picture: a line each, flat where nothing was lost.
+//! A terminal chart of the hits lost to a server change, with one line per run.
 //!
-//! Drawn is the share of requests for cached keys that found them, in windows of gets around the first event. Misses
-//! that no cluster could have spared (keys never asked for before, expired, deleted) are in none of the lines.
+//! It plots the hit rate around the first event, counting only misses that the change caused. Misses of new,
+//! expired, deleted or evicted keys are excluded.
 
 use std::fmt::Write as _;
 
 use crate::measure::outcome::{Outcome, Row, ratio};
 use crate::number::short_count;
 
-/// Gets before the first event that are drawn, and after it.
+/// Number of gets before the first event that the chart covers. `AFTER` is the number after it.
 const BEFORE: i64 = 40_000;
 const AFTER: i64 = 100_000;
-/// Characters of the picture in a terminal, beside its scale.
+/// The chart's width in characters, excluding the axis labels.
 const WIDTH: usize = 70;
 const HEIGHT: usize = 10;
-/// Lines from one mark of the scale to the next, and what may be between them.
+/// Rows between axis labels, and the candidate steps between their values.
 const MARK: usize = 3;
 const STEPS: [f64; 6] = [0.01, 0.02, 0.05, 0.1, 0.2, 0.34];
-/// Dots of a braille character across and down.
+/// Number of dot columns and dot rows in a braille character.
 const DOTS: (usize, usize) = (2, 4);
 
-/// Hits that were lost because the servers had changed.
+/// Returns the number of hits lost to server changes.
 #[must_use]
 pub fn lost(outcome: &Outcome) -> u64 {
     outcome.measured.run.totals.misses_by_reason.of_changes()
 }
 
-/// Gets since the first event, and the share of cached keys that was found in the window around.
+/// Returns one chart point per window: the gets since the first event, and the hit rate when only misses
+/// caused by server changes count.
 #[must_use]
 pub fn points(outcome: &Outcome) -> Vec<(i64, f64)> {
     let event = outcome.measured.events.first().map_or(0, |event| event.at_get);
@@ -38,7 +39,7 @@ pub fn points(outcome: &Outcome) -> Vec<(i64, f64)> {
     points.filter(|(at, _)| (-BEFORE..=AFTER).contains(at)).collect()
 }
 
-/// The picture in 80 columns: `usual` as a thin line, `ours` as a thick one.
+/// Draws the hit rate chart in 80 columns, with `usual` as a thin line and `ours` as a thick one.
 #[must_use]
 pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
     let lines = [usual, ours].map(|(_, outcome)| points(outcome));
@@ -107,7 +108,7 @@ pub fn text(usual: (&str, &Outcome), ours: (&str, &Outcome)) -> String {
 
 const BRAILLE: [[u32; DOTS.0]; DOTS.1] = [[0x01, 0x08], [0x02, 0x10], [0x04, 0x20], [0x40, 0x80]];
 
-/// Which of `cells` a share of the whole lies in.
+/// Maps a fraction from 0 to 1 to the index of one of `cells` cells.
 fn cell(share: f64, cells: usize) -> usize {
     #[expect(
         clippy::cast_possible_truncation,
@@ -118,7 +119,7 @@ fn cell(share: f64, cells: usize) -> usize {
     cell
 }
 
-/// The line's height there, 0 to 1 from left to right; nothing beyond its ends.
+/// Interpolates the line at `place`, from 0 (left) to 1 (right). Returns `None` outside the data.
 fn share_at(points: &[(i64, f64)], place: f64) -> Option<f64> {
     let at = place * (BEFORE + AFTER) as f64 - BEFORE as f64;
     let next = points.iter().position(|point| point.0 as f64 >= at)?;

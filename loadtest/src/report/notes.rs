@@ -1,9 +1,9 @@
-//! What a reader must know about the figures: limits of the measurement, and how it was made.
+//! Notes in a report that explain how the results were measured and what is missing from them.
 
 use crate::measure::outcome::Outcome;
 use crate::program;
 
-/// Limits of the measurement.
+/// Returns notes that explain why latencies or the forecast are missing from the report.
 #[must_use]
 pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     let late = outcome.generator.late.as_ref().filter(|_| !outcome.simulated);
@@ -15,7 +15,7 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
     late.into_iter().chain(forecast).collect()
 }
 
-/// How the figures came about, a sentence or two each.
+/// Returns short texts on how the run was set up: scenario, cluster, workload, machine and seed.
 #[must_use]
 pub(super) fn method(outcome: &Outcome) -> Vec<String> {
     let again = format!(

@@ -1,4 +1,4 @@
-//! The page of a run, of a comparison, and of a run that goes on. It is one file that needs no network.
+//! The HTML page for a run, a comparison or a live run. It is one self-contained file.
 
 use serde::Serialize;
 
@@ -27,25 +27,25 @@ const PAGE: charts::Page<'_> = charts::Page {
     script: include_str!("page.js"),
 };
 
-/// A run and its name in a legend.
+/// A run's data for the charts, with its name for the legend.
 #[derive(Debug, Serialize)]
 struct Series<'a> {
     name: String,
     outcome: &'a Outcome,
-    /// The texts of its events on a chart. `None`: the event has no mark.
+    /// The chart label of each event, or `None` if the event is not marked.
     marks: Vec<Option<String>>,
 }
 
 impl<'a> Series<'a> {
     fn new(name: String, outcome: &'a Outcome) -> Self {
-        // An event that stops each server in turn is followed by one event per server.
+        // Do not mark a rolling restart itself, because each server's stop follows as its own event.
         let mark = |event: &EventSummary| (event.label != "stop node").then(|| happened(event));
         let marks = outcome.measured.events.iter().map(mark).collect();
         Self { name, outcome, marks }
     }
 }
 
-/// The texts around the table of a comparison.
+/// The heading and notes that accompany a comparison table.
 #[derive(Debug, Serialize)]
 struct Compared {
     heading: &'static str,
@@ -57,7 +57,7 @@ struct Compared {
 struct Data<'a> {
     title: String,
     headline: String,
-    /// How the run ended, and a colour for it.
+    /// The run's status label. `mood` selects its colour.
     state: &'static str,
     mood: &'static str,
     answers: Vec<Answer>,
@@ -67,7 +67,7 @@ struct Data<'a> {
     expectations: Expectations<'a>,
     compared: Option<Compared>,
     method: Vec<String>,
-    /// Charts count in reads instead of seconds.
+    /// Whether the run is a replay, whose charts count reads instead of seconds on the x-axis.
     is_replay: bool,
     runs: Vec<Series<'a>>,
 }
@@ -95,16 +95,16 @@ fn of_run(outcome: &Outcome) -> Data<'_> {
     }
 }
 
-/// The report of a run.
+/// Renders a run's report as an HTML page.
 #[must_use]
 pub fn report(outcome: &Outcome) -> String {
     PAGE.html(&of_run(outcome))
 }
 
-/// Runs beside one another. Of a group that was repeated the first run is drawn.
+/// Renders a comparison of runs as an HTML page. Charts show only the first run of each group.
 ///
 /// # Panics
-/// There is no group, or one without a run.
+/// There is no group, or a group has no run.
 #[must_use]
 pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
     let runs = groups
@@ -155,13 +155,13 @@ pub(super) fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Compa
     PAGE.html(&data)
 }
 
-/// The page of a run that goes on. It asks for [`json_so_far`] every second.
+/// The page for a run in progress. It polls [`json_so_far`] every second.
 #[must_use]
 pub fn live() -> String {
     PAGE.html(&None::<()>)
 }
 
-/// The data for [`live`].
+/// Returns the results so far as JSON, which the [`live`] page polls.
 #[must_use]
 pub fn json_so_far(outcome: &Outcome) -> String {
     let data = Data {

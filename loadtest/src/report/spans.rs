@@ -1,4 +1,4 @@
-//! The figures of one run as tables: what each change did, and the whole run beside its phases.
+//! Builds a run's report tables: the effect of each change, and the whole run next to its phases.
 
 use super::answers::changes;
 use super::table::{Cell, Row, Table};
@@ -6,10 +6,10 @@ use crate::measure::event::happened;
 use crate::measure::metrics::{METRICS, Metric, View, find};
 use crate::measure::outcome::{EventSummary, Outcome};
 
-/// Estimates that an exact figure replaces in reports.
+/// Estimated metrics that reports omit, because they show an exact metric instead.
 const REPLACED: [&str; 1] = ["excess_misses"];
 
-/// Depend on the speed of the machine when a trace is replayed as fast as possible.
+/// Metrics that depend on the machine's speed when a trace is replayed as fast as possible.
 const OF_CLOCK: [&str; 4] = [
     "recovery.seconds",
     "extra_reads.seconds",
@@ -17,10 +17,11 @@ const OF_CLOCK: [&str; 4] = [
     "elapsed",
 ];
 
-/// Describe the load, not the cluster, so that their forecast is no news.
+/// Metrics of the generated load, for which no forecast is shown.
 const OF_LOAD: [&str; 4] = ["requests", "gets", "lag.p99", "elapsed"];
 
-/// The value of a metric in reports. `None`: it was not measured, or does not describe the cluster.
+/// Returns a metric's value for reports. Returns `None` if it was not measured, or reflects the test machine
+/// rather than the cluster.
 pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
     let outcome = view.outcome;
     let is_late = (metric.of_time || metric.name == "lag.p99") && outcome.generator.late.is_some();
@@ -28,7 +29,7 @@ pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
         return None;
     }
     let value = metric.value(view)?;
-    // A hit rate that did not fall was never away.
+    // If the hit rate did not fall, the recovery time is 0.
     let fell = view
         .event
         .is_none_or(|event| event.after.fell || event.after.extra_reads.is_none());
@@ -39,7 +40,7 @@ pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
     })
 }
 
-/// The metric that often has the same value as this one. A table leaves this one out where they are equal.
+/// Returns the metric that often has the same value as `metric`. Tables omit `metric` when the two are equal.
 pub(super) fn twin(metric: &Metric) -> Option<&'static Metric> {
     match metric.name {
         "hit_rate.min" => find("minimum"),
@@ -54,7 +55,7 @@ pub(super) fn shown() -> impl Iterator<Item = &'static Metric> {
     METRICS.iter().filter(|metric| !REPLACED.contains(&metric.name))
 }
 
-/// A column for each change, with the forecast as a note where it was another one.
+/// A table with one column per change. A cell notes the forecast if it differs.
 #[must_use]
 pub(super) fn of_changes(outcome: &Outcome) -> Table {
     let changes = changes(outcome);
@@ -69,7 +70,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
             .iter()
             .map(|event| cell(metric, value(event), forecast(event).and_then(value)));
         let values: Vec<f64> = changes.iter().filter_map(|event| value(event)).collect();
-        // That a change cost nothing is news.
+        // Always show `extra_reads`, because zero is an important result.
         let is_quiet = metric.name != "extra_reads" && values.iter().all(|value| *value == 0.0);
         (!values.is_empty()).then(|| Row::of(metric, cells.collect(), is_quiet))
     });
@@ -79,7 +80,7 @@ pub(super) fn of_changes(outcome: &Outcome) -> Table {
     }
 }
 
-/// The whole run and the phases that measure, without the figures of single changes.
+/// Builds the table for the whole run and its `measure` phases. Metrics of single changes are left out.
 #[must_use]
 pub(super) fn of_phases(outcome: &Outcome) -> Table {
     let phases = outcome
@@ -90,7 +91,7 @@ pub(super) fn of_phases(outcome: &Outcome) -> Table {
     let names: Vec<&str> = std::iter::once("")
         .chain(phases.map(|phase| phase.name.as_str()))
         .collect();
-    // One phase is nearly the whole run.
+    // A single measured phase is nearly the whole run, so omit its column.
     let names = if names.len() == 2 { &names[..1] } else { &names[..] };
     let rows = shown().filter(|metric| !metric.of_change).filter_map(|metric| {
         let measured = |metric, phase| value(metric, &View::of(outcome, phase, false)?);

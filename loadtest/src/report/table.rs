@@ -1,4 +1,5 @@
-//! Figures for people, side by side: a row for each metric, a column for each run, phase or event. The page and the terminal show the same.
+//! Report tables, with a row for each metric and a column for each run, phase or event. The HTML page and the
+//! terminal show the same tables.
 
 use std::fmt::Write as _;
 
@@ -6,9 +7,9 @@ use serde::Serialize;
 
 use crate::measure::metrics::Metric;
 
-/// Narrowest column of titles in a terminal.
+/// Minimum width of a table's title column in a terminal, in characters.
 const TITLE_WIDTH_MIN: usize = 20;
-/// Longest line of the name of a column. The rest of it is in the next line.
+/// Column headings are wrapped at this many characters.
 const NAME_WIDTH_MAX: usize = 20;
 const GAP: &str = "  ";
 const UNITS: [&str; 4] = ["%", "s", "ms", "points"];
@@ -21,21 +22,21 @@ pub struct Table {
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Row {
-    /// For expressions and JSON. A page has it in a tooltip.
+    /// The metric's identifier in expressions and JSON. The HTML page shows it in a tooltip.
     pub name: String,
     pub title: String,
     pub help: &'static str,
     pub cells: Vec<Cell>,
-    /// It is zero everywhere, or does not differ: a page folds it away.
+    /// Whether the row is hidden by default, because its values are all zero or do not differ.
     pub is_quiet: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Cell {
     pub text: String,
-    /// Stands below or beside it: a forecast, or a difference.
+    /// A forecast or a difference, shown below or beside the cell's value.
     pub note: String,
-    /// Of a difference: whether it is larger than the noise. Example: "worse".
+    /// For a difference, a label that says whether it exceeds the noise, such as "worse".
     pub verdict: &'static str,
 }
 
@@ -62,7 +63,8 @@ impl Row {
 }
 
 impl Table {
-    /// The rows that are not quiet, in lines of at most `width` characters. Columns that find no room follow in another table.
+    /// Formats the table for a terminal of `width` characters, without its quiet rows. Columns that do not
+    /// fit continue in another table below.
     #[must_use]
     pub fn text(&self, width: usize) -> String {
         let rows: Vec<&Row> = self.rows.iter().filter(|row| !row.is_quiet).collect();
@@ -94,7 +96,7 @@ impl Table {
     }
 }
 
-/// A column in a terminal. Each cell has the lines of its figure, its note and its verdict.
+/// A table column laid out for a terminal. Each cell has separate lines for its value, note and verdict.
 struct Column {
     name: String,
     cells: Vec<Vec<String>>,
@@ -113,7 +115,7 @@ impl Column {
         }
     }
 
-    /// Moves all that stands below the figures into a column beside them.
+    /// Moves the notes and verdicts from below the values into a new column, and returns that column.
     fn split_off_notes(&mut self, name: &str) -> Self {
         let notes = |lines: &mut Vec<String>| vec![lines.split_off(lines.len().min(1)).join(", ")];
         Self {
@@ -130,12 +132,12 @@ impl Column {
     }
 }
 
-/// Characters that these columns take, with the gaps before them.
+/// Returns the total width of these columns in characters, including the gap before each.
 fn taken(columns: &[Column]) -> usize {
     columns.iter().map(|column| GAP.len() + column.width()).sum()
 }
 
-/// A wide column of titles, broken between words, and narrow ones of figures.
+/// Lays out a table with a word-wrapped title column, followed by right-aligned value columns.
 fn aligned(rows: &[&Row], columns: &[Column], width: usize) -> String {
     let longest = rows
         .iter()
@@ -172,7 +174,7 @@ fn aligned(rows: &[&Row], columns: &[Column], width: usize) -> String {
     out
 }
 
-/// Like [`wrapped`], but cuts longer words, too.
+/// Wraps text like [`wrapped`], but also splits words that are longer than `width`.
 fn cut(text: &str, width: usize) -> Vec<String> {
     let pieces = |line: String| {
         let chars: Vec<char> = line.chars().collect();
@@ -182,8 +184,8 @@ fn cut(text: &str, width: usize) -> Vec<String> {
     wrapped(text, width).into_iter().flat_map(pieces).collect()
 }
 
-/// Text in lines of at most `width` characters, broken between words but not between a number and its unit. A longer word has a line of
-/// its own.
+/// Wraps text into lines of at most `width` characters, keeping each number together with its unit. A longer
+/// word gets a line of its own.
 #[must_use]
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();

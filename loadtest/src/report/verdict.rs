@@ -1,22 +1,24 @@
-//! How a run ended, from its thresholds, the load generator and the correctness of values. The exit code and the report follow from it.
+//! Derives a run's verdict from its thresholds, the load generator's timing and the correctness of values.
+//! The verdict determines the exit code and the report's status.
 
 use crate::exit::Exit;
 use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
 
-/// How a run ended, worst news first.
+/// The overall result of a run. The variants are ordered from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Stopped by a signal; figures cover what was driven until then.
+    /// A signal stopped the run, so the results cover only the load until then.
     Interrupted,
-    /// An event could not be carried out.
+    /// One of the scenario's events failed to execute.
     Broken,
-    /// A hit returned a value that was never stored under its key. No threshold excuses that.
+    /// A hit returned a value that was never stored under its key. This fails the run regardless of
+    /// thresholds.
     WrongValues,
-    /// More requests failed than were answered: a hit rate of the others is no good news.
+    /// More requests failed than succeeded, so the hit rate is meaningless.
     Unanswered,
-    /// A threshold did not hold.
+    /// At least one threshold failed.
     Failed,
-    /// All others held, but one asks about time, and the generator was late.
+    /// Timing thresholds were not judged because the generator fell behind. All others passed.
     Void,
     Passed,
 }
@@ -43,7 +45,7 @@ impl Verdict {
         }
     }
 
-    /// How the run ended, for a page.
+    /// Returns the verdict as a status label for the HTML report.
     #[must_use]
     pub fn state(self) -> &'static str {
         match self {
@@ -55,7 +57,7 @@ impl Verdict {
         }
     }
 
-    /// One word for a terminal, which scripts may look for.
+    /// Returns the verdict as a single word for the terminal, which scripts may match on.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {

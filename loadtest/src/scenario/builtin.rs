@@ -4,7 +4,7 @@ use crate::former;
 
 macro_rules! builtins {
     ($($name:literal)*) => {
-        /// Name and text, in the order `list` shows them.
+        /// The name and TOML of each built-in scenario, in the order that `list` shows them.
         const BUILTINS: &[(&str, &str)] = &[$(($name, include_str!(concat!("../../scenarios/", $name, ".toml")))),*];
     };
 }
@@ -14,7 +14,7 @@ builtins! {
     "metastable" "capacity-search"
 }
 
-/// The TOML of a built-in, also of one that is not listed any more.
+/// Returns the TOML of a built-in scenario, including old ones that are no longer listed.
 #[must_use]
 pub fn text(name: &str) -> Option<&'static str> {
     let listed = BUILTINS.iter().find(|(builtin, _)| *builtin == name);

@@ -1,5 +1,5 @@
-//! The checks that no type can express: phases that follow each other, events that their cluster allows, and what a run needs
-//! permission for.
+//! Validates what deserialization cannot: that the phases are consistent, that the cluster supports the
+//! events, and which permission flags the run needs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,13 +17,13 @@ use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
 use crate::former;
 
-/// Distinct keys of a workload.
+/// Maximum number of distinct keys in a workload.
 const KEYS_MAX: u64 = 10_000_000;
-/// What `time_scale` may multiply times by.
+/// The smallest allowed `time_scale` factor.
 const TIME_SCALE_MIN: f64 = 0.000_001;
 const TIME_SCALE_MAX: f64 = 10_000.0;
 
-/// A file as it stands.
+/// The scenario file as deserialized, before validation.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -87,7 +87,7 @@ struct ThresholdEntry {
     why: String,
 }
 
-/// Finds where a mistake stands in the document.
+/// Finds the source location of a scenario setting, for error messages.
 struct Places<'r>(&'r Node);
 
 impl Places<'_> {
@@ -96,7 +96,7 @@ impl Places<'_> {
         node.unwrap_or(self.0).origin.first_line()
     }
 
-    /// The key of an item, or the item if it has no such key.
+    /// Returns the location of `key` in item `number` of a list, or of the item itself if it lacks that key.
     fn nth(&self, list: &str, number: usize, key: &str) -> Origin {
         let item = self.0.get(list).and_then(|list| list.items().get(number));
         let node = item.and_then(|item| item.get(key).or(Some(item)));
@@ -108,7 +108,7 @@ impl Places<'_> {
     }
 }
 
-/// The scenario of a whole document.
+/// Deserializes and validates a merged TOML tree into a `Scenario`.
 pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
     let file: File = de::read(&with_actions(root))?;
     let places = Places(root);
@@ -147,7 +147,7 @@ pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
     Ok(scenario)
 }
 
-/// `at` beside the action's own keys is a table of two for serde.
+/// Nests each event's action keys in an `action` table next to `at`, which is the shape serde expects.
 fn with_actions(root: &Node) -> Node {
     let mut written = root.clone();
     let Value::Table(entries) = &mut written.value else {
@@ -241,7 +241,7 @@ fn events(
     Ok(events)
 }
 
-/// That the workload is one, and that its phases can end.
+/// Checks that the workload is valid and that every phase can end.
 fn check_load(
     workload: &Workload,
     load: &Load,
@@ -286,7 +286,7 @@ fn check_load(
     Ok(())
 }
 
-/// The workload with its times to live as long as `time_scale` makes them.
+/// Validates the workload's TTLs and multiplies them by `time_scale`.
 fn with_scaled_ttl(mut workload: Workload, scale: f64, places: &Places<'_>) -> Result<Workload> {
     let Some(ttl) = &mut workload.ttl else {
         return Ok(workload);
@@ -304,7 +304,8 @@ fn with_scaled_ttl(mut workload: Workload, scale: f64, places: &Places<'_>) -> R
     Ok(workload)
 }
 
-/// The flags that this run needs and was not given. `remote` is an address on another machine.
+/// Returns the permission flags that this run needs but that were not given. `remote` is a cluster address on
+/// another machine, if there is one.
 fn needs(
     scenario: &Scenario,
     remote: Option<String>,
@@ -366,7 +367,7 @@ fn thresholds(
         thresholds.push(one_threshold(expr, String::new(), &place, scenario)?);
     }
     if scenario.cluster.mode == Mode::Attach {
-        // Nobody knows what else such a cluster holds: nothing is predicted of it.
+        // An attached cluster has unknown contents and no prediction, so drop thresholds that need one.
         thresholds.retain(|threshold| !threshold.condition.asks_prediction());
     }
     Ok(thresholds)
@@ -376,7 +377,7 @@ fn one_threshold(expr: String, why: String, place: &Origin, scenario: &Scenario)
     match threshold::parse(&expr, &scenario.phases) {
         Ok(condition) => Ok(Threshold { expr, why, condition }),
         Err(mistake) => {
-            // Behind its quote, if it has one and no escapes.
+            // Point at the error inside the expression, unless escapes have shifted the offsets.
             let quotes = place.span.len() - expr.len().min(place.span.len());
             let origin = if quotes == 2 || quotes == 0 {
                 place.narrowed(quotes / 2, mistake.span)
@@ -388,7 +389,7 @@ fn one_threshold(expr: String, why: String, place: &Origin, scenario: &Scenario)
     }
 }
 
-/// A phase, or the key that is wrong, and how.
+/// Validates a phase. An error holds the offending key, a message and a hint.
 fn phase(
     entry: PhaseEntry,
     scale: f64,
@@ -441,7 +442,7 @@ fn phase(
     })
 }
 
-/// `t+60s`, `resize+0s`, `resize+20000 requests`, or a bare phase name.
+/// Parses an event's `at` value: `t+60s`, `resize+0s`, `resize+20000 requests` or a bare phase name.
 fn moment(
     text: &str,
     phases: &[Phase],
@@ -493,7 +494,7 @@ fn moment(
     Ok((phase, offset))
 }
 
-/// The nodes that there are at some time.
+/// The names of all nodes that exist at any time in the run.
 fn node_names(cluster: &ClusterSpec, events: &[EventEntry]) -> Vec<String> {
     let first = match &cluster.nodes {
         Nodes::Running(nodes) => {
@@ -511,7 +512,7 @@ fn node_names(cluster: &ClusterSpec, events: &[EventEntry]) -> Vec<String> {
     (1..=all).map(|number| format!("node{number}")).collect()
 }
 
-/// What an event can do to which cluster: processes are only ours to end if we started them.
+/// Checks that the cluster supports an action. For example, loadtest can stop only nodes that it started.
 fn possible(action: &Action, cluster: &ClusterSpec) -> std::result::Result<(), (String, &'static str)> {
     let name = action.name();
     let attached = cluster.mode == Mode::Attach;
@@ -573,8 +574,8 @@ fn possible(action: &Action, cluster: &ClusterSpec) -> std::result::Result<(), (
     }
 }
 
-/// That the cluster is one: its addresses, and a router where one is needed. Or the key that is wrong, and how. Returns the first
-/// address on another machine.
+/// Validates the cluster's addresses and router settings, and returns the first remote address. An error
+/// holds the offending key, a message and a hint.
 fn addresses(
     cluster: &ClusterSpec,
 ) -> std::result::Result<Option<String>, (&'static str, String, &'static str)> {

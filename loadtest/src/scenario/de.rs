@@ -1,7 +1,7 @@
-//! Reads a value out of a tree with serde, so that a mistake is told with its place: which key of which file, and what would be right.
+//! A serde deserializer for the TOML tree. Its errors name the file, the key and the expected value.
 //!
-//! An enum is written as a table that names its variant: `{ dist = "zipf", alpha = 0.99 }`, `do = "add_node"`. Values are taken as people
-//! write them where that is clear: a number in quotes, `100k`, one text in place of a list of one.
+//! An enum is a table that names its variant: `{ dist = "zipf", alpha = 0.99 }`, `do = "add_node"`.
+//! Unambiguous shorthands are accepted: a quoted number, `100k`, or a string instead of a one-item list.
 
 use std::fmt::Display;
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, TAGS, Value};
 
-/// Examples for keys whose form a reader cannot guess.
+/// Example values that error messages show for keys whose format is not obvious.
 const EXAMPLES: [(&str, &str); 22] = [
     ("cluster", "[cluster] with nodes = 4"),
     ("workload", "[workload] with keys = 100000"),
@@ -44,7 +44,7 @@ const EXAMPLES: [(&str, &str); 22] = [
     ("file", "file = \"trace.csv\""),
 ];
 
-/// Reads `node` as a `T`.
+/// Deserializes a TOML tree into a `T`, with errors that point at the source.
 pub(super) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Diagnostic> {
     T::deserialize(Place {
         node,
@@ -56,18 +56,18 @@ pub(super) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Diagn
     })
 }
 
-/// A mistake that finds its place on its way out.
+/// A deserialization error. It gains its source location as it propagates.
 #[derive(Debug)]
 pub(super) struct Mistake {
     origin: Option<Origin>,
-    /// Empty until the name of the value is known.
+    /// The error message. It may be empty until the value's key is known.
     message: String,
     expected: String,
-    /// Another kind of value was wanted than was found: an example of the key helps.
+    /// The expected type after a type mismatch, used to add an example to the message.
     wanted: Option<Kind>,
 }
 
-/// What a value is, in words.
+/// The type of a TOML value, as error messages name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Whole,
@@ -79,7 +79,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// From serde's words for what a type expects.
+    /// Derives the expected type from serde's description of it.
     fn of(expected: &str) -> Option<Self> {
         let begins = |starts: &[&str]| starts.iter().any(|start| expected.starts_with(start));
         Some(match expected {
@@ -104,7 +104,7 @@ impl Kind {
         }
     }
 
-    /// How it is written under a key.
+    /// Returns an example of `key = value` with a value of this type, for error messages.
     fn example(self, key: &str) -> String {
         if let Some((_, example)) = EXAMPLES.iter().find(|(known, _)| *known == key) {
             return (*example).to_owned();
@@ -121,7 +121,7 @@ impl Kind {
     }
 }
 
-/// What was found, as a person calls it.
+/// Describes an unexpected value in plain words, for error messages.
 fn found_text(found: &Unexpected<'_>) -> String {
     match found {
         Unexpected::Bool(flag) => format!("`{flag}`"),
@@ -168,7 +168,7 @@ impl Display for Mistake {
 impl std::error::Error for Mistake {}
 
 impl serde::de::Error for Mistake {
-    /// What was expected.
+    /// Treats serde's custom message as the hint about what was expected.
     fn custom<T: Display>(expected: T) -> Self {
         Self::new(String::new(), expected.to_string())
     }
@@ -208,14 +208,14 @@ impl serde::de::Error for Mistake {
     }
 }
 
-/// A value, and what it is called.
+/// The deserializer for one value, with its key.
 #[derive(Clone, Copy)]
 struct Place<'de> {
     node: &'de Node,
     key: &'de str,
 }
 
-/// `"100k"`, `"4_000"`, `"0.5"`.
+/// Parses a number written as a string, such as `"100k"`, `"4_000"` or `"0.5"`.
 fn number(text: &str) -> Option<f64> {
     let text = text.trim().replace('_', "");
     let (digits, times) = match text.strip_suffix(['k', 'K']) {
@@ -231,7 +231,7 @@ impl<'de> Place<'de> {
         result.map_err(|mistake| mistake.at(&self.node.origin, self.key))
     }
 
-    /// A number, also one in quotes.
+    /// Deserializes a number, and also accepts one in quotes.
     fn visit_number<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         let read = match &self.node.value {
             Value::Float(number) => Some(*number),
@@ -251,7 +251,7 @@ impl<'de> Place<'de> {
         }
     }
 
-    /// Text; a number or a flag is taken as it is written.
+    /// Deserializes a string, and also accepts a number or boolean as its text.
     fn visit_text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         match &self.node.value {
             Value::Integer(_) | Value::Float(_) | Value::Boolean(_) => {
@@ -309,7 +309,7 @@ impl<'de> Deserializer<'de> for Place<'de> {
         self.visit_text(visitor)
     }
 
-    /// One text stands for a list of one.
+    /// Accepts a single string as a list with one item.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         match &self.node.value {
             Value::String(_) => self.told(visitor.visit_seq(Items {
@@ -340,7 +340,7 @@ impl<'de> Deserializer<'de> for Place<'de> {
     ) -> Result<V::Value, Mistake> {
         self.told(match &self.node.value {
             Value::String(text) => {
-                // Letter case aside, if that is all that is wrong.
+                // Match variant names case-insensitively.
                 let word = variants
                     .iter()
                     .find(|word| word.eq_ignore_ascii_case(text.trim()));
@@ -390,7 +390,7 @@ impl<'de> SeqAccess<'de> for Items<'de> {
 
 struct Entries<'de> {
     entries: std::slice::Iter<'de, Entry>,
-    /// Read already: it named the variant.
+    /// The tag key to skip, because it was already read as the variant name.
     without: Option<&'de str>,
     next: Option<&'de Entry>,
 }
@@ -424,12 +424,12 @@ impl<'de> MapAccess<'de> for Entries<'de> {
             node: &entry.node,
             key: &entry.key,
         };
-        // What was read may still be refused.
+        // Attach the location to validation errors raised after deserializing, too.
         place.told(seed.deserialize(place))
     }
 }
 
-/// A word alone: a variant with all of its defaults.
+/// An enum variant written as a bare string, so that all of its fields get their defaults.
 struct Word<'de>(&'de str);
 
 impl<'de> EnumAccess<'de> for Word<'de> {
@@ -466,7 +466,7 @@ impl<'de> VariantAccess<'de> for Word<'de> {
     }
 }
 
-/// A table that names its variant.
+/// An enum variant written as a table, whose `dist` or `do` key names the variant.
 struct Tagged<'de> {
     tag: &'de Entry,
     entries: &'de [Entry],

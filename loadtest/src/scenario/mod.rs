@@ -1,5 +1,5 @@
-//! What a run is: cluster, workload, load, backing store, phases, events and thresholds, as a TOML file says them. The types are the
-//! file's grammar; `checked` checks what no type can say. Knows nothing of sockets, processes or clocks.
+//! The scenario model: cluster, workload, load, backing store, phases, events and thresholds. The types
+//! define the TOML format, and `checked` does the remaining validation. Uses no sockets, processes or clocks.
 
 pub mod builtin;
 mod checked;
@@ -22,7 +22,7 @@ use self::words::{between, count, one, parsed, share, ttl, yes};
 pub use crate::document::{Diagnostic, Origin, Source};
 use crate::workload::arrival::Arrival;
 
-/// Nodes at once; more measure the machine.
+/// Maximum number of nodes. With more, a run would measure the machine's limits.
 const NODES_MAX: usize = 64;
 
 /// A checked scenario: every name resolves, every number is in range, every event has a node to act on.
@@ -31,34 +31,34 @@ pub struct Scenario {
     pub name: String,
     /// One sentence about what the run shows.
     pub description: String,
-    /// The one seed: same keys, sizes, arrival times and random choices.
+    /// The seed for all random choices. The same seed gives the same keys, sizes and arrival times.
     pub seed: u64,
     pub cluster: ClusterSpec,
     pub workload: Workload,
     pub load: Load,
     pub backend: Backend,
     pub search: Option<Search>,
-    /// In order; at least one.
+    /// The run's phases in execution order. There is at least one.
     pub phases: Vec<Phase>,
-    /// Each waits for its own moment.
+    /// Events, each with its own trigger time.
     pub events: Vec<Event>,
     pub thresholds: Vec<Threshold>,
-    /// Values that a run is repeated with: a path as `--set` takes it, and what it shall be.
+    /// Settings to vary between runs: a `--set` path and its values.
     pub vary: Vec<(String, Vec<String>)>,
-    /// The same as a file: with all that it extends, and all that flags changed.
+    /// The effective scenario as TOML, with `extends` and flags applied.
     pub toml: String,
-    /// What a run needs the user's word for, and does not have yet.
+    /// Permissions that the run needs but the user has not granted.
     pub needs: Vec<Need>,
-    /// Settings of an earlier release that have no effect any more.
+    /// Obsolete settings in the scenario file that were ignored.
     pub without_effect: Vec<String>,
 }
 
 /// A permission that a run needs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Need {
-    /// The flag that gives it.
+    /// The command-line flag that grants this permission.
     pub flag: &'static str,
-    /// What the run does that asks for it.
+    /// The action that requires this permission.
     pub why: String,
     place: Origin,
 }
@@ -68,17 +68,19 @@ pub struct Need {
 pub struct ClusterSpec {
     pub mode: Mode,
     pub nodes: Nodes,
-    /// Attached: nodes that run already and may join, `NAME=HOST:PORT`.
+    /// In attach mode: running nodes that `add_node` may add to the pool, as `NAME=HOST:PORT`.
     pub spares: Vec<String>,
     pub node: NodeSpec,
-    /// `None`: the load generator hashes for itself and talks to the nodes.
+    /// The routers in front of the nodes. With `None`, the load generator hashes keys itself and connects to
+    /// the nodes directly.
     pub router: Option<RouterSpec>,
-    /// Attached: the router's admin address, and the file of the secret that changes need.
+    /// In attach mode: the router's admin address. `admin_token` is the file with the token that admin
+    /// requests need.
     pub admin: Option<String>,
     pub admin_token: Option<PathBuf>,
     #[serde(deserialize_with = "parsed")]
     pub hash: HashKind,
-    /// Every node holds every key (the router's replicated pool) instead of its share.
+    /// Whether the router replicates every key to all nodes instead of sharding the keys.
     pub replicated: bool,
     pub on_node_down: OnNodeDown,
 }
@@ -86,16 +88,17 @@ pub struct ClusterSpec {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// Real processes on loopback, started and stopped by the run.
+    /// Nodes and routers run as child processes on loopback, started and stopped by the run.
     #[default]
     Managed,
-    /// Nodes and router as threads of this process.
+    /// Nodes and routers run as threads of this process.
     Embedded,
-    /// Somebody else's cluster.
+    /// An existing cluster that loadtest did not start.
     Attach,
 }
 
-/// How many nodes, named `node1`, `node2`, …; or, attached, which: `NAME=HOST:PORT`.
+/// The cluster's nodes: either a number to start (named `node1`, `node2` and so on), or in attach mode a list
+/// of `NAME=HOST:PORT`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Nodes {
     Started(usize),
@@ -111,15 +114,15 @@ pub struct NodeSpec {
     pub threads: u64,
     /// Extra arguments for the node's command line.
     pub args: Vec<String>,
-    /// Another memcached-speaking program to start instead of our own cache-node.
+    /// Another memcached-compatible server program to start instead of cache-node.
     pub program: Option<PathBuf>,
 }
 
-/// Routers, each before all nodes; the clients' connections are spread over them.
+/// The routers. Each serves all nodes, and client connections are spread across them.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RouterSpec {
     Started(Routers),
-    /// `HOST:PORT`.
+    /// The `HOST:PORT` of a router that is already running.
     Running(String),
 }
 
@@ -131,7 +134,7 @@ pub struct Routers {
     #[serde(deserialize_with = "count::<_, 1, 64>")]
     pub threads: u64,
     pub args: Vec<String>,
-    /// Keys that change servers take their values along.
+    /// Whether items are copied when their key moves to another server.
     pub warm: bool,
 }
 
@@ -139,35 +142,35 @@ pub struct Routers {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnNodeDown {
-    /// They miss until it is back; the server list stays.
+    /// The dead node's keys miss until it is back. The server list is unchanged.
     #[default]
     Miss,
-    /// The server list stays, and whoever cannot be asked is passed over: the next node in the key's own order is.
+    /// Keys go to the next reachable node in their failover order. The server list does not change.
     Failover,
-    /// The server list shrinks until it is back.
+    /// The dead node is removed from the server list until it is back.
     Eject,
-    /// They go to a spare node that stands by empty, and do not stay there for long.
+    /// Keys go to an initially empty gutter node, with a short TTL.
     Gutter,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Workload {
-    /// Distinct keys. A trace has its own.
+    /// Number of distinct keys. Ignored for a trace, which has its own keys.
     #[serde(deserialize_with = "count::<_, 1, 10_000_000>")]
     pub keys: u64,
     pub popularity: Popularity,
-    /// Bytes. A key keeps its length. A trace has its own.
+    /// The distribution of key lengths, in bytes. Each key's length is drawn once. Ignored for a trace.
     pub key_size: Size,
     pub value_size: Size,
     pub mix: Mix,
     /// Keys per get.
     #[serde(deserialize_with = "count::<_, 1, 1_000>")]
     pub multiget: u64,
-    /// Share of the gets that ask for a key nobody asks for again: one-hit wonders.
+    /// The fraction of gets for keys that are requested only once (one-hit wonders).
     #[serde(deserialize_with = "share")]
     pub lone_get: f64,
-    /// `None`: items never expire.
+    /// The TTL of stored items. With `None`, items never expire.
     #[serde(deserialize_with = "ttl")]
     pub ttl: Option<Ttl>,
     pub fill: Fill,
@@ -178,38 +181,38 @@ pub struct Workload {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Popularity {
     Uniform {},
-    /// Exact Zipf over ranks.
+    /// Key popularity follows an exact Zipf distribution with exponent `alpha`.
     Zipf {
         #[serde(default = "alpha", deserialize_with = "between::<_, 0, 10>")]
         alpha: f64,
     },
-    /// Zipf over how recently keys were written: the newest is the most popular, and every write makes a new one.
+    /// A Zipf distribution over write recency: the most recently written key is the most popular.
     Latest {
         #[serde(default = "alpha", deserialize_with = "between::<_, 0, 10>")]
         alpha: f64,
     },
-    /// Buckets of keys that are alike, each with its share of the requests.
+    /// Keys are grouped into buckets of equal popularity, each with its fraction of the requests.
     Histogram {
         buckets: Vec<Bucket>,
     },
     /// Rows of a trace replayed in order.
     Trace {
-        /// `builtin:twitter-c52`, or a path.
+        /// The trace to replay: `builtin:twitter-c52` or a file path.
         file: String,
-        /// Rows to replay at most.
+        /// Maximum number of trace rows to replay.
         limit: Option<u64>,
-        /// Start again from the top when the rows run out.
+        /// Whether to replay the trace from the beginning again when it ends.
         #[serde(default, rename = "loop")]
         repeat: bool,
-        /// The open loop's arrivals are the trace's own, so many times as fast.
+        /// Replay by the trace's timestamps in an open loop, sped up by this factor.
         speed: Option<f64>,
-        /// Every row so many times, each time under a key of its own.
+        /// Repeat every row this many times, each with a distinct key.
         #[serde(default = "one", deserialize_with = "count::<_, 1, 10_000>")]
         amplify: u64,
     },
 }
 
-/// Shares of requests; they sum to 1.
+/// The fractions of requests that are gets, sets and deletes. They sum to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mix {
@@ -226,33 +229,33 @@ pub struct Mix {
 pub struct Ttl {
     #[serde(default)]
     pub base: Option<Time>,
-    /// Several, and the share of the stores that get each, in place of `base`: `60s:0.3`.
+    /// Alternative to `base`: several TTLs, each with its fraction of the stores, such as `60s:0.3`.
     #[serde(default)]
     pub mix: Vec<TtlShare>,
-    /// ± this fraction, uniform, by the nodes. Not said: they do as they do by default.
+    /// Nodes randomize TTLs uniformly by ± this fraction. If unset, they use their default.
     pub jitter: Option<f64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fill {
-    /// A miss asks the backing store and sets what it got.
+    /// On a miss, the client reads the backing store and stores the value in the cache.
     #[default]
     Lookaside,
-    /// Of all who miss a key one is told to fill it; the others wait for it.
+    /// One client gets a lease to fill a missing key, and the others wait.
     Lease,
-    /// A miss stays a miss.
+    /// The client does nothing after a miss, so the key stays uncached.
     None,
 }
 
-/// What a client does if the cache answers its get with an error, or not in time.
+/// What a client does when its get fails with an error or times out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnError {
-    /// It asks the backing store, and stores nothing.
+    /// The client reads the backing store instead, and does not cache the value.
     #[default]
     Backend,
-    /// It gives up: its user sees an error.
+    /// The client fails the request without reading the backing store.
     Fail,
 }
 
@@ -269,12 +272,12 @@ pub struct Load {
     pub pipeline: u64,
     #[serde(deserialize_with = "count::<_, 1, 10_000>")]
     pub connections: u64,
-    /// A reply later than this is none.
+    /// The timeout for a cache request.
     pub timeout: Time,
-    /// Open loop: arrivals beyond this many unanswered requests are dropped and counted.
+    /// In an open loop, new requests are dropped and counted while this many are in flight.
     #[serde(deserialize_with = "count::<_, 1, 1_000_000>")]
     pub max_in_flight: u64,
-    /// How often a client asks the backing store again that did not answer.
+    /// Number of retries for a failed backing store read.
     #[serde(deserialize_with = "count::<_, 0, 100>")]
     pub retries: u64,
 }
@@ -282,40 +285,40 @@ pub struct Load {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Loop {
-    /// Requests leave on schedule whatever the replies do; latency counts from the intended start.
+    /// Requests are sent on a schedule, regardless of replies. Latency is measured from the scheduled start.
     #[default]
     Open,
-    /// As fast as replies come.
+    /// Each new request waits for an earlier reply, so the server's speed sets the rate.
     Closed,
 }
 
-/// The simulated backing store a miss must ask.
+/// Settings of the simulated backing store (database) that clients read after a miss.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Backend {
-    /// Reads per second it can complete; 0 is unlimited.
+    /// The backing store's maximum reads per second. 0 means unlimited.
     #[serde(deserialize_with = "between::<_, 0, 10_000_000>")]
     pub capacity: f64,
-    /// Service time when idle.
+    /// The time that a backing store read takes, excluding any wait in the queue.
     pub latency: Latency,
-    /// Waiting reads at most; beyond it a read fails at once. 0 is unbounded.
+    /// Maximum number of queued reads. Further reads fail at once. 0 means unbounded.
     pub queue: u64,
-    /// The client gives up after this long.
+    /// How long a client waits for a backing store read before it times out.
     pub timeout: Time,
-    /// Share of the reads that fail.
+    /// The fraction of backing store reads that fail at random.
     #[serde(deserialize_with = "share")]
     pub fail: f64,
 }
 
-/// Looks for the highest rate that is answered in time.
+/// Settings of a search for the highest request rate that stays within a latency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Search {
-    /// At this quantile, latency is at most so much.
+    /// The maximum latency at `quantile`.
     pub limit: Time,
     #[serde(default = "p99", deserialize_with = "share")]
     pub quantile: f64,
-    /// Requests per second, between which it is looked for.
+    /// The range of rates to search, in requests per second.
     #[serde(deserialize_with = "between::<_, 1, 1_000_000>")]
     pub from: f64,
     #[serde(deserialize_with = "between::<_, 1, 1_000_000>")]
@@ -332,12 +335,12 @@ pub struct Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PhaseKind {
-    /// Filling the cache; not part of any verdict.
+    /// A phase that only warms the cache before the measurements begin.
     Warmup,
-    /// What an event is held against: the latest baseline phase before it.
+    /// Provides the reference hit rate for the next event.
     Baseline,
     Measure,
-    /// Lasts as long as `[search]` has rates to try; its length is that of one.
+    /// Repeats once per rate that `[search]` tries. The phase's length applies to each rate.
     Search,
     Cooldown,
 }
@@ -345,11 +348,11 @@ pub enum PhaseKind {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Length {
     Time(Duration),
-    /// Requests issued.
+    /// The phase ends after this many requests have been issued.
     Requests(u64),
-    /// Until the hit rate stands still, this long at most.
+    /// The phase ends when the hit rate is steady, or at the latest after this duration.
     Steady(Duration),
-    /// Until a trace has no more rows.
+    /// The phase ends when the trace has no more rows.
     TraceEnd,
 }
 
@@ -359,18 +362,19 @@ pub struct Event {
     pub phase: Option<usize>,
     pub offset: Offset,
     pub action: Action,
-    /// As written: `resize+0s remove_node node = "node2"`.
+    /// The event's text from the scenario file, for display.
     pub text: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Offset {
     Time(Duration),
-    /// After this many requests have been issued since.
+    /// The event fires once this many requests have been issued since its phase, or the run, began.
     Requests(u64),
 }
 
-/// What an event does. A `node` is a name, `last` (unless said otherwise), `random` or `hottest`.
+/// The action that an event performs. A `node` field is a node's name, `last` (the default), `random` or
+/// `hottest`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
@@ -379,15 +383,15 @@ pub enum Action {
         #[serde(default = "one", deserialize_with = "count::<_, 1, 64>")]
         count: u64,
     },
-    /// Planned: out of the pool first, then stopped, `drain` later.
+    /// Removes a node from the pool, and stops it after the delay `drain`.
     RemoveNode {
         #[serde(default)]
         node: NodeRef,
         #[serde(default)]
         drain: Time,
     },
-    /// Ends without warning, or in order if it keeps its memory (`warm`); and is back after `down`, if that is said. With `each` all nodes in
-    /// turn, `gap` between one's return and the next one's end.
+    /// Kills a node, or with `warm` stops it gracefully so that it keeps its items. It restarts after `down`,
+    /// if set. With `each`, all nodes stop in turn, with `gap` between one's restart and the next stop.
     StopNode {
         #[serde(default)]
         node: NodeRef,
@@ -399,64 +403,66 @@ pub enum Action {
         #[serde(default)]
         gap: Time,
     },
-    /// A node that was stopped runs again, empty, at its old address.
+    /// Restarts a stopped node at its old address, with an empty cache.
     StartNode {
         #[serde(default)]
         node: NodeRef,
     },
-    /// An empty spare takes a healthy node's place in the list: same name, same keys, nothing in memory.
+    /// Replaces a healthy node with an empty one that has the same name, and therefore owns the same keys.
     ReplaceNode {
         #[serde(default)]
         node: NodeRef,
     },
-    /// `flush_all` on one node, or on all.
+    /// Sends `flush_all` to one node, or to all nodes if none is given.
     Flush { node: Option<NodeRef> },
-    /// The same servers under another hash.
+    /// Switches the pool to another hash function and keeps its servers.
     SetHash {
         #[serde(deserialize_with = "parsed")]
         hash: HashKind,
     },
-    /// As many new, empty nodes become the pool; what they lack is asked of the old ones and copied. `on = false`: the old ones leave.
+    /// Replaces the pool with the same number of empty nodes, which copy missing items from the old ones.
+    /// `on = false` removes the old nodes.
     WarmupRoute {
         #[serde(default = "yes")]
         on: bool,
     },
-    /// The node runs, but nothing passes (or everything `delay` later), for `lasts`.
+    /// Partitions a running node, or delays its replies by `delay`, for the duration `lasts`.
     Network {
         #[serde(default)]
         node: NodeRef,
         delay: Option<Time>,
         lasts: Option<Time>,
     },
-    /// The key at this `rank` (1 is the most popular) expires now; without it, all keys get their TTL anew at this moment.
+    /// Expires the key with this popularity `rank` (1 is the most popular). Without `rank`, resets the TTL of
+    /// all keys so that they expire together.
     Expire { rank: Option<u64> },
-    /// Every key moves so many ranks on; without `rotate`, all ranks get other keys.
+    /// Shifts every key's popularity rank by `rotate`. Without it, reshuffles all ranks.
     Popularity { rotate: Option<u64> },
-    /// Another request rate, reached in a straight line over `over`.
+    /// Changes the request rate to `rate`, ramping linearly for the duration `over`.
     Load {
         #[serde(deserialize_with = "between::<_, 1, 1_000_000>")]
         rate: f64,
         #[serde(default)]
         over: Time,
     },
-    /// The backing store gets slower, smaller or unreliable. What is not given stays.
+    /// Changes the backing store's capacity, latency or failure rate. Omitted values stay unchanged.
     Backend {
         capacity: Option<f64>,
         latency: Option<Latency>,
         fail: Option<f64>,
     },
-    /// A shell command of yours; it finds the pool's nodes in `$NODES`.
+    /// Runs a user's shell command, with the pool's nodes in the variable `$NODES`.
     Exec { cmd: String },
-    /// A note on the chart.
+    /// Adds a text marker to the report's charts, and changes nothing else.
     Mark { text: String },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum NodeRef {
     Name(String),
-    /// Drawn from the seed.
+    /// A random node, chosen reproducibly from the scenario's seed.
     Random,
-    /// The one that is asked for most.
+    /// The node that receives the most gets.
     Hottest,
     #[default]
     Last,
@@ -464,7 +470,7 @@ pub enum NodeRef {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Threshold {
-    /// As written: `resize.minimum >= 0.75 * steady.hit_rate`.
+    /// The threshold expression as the user wrote it, such as `resize.minimum >= 0.75 * steady.hit_rate`.
     pub expr: String,
     pub why: String,
     pub condition: threshold::Condition,
@@ -566,7 +572,7 @@ impl Default for Backend {
 }
 
 impl PhaseKind {
-    /// The word of the file.
+    /// The name used in scenario files.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -580,7 +586,7 @@ impl PhaseKind {
 }
 
 impl Action {
-    /// The word of the file.
+    /// The name used in scenario files.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -602,7 +608,7 @@ impl Action {
         }
     }
 
-    /// Whether it reaches what the cluster holds, runs or is told, and not only the load.
+    /// Whether the action affects the cluster, rather than only the generated load.
     #[must_use]
     pub fn touches_cluster(&self) -> bool {
         !matches!(
@@ -611,7 +617,7 @@ impl Action {
         )
     }
 
-    /// The node that it is about.
+    /// Returns the node that this action targets, if it targets a single node.
     #[must_use]
     pub const fn node(&self) -> Option<&NodeRef> {
         match self {
@@ -626,14 +632,15 @@ impl Action {
     }
 }
 
-/// The name in `NAME=HOST:PORT`.
+/// Returns the `NAME` part of `NAME=HOST:PORT`, or the whole text if it has no name.
 #[must_use]
 pub fn name_of(text: &str) -> &str {
     text.split_once('=').map_or(text, |(name, _)| name)
 }
 
 impl ClusterSpec {
-    /// Whether the keys of a node that is away go somewhere else while the list stays.
+    /// Returns whether a dead node's keys are redirected (by failover or to a gutter) without changing the
+    /// server list.
     #[must_use]
     pub fn fails_over(&self) -> bool {
         matches!(self.on_node_down, OnNodeDown::Failover | OnNodeDown::Gutter)
@@ -641,19 +648,20 @@ impl ClusterSpec {
 }
 
 impl Scenario {
-    /// What the keys of this run begin with where they could meet somebody else's: on a cluster that loadtest did not
-    /// start, if the run writes to it.
+    /// The key prefix that prevents collisions with real data. Used when the run writes to an attached
+    /// cluster.
     #[must_use]
     pub fn own_prefix(&self) -> Option<&'static str> {
         let workload = &self.workload;
-        // What is in a trace shows when it is read.
+        // The trace has not been read yet, so assume that it writes.
         let writes = workload.fill != Fill::None
             || workload.mix.get < 1.0
             || matches!(workload.popularity, Popularity::Trace { .. });
         (self.cluster.mode == Mode::Attach && writes).then_some("loadtest:")
     }
 
-    /// About how long the run should take, cluster start and stop not counted; `None` if it goes as fast as it can.
+    /// Estimates the run's duration, excluding cluster startup and shutdown. Returns `None` if the duration
+    /// depends on the cluster's speed or a trace's length.
     #[must_use]
     pub fn planned_time(&self) -> Option<Duration> {
         let rate = (self.load.mode == Loop::Open).then_some(self.load.rate);

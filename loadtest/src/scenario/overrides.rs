@@ -1,4 +1,4 @@
-//! What the flags of a command change in a scenario.
+//! Command-line flags that override settings of a scenario.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ fn factor(text: &str) -> std::result::Result<f64, String> {
     factor.ok_or_else(|| "expected a number above 0 and up to 100".to_owned())
 }
 
-/// A text that scenario values come from.
+/// Creates a `Source` for a text that scenario values are read from.
 pub(super) fn source(name: &str, text: &str, has_lines: bool) -> Arc<Source> {
     Arc::new(Source {
         name: name.to_owned(),
@@ -56,7 +56,7 @@ pub(super) fn source(name: &str, text: &str, has_lines: bool) -> Arc<Source> {
     })
 }
 
-/// Something a flag said.
+/// The source location of a value given by a command-line flag.
 pub(super) fn said(flag: &str, text: &str) -> Origin {
     Origin {
         source: source(flag, text, false),
@@ -64,7 +64,7 @@ pub(super) fn said(flag: &str, text: &str) -> Origin {
     }
 }
 
-/// Sets the value at a path.
+/// Sets the value at a path in the scenario's TOML tree.
 pub(super) fn put(root: &mut Node, path: &[&str], value: Value, origin: &Origin) -> Result<()> {
     let path: Vec<_> = path
         .iter()
@@ -74,7 +74,7 @@ pub(super) fn put(root: &mut Node, path: &[&str], value: Value, origin: &Origin)
     tree::set(root, &path, Node { origin, value })
 }
 
-/// `--set`, and the flags that are short for one.
+/// Applies `--set` and its shorthand flags to the scenario's TOML tree.
 pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
     for text in &overrides.set {
         let whole = said("--set", text);
@@ -118,7 +118,7 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
     Ok(())
 }
 
-/// Flags of earlier versions that a setting stands for now.
+/// Applies the old flags `--rate`, `--embedded` and `--duration` as the equivalent settings.
 fn change_by_former_flags(root: &mut Node, flags: &former::flags::ScenarioFlags) -> Result<()> {
     if let Some(rate) = flags.rate {
         let origin = said("--rate", &rate.to_string());

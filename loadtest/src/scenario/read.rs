@@ -1,4 +1,4 @@
-//! From a file name (or `builtin:NAME`) to a `Scenario`: the text, what it extends, and the presets that it names.
+//! Loads a `Scenario` from a file or `builtin:NAME`, and resolves its `extends` chain and presets.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use crate::document::diagnostic::{Diagnostic, Origin, Source, one_of};
 use crate::document::tree::{self, Entry, Node, Value};
 use crate::{former, program, text};
 
-/// A scenario file larger than this is not one.
+/// Maximum size of a scenario file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// `extends` of `extends` of …: deeper than this is a loop.
+/// Maximum depth of `extends`. A deeper chain is treated as a loop.
 const EXTENDS_MAX: usize = 8;
 const PRESETS: &str = include_str!("../../presets.toml");
 
-/// Reads, merges and checks a scenario that is to be run: what needs the user's word must have it.
+/// Reads, merges and validates a scenario for a real run. Fails if a required `--allow-…` flag is missing.
 pub fn load(name: &str, overrides: &Overrides) -> Result<Scenario> {
     permitted(check_only(name, overrides)?)
 }
 
-/// The same, to look at or to simulate: what a run would need is in `needs`.
+/// Like `load`, but lists missing permissions in `needs` instead of failing. Used for `check` and dry runs.
 pub fn check_only(name: &str, overrides: &Overrides) -> Result<Scenario> {
     let source = open(name)?;
     check(read_merged(&source, &folder_of(name), 0)?, overrides)
@@ -39,13 +39,13 @@ fn permitted(scenario: Scenario) -> Result<Scenario> {
     Err(Diagnostic::new(&first.place, first.why.clone(), expected))
 }
 
-/// Checks a text as if it were a file called `name`.
+/// Loads and validates a scenario from a string. Error messages call it `name`.
 pub fn from_text(name: &str, text: &str, overrides: &Overrides) -> Result<Scenario> {
     let root = read_merged(&source(name, text, true), Path::new(""), 0)?;
     permitted(check(root, overrides)?)
 }
 
-/// The text behind `builtin:NAME` or a path.
+/// Reads the scenario text for `builtin:NAME` or a file path.
 fn open(name: &str) -> Result<Arc<Source>> {
     let refuse = |why: String, hint: String| Err(Diagnostic::new(&said("scenario", name), why, hint));
     if let Some(wanted) = name.strip_prefix("builtin:") {
@@ -76,7 +76,7 @@ fn folder_of(name: &str) -> PathBuf {
     folder.map_or_else(PathBuf::new, Path::to_path_buf)
 }
 
-/// Parses and lays the text over what it extends. Paths in it are meant from where it is.
+/// Parses a scenario and merges it over the one that it extends. Its paths are relative to `folder`.
 fn read_merged(source: &Arc<Source>, folder: &Path, depth: usize) -> Result<Node> {
     let mut node = tree::parse(source)?;
     let trace = node
@@ -116,11 +116,11 @@ fn read_merged(source: &Arc<Source>, folder: &Path, depth: usize) -> Result<Node
     } else {
         folder.join(name).to_string_lossy().into_owned()
     };
-    // The mistake is in this file, so point here.
+    // If the base scenario cannot be opened, report the error at this file's `extends` value.
     let below = open(&name)
         .map_err(|diagnostic| Diagnostic::new(&extends.origin, diagnostic.message, diagnostic.expected))?;
     let mut below = read_merged(&below, &folder_of(&name), depth + 1)?;
-    // What says where another cluster is, or other phases are, says nothing of these.
+    // If this file sets another cluster mode, discard the inherited `[cluster]` settings.
     let mode = |node: &Node| {
         node.get("cluster")
             .and_then(|cluster| cluster.get("mode"))
@@ -132,7 +132,7 @@ fn read_merged(source: &Arc<Source>, folder: &Path, depth: usize) -> Result<Node
     Ok(tree::merge(below, node))
 }
 
-/// Buckets of a popularity that are in a file of their own: lines of KEYS,SHARE, below a heading if there is one.
+/// Loads histogram buckets from a file of `KEYS,SHARE` lines, with an optional header.
 fn read_buckets(root: &mut Node) -> Result<()> {
     const LINES_MAX: usize = 10_000;
     let popularity = root
@@ -174,7 +174,7 @@ fn read_buckets(root: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// A section that is written once, `[phase]`, is a list of one.
+/// Turns a single `[phase]`, `[event]` or `[threshold]` table into a list with one item.
 fn list_sections(root: &mut Node) {
     for key in ["phase", "event", "threshold"] {
         if let Some(section) = root.get_mut(key)
@@ -185,7 +185,8 @@ fn list_sections(root: &mut Node) {
     }
 }
 
-/// A published workload fills in what `[workload]` does not say. Half a mix or TTL of its own would be neither.
+/// Applies a preset's defaults to `[workload]`. A `mix` or `ttl` in the scenario replaces the preset's
+/// completely, because a partial merge would be inconsistent.
 fn fill_in_preset(root: &mut Node) -> Result<()> {
     let Some(mut own) = root.take("workload") else {
         return Ok(());
@@ -218,7 +219,7 @@ fn fill_in_preset(root: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// Applies flags, old names and presets, then checks everything.
+/// Applies flag overrides, translates old settings and fills in presets, and then validates the scenario.
 fn check(mut root: Node, overrides: &Overrides) -> Result<Scenario> {
     list_sections(&mut root);
     change(&mut root, overrides)?;

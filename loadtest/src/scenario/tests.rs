@@ -1,4 +1,4 @@
-//! What is accepted, what is refused, and that it is said where.
+//! Tests of scenario validation and its error messages.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn every_built_in_is_valid_and_the_same_when_written_out() {
 }
 
 #[test]
-fn every_preset_is_a_workload_and_the_files_own_words_count() {
+fn every_preset_is_valid_and_the_scenario_overrides_it() {
     let names = include_str!("../../presets.toml")
         .lines()
         .filter_map(|line| line.strip_prefix('[')?.strip_suffix(']'));
@@ -213,7 +213,7 @@ fn a_mistake_is_told_with_its_place_and_what_would_be_right() {
     }
 }
 
-/// Every section and key of a scenario, with the line of each.
+/// A scenario that uses nearly every section and key, each on a line of its own.
 const EVERYTHING: &str = r#"name = "t"
 description = "d"
 seed = 1
@@ -272,7 +272,7 @@ why = "w"
 "#;
 
 #[test]
-fn no_mistake_is_told_in_the_programs_own_types() {
+fn error_messages_do_not_mention_rust_types() {
     const OWN_WORDS: [&str; 16] = [
         "struct",
         "variant",
@@ -538,7 +538,7 @@ fn a_check_names_the_permissions_that_a_run_needs() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_ends_the_program(text in "(name|\\[cluster\\]|nodes|\\[\\[phase\\]\\]|do|=|\"|1|a|\\{|\\}|\\[|\\]|,|\n| ){0,40}") {
+    fn no_input_causes_a_panic(text in "(name|\\[cluster\\]|nodes|\\[\\[phase\\]\\]|do|=|\"|1|a|\\{|\\}|\\[|\\]|,|\n| ){0,40}") {
         let _ = from_text("any.toml", &text, &Overrides::default());
     }
 }

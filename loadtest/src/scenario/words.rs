@@ -1,4 +1,5 @@
-//! Words for amounts, as a scenario has them: `"250ms"`, `"64MiB"`, `"uniform:100,900"`. A bare number where a unit belongs is an error.
+//! Parsers for scenario values such as `"250ms"`, `"64MiB"` and `"uniform:100,900"`. A number without its
+//! required unit is an error.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -11,33 +12,33 @@ use service::amount;
 use super::{NodeRef, Nodes, RouterSpec, Routers, Ttl};
 use crate::workload::sizes::Distribution;
 
-/// Longest time a scenario may name.
+/// The longest duration that a scenario may specify.
 const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 
-/// `"30s"`.
+/// A duration, such as `"30s"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Time(pub Duration);
 
-/// `"64MiB"`.
+/// A memory size, such as `"64MiB"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bytes(pub u64);
 
-/// How long things are, in bytes.
+/// A distribution of sizes, in bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Size(pub Distribution);
 
-/// How long things take, in seconds.
+/// A distribution of latencies, in seconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Latency(pub Distribution);
 
-/// `"60s:0.3"`: a TTL, and the share of the stores that get it.
+/// One entry of a TTL mix. `"60s:0.3"` means that 30 % of the stores get a TTL of 60 s.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TtlShare {
     pub ttl: Duration,
     pub share: f64,
 }
 
-/// `"1000:0.7"`: so many keys have that share of the requests together, each as much as the others.
+/// A histogram bucket. `"1000:0.7"` means that 1,000 keys share 70 % of the requests equally.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Bucket {
     pub keys: u64,
@@ -136,7 +137,7 @@ impl FromStr for NodeRef {
     }
 }
 
-/// Reads a word with its `FromStr`.
+/// Deserializes a string and parses it with the type's `FromStr`.
 pub(super) fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(from: D) -> Result<T, D::Error> {
     struct Word;
     impl Visitor<'_> for Word {
@@ -209,7 +210,7 @@ impl<'de> Deserialize<'de> for Nodes {
                     .ok_or_else(|| E::invalid_value(de::Unexpected::Signed(number), &self))
             }
 
-            /// A number in quotes; or the one node that there is.
+            /// Accepts a quoted node count, or the address of a single node.
             fn visit_str<E: Error>(self, text: &str) -> Result<Nodes, E> {
                 match text.trim().parse() {
                     Ok(number) => self.visit_i64(number),
@@ -248,7 +249,7 @@ impl<'de> Deserialize<'de> for RouterSpec {
     }
 }
 
-/// `"5m"` is short for `{ base = "5m" }`.
+/// Deserializes a TTL setting, where `"5m"` is short for `{ base = "5m" }`.
 pub(super) fn ttl<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Ttl>, D::Error> {
     struct TableOrTime;
     impl<'de> Visitor<'de> for TableOrTime {
@@ -273,7 +274,7 @@ pub(super) fn ttl<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Ttl>, D::
     from.deserialize_any(TableOrTime).map(Some)
 }
 
-/// A whole number in these bounds.
+/// Deserializes an integer and checks that it is within `MIN..=MAX`.
 pub(super) fn count<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     from: D,
 ) -> Result<u64, D::Error> {
@@ -284,7 +285,7 @@ pub(super) fn count<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
         .ok_or_else(|| D::Error::custom(format_args!("expected a whole number from {MIN} to {MAX}")))
 }
 
-/// A number in these bounds.
+/// Deserializes a float and checks that it is within `MIN..=MAX`.
 pub(super) fn between<'de, D: Deserializer<'de>, const MIN: u32, const MAX: u32>(
     from: D,
 ) -> Result<f64, D::Error> {

@@ -1,4 +1,4 @@
-//! The keys of a run: number to text, number to value length. A key keeps its length for the whole run.
+//! Maps each key number of a run to its key string and value length. Both stay fixed for the whole run.
 
 use std::io::Write;
 
@@ -6,14 +6,15 @@ use super::seed::stream;
 use super::sizes::Distribution;
 use super::sizes::draw_len;
 
-/// Longest value drawn; memcached's default item limit is 1 MiB with its header.
+/// Maximum length of a generated value. It stays below memcached's default item limit of 1 MiB, which
+/// includes the item header.
 const VALUE_LEN_MAX: u32 = 1_000_000;
 const KEY_LEN_MAX: u32 = 250;
 
-/// Texts and value lengths of keys `0..len`.
+/// The key strings and value lengths of the keys numbered `0..len`.
 #[derive(Debug, Clone)]
 pub struct KeySpace {
-    /// What every text begins with.
+    /// The prefix of every key.
     prefix: Vec<u8>,
     texts: Texts,
     value_lens: Vec<u32>,
@@ -21,14 +22,15 @@ pub struct KeySpace {
 
 #[derive(Debug, Clone)]
 enum Texts {
-    /// `k` and the number, zeros between, to the drawn length.
+    /// Generated keys: `k` followed by the key's number, zero-padded to the key's length.
     Numbered { lens: Vec<u8> },
-    /// As they stood in a trace, end to end; text i ends at `ends[i]`.
+    /// Keys from a trace, concatenated in `bytes`. Key `i` ends at `ends[i]`.
     Listed { bytes: Vec<u8>, ends: Vec<u32> },
 }
 
 impl KeySpace {
-    /// `keys` keys whose lengths are drawn from the distributions; a key is never shorter than its number needs.
+    /// Generates `keys` keys, with key and value lengths drawn from the distributions. A key is longer than
+    /// drawn if its number does not fit.
     #[must_use]
     pub fn numbered(keys: u32, key_size: &Distribution, value_size: &Distribution, seed: u64) -> Self {
         let mut random = stream(seed, "key sizes", 0);
@@ -46,7 +48,7 @@ impl KeySpace {
         }
     }
 
-    /// Keys that have their text and length already.
+    /// Creates a key space from existing key strings and value lengths, such as a trace's.
     #[must_use]
     pub(super) fn listed(bytes: Vec<u8>, ends: Vec<u32>, value_lens: Vec<u32>) -> Self {
         Self {
@@ -56,7 +58,7 @@ impl KeySpace {
         }
     }
 
-    /// The same keys behind a prefix; `None` if that makes one longer than a key may be.
+    /// Adds a prefix to all keys. Returns `None` if a key would exceed 250 bytes.
     #[must_use]
     pub fn behind(mut self, prefix: &str) -> Option<Self> {
         if let Texts::Listed { ends, .. } = &self.texts {
@@ -85,7 +87,7 @@ impl KeySpace {
         self.value_lens[key as usize]
     }
 
-    /// The text of a key; `scratch` is where it is put together if it must be.
+    /// Returns the key string for a key number. It is built in `scratch` if it is not stored as is.
     #[must_use]
     pub fn text<'a>(&'a self, key: u32, scratch: &'a mut Vec<u8>) -> &'a [u8] {
         match &self.texts {
@@ -114,7 +116,7 @@ impl KeySpace {
         }
     }
 
-    /// Key and value bytes of all keys.
+    /// Returns the total size of all keys and their values, in bytes.
     #[must_use]
     pub fn footprint_bytes(&self) -> u64 {
         let mut scratch = Vec::new();
@@ -124,7 +126,8 @@ impl KeySpace {
     }
 }
 
-/// Appends `prefix`, zeros and the number, `len` bytes in all or as many as the number needs.
+/// Appends a key made of `prefix` and `number`, zero-padded to `len` bytes. The key is longer if the number
+/// does not fit.
 pub fn write_key(out: &mut Vec<u8>, prefix: &[u8], number: u64, len: usize) {
     let mut digits = itoa::Buffer::new();
     let digits = digits.format(number).as_bytes();

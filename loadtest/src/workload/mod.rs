@@ -1,5 +1,5 @@
-//! What is asked for, and when: keys, popularity, sizes, operations, arrival times. All drawn from one seed, none of
-//! it knows a socket or a clock: intended times are data made before the run.
+//! Workload generation: keys, popularity, sizes, operations and arrival times. Everything derives from one
+//! seed, and nothing here uses sockets or clocks.
 
 pub mod arrival;
 pub mod keyspace;

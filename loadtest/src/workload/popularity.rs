@@ -1,7 +1,8 @@
-//! Which key is asked for: uniform, exact Zipf, Zipf by recency.
+//! Key popularity distributions: uniform, exact Zipf, Zipf by recency, or a histogram.
 //!
-//! Zipf is drawn over ranks by rejection (exact for any exponent ≥ 0, 1.0 included), then ranks become key numbers by
-//! a bijection. Hashing ranks instead, as YCSB's "scrambled" Zipf does, merges ranks and is no longer Zipf.
+//! Zipf ranks are drawn by rejection sampling, which is exact for any exponent ≥ 0, including 1.0. A
+//! bijection then maps ranks to key numbers. Hashing the ranks instead, as YCSB's "scrambled" Zipf does,
+//! merges ranks and is no longer Zipf.
 
 use std::sync::Arc;
 
@@ -11,24 +12,24 @@ use rand_distr::Zipf;
 
 use super::seed::{Random, mix};
 
-/// Other keys become popular.
+/// A change in which keys are popular.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shift {
-    /// Every key moves so many ranks on; the last ones become the first.
+    /// Every key moves down by this many ranks, and the last keys become the first.
     Rotate(u64),
-    /// Another random order.
+    /// All keys get new, random popularity ranks.
     Reshuffle,
 }
 
-/// Draws key numbers from `0..keys`.
+/// A popularity distribution that draws key numbers from `0..keys`.
 #[derive(Debug, Clone)]
 pub struct Popularity {
     keys: u64,
     ranks: Ranks,
     shuffle: Permutation,
-    /// Ranks are turned by so many before they become keys.
+    /// The offset added to a rank before it is mapped to a key.
     turn: u64,
-    /// Rank is recency.
+    /// Whether keys are ranked by how recently they were written.
     recent: bool,
 }
 
@@ -39,18 +40,18 @@ enum Ranks {
     Histogram(Arc<[Slice]>),
 }
 
-/// Ranks of a histogram that are alike.
+/// A range of equally popular ranks in a histogram.
 #[derive(Debug, Clone, Copy)]
 struct Slice {
     first: u64,
     keys: u64,
-    /// Of the requests; and together with all slices before it.
+    /// This slice's fraction of the requests. `up_to` is the cumulative fraction.
     share: f64,
     up_to: f64,
 }
 
 impl Popularity {
-    /// Every key alike.
+    /// All keys are equally popular.
     #[must_use]
     pub fn uniform(keys: u64, seed: u64) -> Self {
         Self {
@@ -62,7 +63,8 @@ impl Popularity {
         }
     }
 
-    /// Rank r (from 1) has weight r^-alpha. `None` for an exponent that is negative or no number.
+    /// Creates a Zipf distribution, in which rank r (from 1) has the weight r^-alpha. Returns `None` if
+    /// `alpha` is negative or NaN.
     #[must_use]
     pub fn zipf(keys: u64, alpha: f64, seed: u64) -> Option<Self> {
         let zipf = Zipf::new(keys.max(1) as f64, alpha).ok()?;
@@ -75,7 +77,8 @@ impl Popularity {
         })
     }
 
-    /// Buckets of so many keys that are alike, each with its share of the requests. `None` if nothing is ever asked for.
+    /// Builds a histogram from pairs of key count and request share. Returns `None` if the shares do not have
+    /// a positive, finite sum.
     #[must_use]
     pub fn histogram(buckets: &[(u64, f64)], seed: u64) -> Option<Self> {
         let sum: f64 = buckets.iter().map(|(_, share)| share).sum();
@@ -106,7 +109,7 @@ impl Popularity {
         })
     }
 
-    /// Zipf over recency: what was written last is the most popular.
+    /// Creates a Zipf distribution over recency, in which the most recently written key is the most popular.
     #[must_use]
     pub fn latest(keys: u64, alpha: f64, seed: u64) -> Option<Self> {
         Some(Self {
@@ -115,7 +118,8 @@ impl Popularity {
         })
     }
 
-    /// The key of the next write: drawn like any other, or, by recency, the oldest, which becomes the newest.
+    /// Draws the key for the next write. When ranking by recency, this is the oldest key, which then becomes
+    /// the newest.
     pub fn draw_written(&mut self, random: &mut Random) -> u64 {
         if !self.recent {
             return self.draw(random);
@@ -124,29 +128,30 @@ impl Popularity {
         self.key_of_rank(0)
     }
 
-    /// The number of the next key.
+    /// Draws the key number for the next request.
     #[must_use]
     pub fn draw(&self, random: &mut Random) -> u64 {
         self.key_of_rank(self.draw_rank(random))
     }
 
-    /// The next rank, 0 the most popular.
+    /// Draws a popularity rank, where 0 is the most popular.
     fn draw_rank(&self, random: &mut Random) -> u64 {
         match &self.ranks {
             Ranks::Uniform => random.random_range(0..self.keys),
-            // The sampler returns whole numbers from 1 to keys; rounding may not carry it past the end.
+            // The sampler returns whole numbers from 1 to `keys`. Clamp the result in case rounding pushes it
+            // out of range.
             Ranks::Zipf { zipf, .. } => (whole(zipf.sample(random)).max(1) - 1).min(self.keys - 1),
             Ranks::Histogram(slices) => {
                 let at: f64 = random.random();
                 let place = slices.partition_point(|slice| slice.up_to <= at);
-                // Sums of shares may end a hair below 1.
+                // Clamp the index, because the cumulative shares may end slightly below 1 through rounding.
                 let slice = slices[place.min(slices.len() - 1)];
                 slice.first + random.random_range(0..slice.keys)
             }
         }
     }
 
-    /// The share of requests that rank `rank` (0 the most popular) has, times a common factor.
+    /// Returns the relative request weight of a rank (0 is the most popular). The weights are not normalized.
     #[must_use]
     pub fn weight(&self, rank: u64) -> f64 {
         match &self.ranks {
@@ -165,16 +170,16 @@ impl Popularity {
         self.keys
     }
 
-    /// The key number of a rank.
+    /// Returns the number of the key that has this popularity rank.
     #[must_use]
     pub fn key_of_rank(&self, rank: u64) -> u64 {
         self.shuffle.apply((rank + self.turn) % self.keys)
     }
 
-    /// Other keys become popular: every rank's key moves on by some ranks, or all ranks get other keys.
+    /// Changes which keys are popular, by rotating or reshuffling the ranks.
     pub fn shift(&mut self, shift: Shift) {
         match shift {
-            // The key at rank r is found at rank r + by.
+            // The key that had rank `r` moves to rank `r + by`.
             Shift::Rotate(by) => self.turn = (self.turn + self.keys - by % self.keys) % self.keys,
             Shift::Reshuffle => self.shuffle = self.shuffle.next(),
         }
@@ -190,7 +195,8 @@ fn whole(x: f64) -> u64 {
     x as u64
 }
 
-/// A bijection of `0..n`: a four-round Feistel network over the next even power of two, walked until it lands inside.
+/// A pseudo-random permutation of `0..n`. It applies a four-round Feistel network over the next even power of
+/// two, repeatedly until the result is in range (cycle walking).
 #[derive(Debug, Clone)]
 pub struct Permutation {
     n: u64,
@@ -211,7 +217,8 @@ impl Permutation {
         }
     }
 
-    /// Where `x` (below n) goes. Ends after fewer than four steps on average: the domain is at most four times n.
+    /// Maps `x`, which must be below `n`, to its permuted value. It takes fewer than four steps on average,
+    /// because the Feistel domain is at most four times `n`.
     #[must_use]
     pub fn apply(&self, x: u64) -> u64 {
         let mut x = self.encrypt(x);
@@ -221,7 +228,7 @@ impl Permutation {
         x
     }
 
-    /// Another one of the same numbers.
+    /// Another permutation of the same range.
     #[must_use]
     fn next(&self) -> Self {
         Self {
@@ -259,7 +266,8 @@ mod tests {
         }
     }
 
-    /// Pearson's χ² of drawn ranks, tail ranks merged until each cell expects 20, against its mean + 5 sd.
+    /// Asserts that Pearson's χ² for the drawn ranks is below its mean plus 5 standard deviations. Tail ranks
+    /// are merged until each cell expects 20 draws.
     fn chi_squared_holds(popularity: &Popularity, keys: u64, draws: u32, seed: u64) {
         let mut random = stream(seed, "test", 0);
         let mut counts = vec![0_u32; usize::try_from(keys).unwrap()];

@@ -1,18 +1,18 @@
-//! One printed seed, many independent streams. The generator is named (xoshiro256++), not "whatever `rand` holds to
-//! be standard", so that a seed means the same keys in the next release.
+//! Derives independent random streams from a run's single seed. The generator is fixed to xoshiro256++
+//! instead of `rand`'s default, so that a seed gives the same keys in later releases.
 
 use rand::SeedableRng;
 pub use rand::rngs::Xoshiro256PlusPlus as Random;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The stream called `name`, number `index`, of `seed`. Streams differ in every bit; none depends on how much
-/// another was used.
+/// Derives an independent random stream from `seed`, `name` and `index`. Drawing from one stream does not
+/// affect another.
 #[must_use]
 pub fn stream(seed: u64, name: &str, index: u64) -> Random {
     Random::seed_from_u64(mix(xxh3_64_with_seed(name.as_bytes(), seed) ^ mix(index)))
 }
 
-/// A bijection of 64 bits that leaves no pattern (the finaliser of splitmix64).
+/// Scrambles a 64-bit value with the splitmix64 finaliser, which is a bijection.
 #[must_use]
 pub fn mix(mut x: u64) -> u64 {
     x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -31,7 +31,7 @@ mod tests {
     fn a_stream_is_the_same_every_time_and_unlike_its_neighbours() {
         let draw = |seed, name, index| stream(seed, name, index).random::<u64>();
         assert_eq!(draw(42, "keys", 0), draw(42, "keys", 0));
-        // Written down: a seed printed by one release must mean the same run in the next.
+        // The value is pinned, because a seed must reproduce the same run in later releases.
         assert_eq!(draw(42, "keys", 0), 7_535_859_714_296_545_330);
         for other in [draw(43, "keys", 0), draw(42, "sizes", 0), draw(42, "keys", 1)] {
             assert_ne!(draw(42, "keys", 0), other);

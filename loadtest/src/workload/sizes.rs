@@ -1,11 +1,12 @@
-//! Sizes and times drawn from a distribution, and the distributions' names: mutilate's, like `fixed:200` and `gev:30.8,8.2,0.08`.
+//! Probability distributions for sizes and times. They use mutilate's syntax, such as `fixed:200` and
+//! `gev:30.8,8.2,0.08`.
 
 use rand::RngExt;
 use rand_distr::{Distribution as _, Exp1, StandardNormal};
 
 use super::seed::Random;
 
-/// A number to be drawn. Units are those of who asks.
+/// A probability distribution. The caller defines the unit.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Distribution {
     Fixed(f64),
@@ -35,7 +36,8 @@ pub enum Distribution {
     },
     /// Value sizes of Facebook's ETC pool: a table up to 14 bytes, then 15 + generalised Pareto.
     FbValue,
-    /// Mean of the variable itself (not of its logarithm), `sigma` of the logarithm.
+    /// A lognormal distribution. `mean` is the mean of the values themselves, and `sigma` is the standard
+    /// deviation of their logarithm.
     Lognormal {
         mean: f64,
         sigma: f64,
@@ -52,10 +54,11 @@ const NAMES: &str = "expected a number, or fixed:X, uniform:MIN,MAX, normal:MEAN
      pareto:LOC,SCALE,SHAPE, gev:LOC,SCALE,SHAPE, fb_key or fb_value";
 
 impl Distribution {
-    /// Reads `fixed:200` and friends; `amount` reads the numbers that have the unit (a shape or sigma has none).
+    /// Parses a distribution such as `fixed:200`. `amount` parses the parameters that have a unit (a shape or
+    /// sigma has none).
     ///
     /// # Errors
-    /// What was expected.
+    /// Returns a message that lists the accepted forms.
     pub fn parse(text: &str, amount: impl Fn(&str) -> Option<f64>) -> Result<Self, String> {
         let (name, rest) = text.trim().split_once(':').unwrap_or(match text.trim() {
             "fb_value" => return Ok(Self::FbValue),
@@ -90,7 +93,7 @@ impl Distribution {
     }
 }
 
-/// One draw; may be negative or huge, as the distribution says. Callers clamp to what they measure in.
+/// Draws one sample. It may be negative or huge, so callers must clamp it.
 #[must_use]
 pub fn draw(distribution: &Distribution, random: &mut Random) -> f64 {
     match *distribution {
@@ -99,7 +102,7 @@ pub fn draw(distribution: &Distribution, random: &mut Random) -> f64 {
         Distribution::Normal { mean, sd } => mean + sd * normal(random),
         Distribution::Exponential { mean } => mean * exponential(random),
         Distribution::Pareto { loc, scale, shape } => {
-            // U in (0, 1]: 0 would be infinite.
+            // Draw U from (0, 1], because U = 0 would give an infinite sample.
             let u = 1.0 - random.random::<f64>();
             if shape == 0.0 {
                 loc - scale * u.ln()
@@ -117,14 +120,14 @@ pub fn draw(distribution: &Distribution, random: &mut Random) -> f64 {
         }
         Distribution::FbValue => fb_value(random),
         Distribution::Lognormal { mean, sigma } => {
-            // The mean asked for is the variable's own: e^(mu + sigma²/2).
+            // Choose mu so that the distribution's mean, e^(mu + sigma²/2), equals `mean`.
             (mean.ln() - sigma * sigma / 2.0 + sigma * normal(random)).exp()
         }
     }
 }
 
-/// Shares of values of 0 to 14 bytes in Facebook's ETC pool, as mutilate's `fb_value` has them; what is left is 15 and
-/// more, a generalised Pareto.
+/// Probabilities of value lengths from 0 to 14 bytes in Facebook's ETC pool, as in mutilate's `fb_value`.
+/// Longer values follow a generalised Pareto distribution.
 const FB_SHORT: [f64; 15] = [
     0.00536, 0.00047, 0.17820, 0.09239, 0.00018, 0.02740, 0.00065, 0.00606, 0.00023, 0.00837, 0.00837,
     0.08989, 0.00092, 0.00326, 0.01980,
@@ -146,7 +149,8 @@ fn fb_value(random: &mut Random) -> f64 {
     draw(&FB_LONG, random)
 }
 
-/// A length in bytes: the nearest whole number in `min..=max`. Uniform means every whole number of its range alike.
+/// Draws a length in bytes, rounded and clamped to `min..=max`. A uniform distribution makes every integer in
+/// its range equally likely.
 #[must_use]
 #[expect(
     clippy::cast_possible_truncation,
@@ -176,7 +180,7 @@ mod tests {
     use super::{Distribution, draw, draw_len};
     use crate::workload::seed::stream;
 
-    /// The empirical quantile of 200,000 draws lies within 4 standard errors (in probability) of `x`.
+    /// Asserts that the fraction of 200,000 draws at or below `x` is within 4 standard errors of `p`.
     fn quantile_is(distribution: &Distribution, p: f64, x: f64) {
         let mut random = stream(5, "sizes", 0);
         let below = (0..200_000)
@@ -223,7 +227,7 @@ mod tests {
     fn facebook_values_are_short_in_44_percent_and_pareto_beyond() {
         quantile_is(&Distribution::FbValue, 0.44155, 14.9);
         quantile_is(&Distribution::FbValue, 0.00536 + 0.00047 + 0.17820, 2.0);
-        // Half of the long ones: 15 + the median of the generalised Pareto.
+        // Half of the long values are below 15 plus the median of the generalised Pareto distribution.
         let median = 15.0 + 214.476 * (0.5_f64.powf(-0.348_238) - 1.0) / 0.348_238;
         quantile_is(&Distribution::FbValue, 0.44155 + 0.55845 / 2.0, median);
     }

@@ -1,27 +1,28 @@
-//! What a value says about itself, so that every hit can be checked.
+//! The self-describing value format that lets the load generator verify every hit.
 //!
 //! ```text
 //! 0      4      8             16            24            32
 //! | magic | crc  | key number  | version     | written at  | filler ...
 //! ```
-//! Little-endian; the CRC-32 covers everything from byte 8 to the end. A value's client flags carry 16 bits of the key
-//! (a tag) and the low 16 bits of the version, so that they are checked, too; a [plain](Codec::plain) codec does that
-//! only where there is no header. A value shorter than the header is filler drawn from (key, version), and every byte
-//! of it is compared; an empty one is checked by its flags alone. The reply's key is compared with the key asked for in
-//! any case.
+//!
+//! Fields are little-endian, and the CRC-32 covers everything from byte 8 to the end. A value's client flags
+//! carry a 16-bit tag of the key and the low 16 bits of the version, so that the flags are verified too. A
+//! [plain](Codec::plain) codec sets them only for values without a header. A value shorter than the header is
+//! filler derived from the key and version, and every byte of it is compared. An empty value is checked by
+//! its flags alone. The reply's key is always compared with the requested key.
 
 use bytes::{BufMut, BytesMut};
 
 use super::seed::mix;
 
-/// Bytes of the header; shorter values have none.
+/// Length of a value's header in bytes. Shorter values have no header.
 pub const HEADER_LEN: usize = 32;
 const MAGIC: u32 = 0x6874_7248;
 const CRC_AT: usize = 8;
-/// Filler is cut from a block of this many pseudo-random bytes.
+/// Size of the block of pseudo-random bytes from which values take their filler.
 const FILLER_LEN: usize = 1 << 16;
 
-/// Why a value is not one that was ever written under this key.
+/// The reason why a value failed verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     #[error("flags belong to another key")]
@@ -36,11 +37,11 @@ pub enum Mismatch {
     Version { found: u32 },
 }
 
-/// The filler and the rules; one per thread.
+/// Generates and verifies values. Each thread has its own.
 #[derive(Debug)]
 pub struct Codec {
     filler: Box<[u8]>,
-    /// Values with a header have no flags.
+    /// Whether values that have a header are stored with client flags of 0.
     plain: bool,
 }
 
@@ -59,8 +60,8 @@ impl Codec {
         Self { filler, plain: false }
     }
 
-    /// For measuring speed: values with a header have flags 0, as nearly all values in the world do and as other
-    /// generators send.
+    /// A codec for benchmarks. Values with a header get flags 0, like most real values and those of other
+    /// load generators.
     #[must_use]
     pub fn plain() -> Self {
         Self {
@@ -69,7 +70,7 @@ impl Codec {
         }
     }
 
-    /// The client flags of a value of `len` bytes.
+    /// Returns the client flags to store with a value of `len` bytes.
     #[must_use]
     pub fn flags(&self, key: u64, version: u32, len: usize) -> u32 {
         if self.plain && len >= HEADER_LEN {
@@ -78,7 +79,7 @@ impl Codec {
         (version << 16) | key_tag(key)
     }
 
-    /// Appends `len` bytes of value.
+    /// Appends a verifiable value of `len` bytes for this key and version.
     pub fn write(&self, out: &mut BytesMut, key: u64, version: u32, written_at: u64, len: usize) {
         if len < HEADER_LEN {
             out.extend_from_slice(self.short(key, version, len));
@@ -102,8 +103,8 @@ impl Codec {
         out[start + 4..start + CRC_AT].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Checks a value read under `key`. `latest` is the newest version ever sent for it: the version found is at most
-    /// that. Returns the version.
+    /// Verifies a value read for `key` and returns its version. The version must not exceed `latest`, the
+    /// newest one ever sent for the key.
     pub fn check(&self, key: u64, latest: u32, flags: u32, data: &[u8]) -> Result<u32, Mismatch> {
         let Some((header, _)) = data.split_at_checked(HEADER_LEN) else {
             return self.check_short(key, latest, flags, data);
@@ -135,12 +136,13 @@ impl Codec {
         Ok(version)
     }
 
-    /// The same for a value without a header.
+    /// Verifies a value that is too short for a header.
     fn check_short(&self, key: u64, latest: u32, flags: u32, data: &[u8]) -> Result<u32, Mismatch> {
         if flags & 0xffff != key_tag(key) {
             return Err(Mismatch::KeyTag);
         }
-        // The newest version not after `latest` with these low 16 bits.
+        // The flags hold only the version's low 16 bits. Assume the newest version up to `latest` that
+        // matches them.
         let version = latest.wrapping_sub(latest.wrapping_sub(flags >> 16) & 0xffff);
         if version > latest {
             return Err(Mismatch::Version { found: flags >> 16 });
@@ -152,13 +154,13 @@ impl Codec {
         }
     }
 
-    /// The whole of a value too short for a header.
+    /// Returns the bytes of a value that is too short for a header.
     fn short(&self, key: u64, version: u32, len: usize) -> &[u8] {
         let at = self.filler_start(mix(key) ^ u64::from(version & 0xffff));
         &self.filler[at..at + len]
     }
 
-    /// A place with room for a short value behind it.
+    /// The key's offset into the filler. At least `HEADER_LEN` bytes follow it.
     #[expect(
         clippy::cast_possible_truncation,
         reason = "reduced below the filler's length first"
@@ -212,7 +214,7 @@ mod tests {
                 "len {len}"
             );
         }
-        // The flags are right, the bytes are not.
+        // Another key's value is detected even if the flags are correct.
         assert_eq!(
             codec.check(78, 1, codec.flags(78, 1, 20), &value(77, 1, 20)),
             Err(Mismatch::Damaged)

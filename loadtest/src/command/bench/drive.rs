@@ -1,4 +1,4 @@
-//! The driver threads: each has a runtime, a shell and a hammer, and does one piece of work at a time.
+//! The benchmark's load threads. Each has its own runtime, `Shell` and `Hammer`, and runs one job at a time.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -19,12 +19,13 @@ use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 
 const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
-/// Arrivals beyond so many unanswered requests of a thread are dropped and counted.
+/// Limit on in-flight requests per thread. Further arrivals are dropped and counted.
 const IN_FLIGHT_MAX: usize = 4096;
-/// How long answers may still come after a slice is over, beside the timeout: then the thread is lost, not slow.
+/// Extra wait for a thread's result after a slice, on top of request timeouts. After that, the thread is
+/// considered stuck.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// One piece of work on one target.
+/// A task that a load thread runs against one server.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Work {
     Connect,
@@ -38,7 +39,7 @@ pub(super) enum Work {
     },
     Open {
         lasting: Duration,
-        /// Requests a second of all threads.
+        /// Requests per second, summed over all threads.
         rate: f64,
     },
 }
@@ -50,16 +51,16 @@ struct Order {
 
 type Answer = Result<Tally, BenchError>;
 
-/// All threads. Dropping it ends them.
+/// The pool of load threads. Dropping it stops them.
 pub(super) struct Crew {
     orders: Vec<tokio_mpsc::UnboundedSender<Order>>,
     answers: mpsc::Receiver<Answer>,
     threads: Vec<JoinHandle<()>>,
-    /// Longest a piece of work can take beyond its own length.
+    /// How long to wait for a thread's result beyond the job's planned duration.
     patience: Duration,
 }
 
-/// What a thread needs to know.
+/// The configuration of one load thread.
 struct Seat {
     number: u64,
     threads: u64,
@@ -106,7 +107,7 @@ impl Crew {
                             LocalSet::new().block_on(&runtime, sit(seat, &mut orders, &answer))
                         });
                     if let Err(error) = ended {
-                        // Nobody listens any more only if the crew is gone already.
+                        // The send fails only if the `Crew` was already dropped.
                         let _ = answer.send(Err(error.into()));
                     }
                 })?;
@@ -116,7 +117,7 @@ impl Crew {
         Ok(crew)
     }
 
-    /// All threads do `work` on `target`; their tallies together.
+    /// Runs `work` against `target` on all load threads and returns the sum of their counters.
     pub(super) fn work(&self, target: usize, work: Work) -> Result<Tally, BenchError> {
         for order in &self.orders {
             order
@@ -125,7 +126,7 @@ impl Crew {
         }
         let lasting = match work {
             Work::Closed { lasting } | Work::Open { lasting, .. } => lasting,
-            // As long as it takes: a frozen server ends it through timeouts.
+            // These jobs have no fixed length. If the server freezes, request timeouts end them.
             Work::Connect | Work::Fill | Work::Requests { .. } => Duration::from_secs(86_400),
         };
         let mut total = Tally::default();
@@ -144,13 +145,13 @@ impl Drop for Crew {
     fn drop(&mut self) {
         self.orders.clear();
         for thread in self.threads.drain(..) {
-            // A thread that panicked has said so on stderr.
+            // Ignore the join error, because a panicking thread has already printed its message to stderr.
             let _ = thread.join();
         }
     }
 }
 
-/// A thread's life.
+/// The main loop of a load thread.
 async fn sit(
     seat: Seat,
     orders: &mut tokio_mpsc::UnboundedReceiver<Order>,
@@ -182,7 +183,7 @@ async fn sit(
     Ok(())
 }
 
-/// A thread's share of the work.
+/// Returns one load thread's share of the benchmark job.
 fn task(seat: &Seat, work: Work, now: u64, slice: u64) -> Task {
     match work {
         Work::Connect => Task::Idle,
@@ -199,7 +200,8 @@ fn task(seat: &Seat, work: Work, now: u64, slice: u64) -> Task {
             left: per_connection.saturating_mul(seat.connections as u64),
         },
         Work::Open { lasting, rate } => {
-            // The superposition of the threads' Poisson processes is one of the whole rate.
+            // Each thread runs a Poisson process at its share of the rate. Together they form one Poisson
+            // process at the full rate.
             let random = stream(thread_seed(seat.seed, seat.number), "bench arrivals", slice);
             let schedule = Schedule::new(Arrival::Poisson, rate / seat.threads as f64, now, random);
             Task::Open {

@@ -1,7 +1,8 @@
-//! `loadtest bench`: how fast a server is, and what a request costs it. Stores all keys first, then drives; checks every value.
+//! `loadtest bench`: measures a server's speed and CPU cost per request. It stores all keys first, then sends
+//! load and verifies every value.
 //!
-//! Several servers are driven in turn, in short alternating slices, and compared by CPU time per request: on a shared
-//! machine that survives noise that wall time does not.
+//! Several servers take turns in short slices and are compared by CPU time per request. On a shared machine,
+//! CPU time is less noisy than wall time.
 
 mod drive;
 mod result;
@@ -21,9 +22,9 @@ use crate::exit::Exit;
 use crate::former::bench::{BenchFlags, Sweep, length};
 use crate::program;
 
-/// Memory for versions bounds the keys: 4 bytes each.
+/// Key limit. The benchmark keeps a 4-byte version per key in memory.
 const KEYS_MAX: u64 = 100_000_000;
-/// Slices of each of several servers, if nobody says how many.
+/// Minimum number of rounds when servers are compared without `--rounds`.
 const ROUNDS_MIN: usize = 13;
 
 /// Everything `bench` was asked for.
@@ -92,7 +93,7 @@ fn key_len(text: &str) -> Result<u32, String> {
     length("--key-size", text, 250)
 }
 
-/// What to drive, and the processes whose CPU it costs.
+/// A server to benchmark, and the processes whose CPU time is charged to it.
 #[derive(Debug, Clone)]
 struct Target {
     name: String,
@@ -117,7 +118,7 @@ fn target(text: &str) -> Result<Target, String> {
     })
 }
 
-/// Sets among all requests.
+/// The fraction of requests that are sets.
 #[derive(Debug, Clone, Copy)]
 struct SetShare(f64);
 
@@ -139,7 +140,7 @@ fn seconds(name: &str, seconds: f64) -> Result<Duration, String> {
         .ok_or_else(|| format!("--{name} {seconds}: expected seconds above 0"))
 }
 
-/// A benchmark that could not be carried out.
+/// An error that prevented the benchmark from running.
 #[derive(Debug, thiserror::Error)]
 enum BenchError {
     #[error(transparent)]
@@ -155,7 +156,7 @@ enum BenchError {
     Gone,
 }
 
-/// `BenchArgs`, checked.
+/// The benchmark's settings, validated from `BenchArgs`.
 #[derive(Debug, Clone)]
 struct Bench {
     targets: Vec<Target>,
@@ -163,18 +164,18 @@ struct Bench {
     threads: usize,
     connections: usize,
     work: Work,
-    /// Several rates in place of one.
+    /// If set, the benchmark tries a series of request rates instead of a single rate.
     sweep: Option<Sweep>,
     rounds: usize,
     seed: u64,
     timeout: Duration,
-    /// Store all keys first; and drive the servers then.
+    /// `fills`: store all keys first. `drives`: then run the measured load.
     fills: bool,
     drives: bool,
 }
 
 impl BenchArgs {
-    /// Everything in range, with what flags of memtier and mutilate say.
+    /// Validates the arguments and applies the memtier and mutilate compatibility flags.
     fn check(&self) -> Result<Bench, String> {
         let former = &self.former;
         let is_mutilate = former.is_mutilate();
@@ -337,14 +338,14 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
         return Ok(result);
     }
     if bench.rounds > 1 {
-        // A round that is not counted: connections, caches and branch predictors settle.
+        // Run one unmeasured round to warm up connections, caches and branch predictors.
         for number in 0..bench.targets.len() {
             crew.work(number, bench.work)?;
         }
     }
     for round in 0..bench.rounds {
         for turn in 0..bench.targets.len() {
-            // Whoever went first goes last in the next round.
+            // Rotate the order of the servers in each round.
             let number = (turn + round) % bench.targets.len();
             result.add(number, slice(bench, &crew, number, bench.work)?);
         }
@@ -352,7 +353,7 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
     Ok(result)
 }
 
-/// One slice of one server, with the CPU it cost on both sides.
+/// Runs one timed slice against one server, and measures server and client CPU time.
 fn slice(bench: &Bench, crew: &Crew, number: usize, work: Work) -> Result<Slice, BenchError> {
     let pids = &bench.targets[number].pids;
     let of_all = |of: fn(u32) -> Option<u64>| {

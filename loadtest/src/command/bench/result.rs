@@ -1,4 +1,4 @@
-//! What a benchmark found, for people and for programs.
+//! Benchmark results, as text and JSON.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -11,11 +11,12 @@ use crate::exit::Exit;
 use crate::measure::histogram::Latencies;
 use crate::measure::outcome::{Percentiles, ratio};
 
-/// More arrivals lost than this, or a schedule later than this, and the generator was the bottleneck.
+/// The generator was the bottleneck if it dropped more than this fraction of arrivals, or if its p99 lag
+/// exceeds the next limit.
 const DROPPED_MAX: f64 = 0.001;
 const LAG_P99_MAX_US: u64 = 10_000;
 
-/// One slice of one target.
+/// The measurements from one timed slice of load against one server.
 #[derive(Debug)]
 pub(super) struct Slice {
     pub tally: Tally,
@@ -25,7 +26,7 @@ pub(super) struct Slice {
     pub rss_bytes: Option<u64>,
 }
 
-/// All slices of all targets.
+/// The benchmark's results, accumulated over all slices and servers.
 pub(super) struct BenchResult {
     open: bool,
     multiget: usize,
@@ -38,7 +39,7 @@ struct TargetResult {
     name: String,
     total: Tally,
     elapsed: Duration,
-    /// Per round.
+    /// Throughput in each round. The two CPU time lists below also have one entry per round.
     requests_per_second: Vec<f64>,
     server_cpu_us: Vec<f64>,
     client_cpu_us: Vec<f64>,
@@ -80,7 +81,7 @@ struct Latency {
     lag: Percentiles,
 }
 
-/// The first target against another.
+/// The first server's performance relative to another server's.
 #[derive(Debug, Serialize)]
 struct Ratio {
     target: String,
@@ -88,7 +89,7 @@ struct Ratio {
     rounds: usize,
     /// Median of the per-round ratios of server CPU per request.
     cpu: Option<f64>,
-    /// Ratio of the lower quartiles: what a quiet machine would show.
+    /// Ratio of the lower quartiles of CPU time per request. It approximates the result on an idle machine.
     cpu_q1: Option<f64>,
     /// Median of the per-round ratios of requests per second.
     throughput: Option<f64>,
@@ -123,7 +124,7 @@ impl BenchResult {
         }
     }
 
-    /// One server at several rates, each told as if it were a target.
+    /// An empty result for a rate sweep of one server. Each rate is reported as its own target.
     pub(super) fn of_rates(bench: &Bench) -> Self {
         Self {
             open: true,
@@ -138,7 +139,7 @@ impl BenchResult {
         self.add(self.targets.len() - 1, slice);
     }
 
-    /// What a search has to say.
+    /// Sets the conclusion of a rate search.
     pub(super) fn found(&mut self, text: String) {
         self.found = Some(text);
     }
@@ -160,7 +161,7 @@ impl BenchResult {
         target.rss_bytes = target.rss_bytes.max(slice.rss_bytes);
     }
 
-    /// Wrong values, or nothing answered: an error. A generator that lagged: invalid.
+    /// Returns `RunError` for wrong values or no replies, and `Invalid` if the generator lagged.
     pub(super) fn exit(&self) -> Exit {
         if self
             .targets
@@ -326,7 +327,7 @@ impl BenchResult {
     }
 }
 
-/// Median of the ratios round by round.
+/// Divides the two series round by round and returns the median ratio.
 fn pairwise(ours: &[f64], theirs: &[f64]) -> Option<f64> {
     let ratios: Vec<f64> = ours
         .iter()
@@ -340,7 +341,7 @@ fn median(values: &[f64]) -> Option<f64> {
     quantile(values, 0.5)
 }
 
-/// Between the two nearest values, by distance.
+/// Interpolates linearly between the two nearest values.
 fn quantile(values: &[f64], quantile: f64) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -369,7 +370,7 @@ mod tests {
         assert_eq!(median(&[3.0]), Some(3.0));
         assert_eq!(median(&[4.0, 1.0, 3.0, 2.0]), Some(2.5));
         assert_eq!(quantile(&[1.0, 2.0, 3.0, 4.0, 5.0], 0.25), Some(2.0));
-        // One bad round on either side moves nothing.
+        // A single outlier round does not affect the result.
         assert_eq!(pairwise(&[1.0, 1.0, 90.0], &[2.0, 2.0, 2.0]), Some(0.5));
     }
 }

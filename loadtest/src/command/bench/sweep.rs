@@ -1,4 +1,5 @@
-//! One server at several rates: all of a range, or those that close in on a limit.
+//! Benchmarks one server at several rates: scans a range, or searches for the highest rate within a latency
+//! limit.
 
 use std::time::Duration;
 
@@ -7,12 +8,12 @@ use super::result::{BenchResult, Slice};
 use super::{Bench, BenchError, slice};
 use crate::former::bench::Sweep;
 
-/// A search ends when it knows the rate to this share of the highest.
+/// The search ends when the remaining interval is at most this fraction of the peak rate.
 const PRECISION: f64 = 0.02;
-/// Rates a search tries after the highest: each halves what is left to look through.
+/// Maximum number of bisection steps after measuring the peak rate.
 const TRIES_MAX: usize = 7;
 
-/// Carries it out on the first server.
+/// Runs the sweep against the first server.
 pub(super) fn drive(bench: &Bench, crew: &Crew, sweep: Sweep) -> Result<BenchResult, BenchError> {
     let lasting = match bench.work {
         Work::Closed { lasting } | Work::Open { lasting, .. } => lasting,
@@ -50,7 +51,7 @@ pub(super) fn drive(bench: &Bench, crew: &Crew, sweep: Sweep) -> Result<BenchRes
     Ok(result)
 }
 
-/// A quantile of the response time; what was dropped or failed never answered.
+/// A quantile of the response time. Dropped and failed requests count as infinitely slow.
 fn response_us(slice: &Slice, quantile: f64) -> f64 {
     let tally = &slice.tally;
     let lost = (tally.dropped + tally.errors) as f64;
@@ -63,7 +64,8 @@ fn response_us(slice: &Slice, quantile: f64) -> f64 {
     response.quantile((quantile * all / (all - lost)).min(1.0)) as f64
 }
 
-/// The highest rate found whose response is below the limit. `drive(None)` goes as fast as it can and tells at what rate.
+/// Finds the highest rate whose response time is below the limit. `drive(None)` runs unthrottled and returns
+/// the rate reached.
 fn search<E>(
     below: f64,
     mut drive: impl FnMut(Option<f64>) -> Result<(f64, f64), E>,
@@ -94,7 +96,8 @@ mod tests {
 
     #[test]
     fn a_search_finds_the_knee() {
-        // Answers in 1 ms up to so many requests per second and in 1 s beyond; the peak is 10,000.
+        // A mock server that replies in 1 ms up to `knee` requests per second, and in 1 s above that. Its
+        // peak rate is 10,000.
         let server = |knee: f64| {
             move |rate: Option<f64>| {
                 let rate = rate.unwrap_or(10_000.0);

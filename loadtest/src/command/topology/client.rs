@@ -4,9 +4,10 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Requests sent before their answers are read: little enough to fit socket buffers in both directions.
+/// Number of requests pipelined before reading their replies. Small enough to fit the socket buffers in both
+/// directions.
 const BATCH: usize = 50;
-/// A value longer than this is not one of ours.
+/// Maximum accepted value length. The probe never writes values this long.
 const VALUE_LEN_MAX: usize = 1 << 20;
 
 pub(super) struct Client {
@@ -33,7 +34,7 @@ impl Client {
         }
     }
 
-    /// Which of the items were stored.
+    /// Stores the items and returns whether each set succeeded.
     pub(super) fn set(&mut self, items: &[(String, String)], exptime: u32) -> io::Result<Vec<bool>> {
         let mut stored = Vec::with_capacity(items.len());
         for batch in items.chunks(BATCH) {
@@ -49,7 +50,7 @@ impl Client {
         Ok(stored)
     }
 
-    /// The values found, in the order of the keys.
+    /// Gets the keys and returns their values in the same order, with `None` for misses.
     pub(super) fn get(&mut self, keys: &[String]) -> io::Result<Vec<Option<String>>> {
         let mut values = vec![None; keys.len()];
         for (batch, values) in keys.chunks(BATCH).zip(values.chunks_mut(BATCH)) {
@@ -68,7 +69,7 @@ impl Client {
         Ok(values)
     }
 
-    /// Deletes; what was not there is not told.
+    /// Deletes the keys, ignoring `NOT_FOUND`.
     pub(super) fn delete(&mut self, keys: &[String]) -> io::Result<()> {
         for batch in keys.chunks(BATCH) {
             let requests: String = batch.iter().map(|key| format!("delete {key}\r\n")).collect();
@@ -122,7 +123,7 @@ fn unexpected(line: &str) -> io::Error {
     )
 }
 
-/// An I/O error in a few words.
+/// Returns a short, human-readable description of an I/O error.
 pub(super) fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),

@@ -1,4 +1,4 @@
-//! From what was seen to a verdict. Pure.
+//! Classifies the cluster's topology from the probe results. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use crate::number::{count, percent};
 pub(super) enum Shape {
     /// Each key is on one server
     Sharded,
-    /// Every key on every node, of two or more.
+    /// There are at least two nodes, and every key is on all of them.
     Replicated,
-    /// One node, and everything on it.
+    /// There is only one node, and it holds all keys.
     Single,
-    /// Every key on the same number of nodes, more than one and fewer than all.
+    /// Every key is on the same number of nodes, which is more than one but not all.
     PartlyReplicated,
     /// Nothing the router stored is on any of these nodes.
     Elsewhere,
-    /// The router stored nothing.
+    /// The router did not store any of the test keys.
     NothingStored,
-    /// No rule fits.
+    /// Keys have differing numbers of copies, so no other shape applies.
     Mixed,
 }
 
@@ -55,16 +55,17 @@ impl Shape {
 pub(super) struct Finding {
     pub(super) shape: Shape,
     pub(super) sentence: String,
-    /// What is not as it should be, a sentence each.
+    /// One sentence for each problem found.
     pub(super) problems: Vec<String>,
-    /// How many keys have how many copies, counting nodes with a memory of their own.
+    /// Maps a number of copies to the number of keys with that many. Two addresses of one server count once.
     pub(super) copies: BTreeMap<usize, usize>,
-    /// Whether every key is where the hash that was asked about puts it.
+    /// A message confirming that every key is on the node that the `--hash` option predicts.
     pub(super) hash_agreement: Option<String>,
 }
 
 pub(super) fn judge(seen: &Seen, placement: Option<&Placement>) -> Finding {
-    // Two addresses of one process count once; a node that does not answer is unknown, not empty.
+    // Count two addresses of the same process once. Skip nodes that do not reply, because their contents are
+    // unknown.
     let distinct: Vec<usize> = (0..seen.nodes.len())
         .filter(|index| seen.nodes[*index].same_as == Some(*index) && seen.nodes[*index].problem.is_none())
         .collect();
@@ -248,7 +249,8 @@ mod tests {
     use super::super::probe::NodeSeen;
     use super::*;
 
-    /// Nodes as strings of `#` (has the key) and `.` (has not), one character per key.
+    /// Builds a probe result from one string per node, with one character per key: `#` if the node has the
+    /// key, `.` if not.
     fn cluster_of(nodes: &[&str]) -> Seen {
         let keys = nodes[0].len();
         let node = |(index, holds): (usize, &&str)| NodeSeen {
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn wrong_values_and_failed_writes_are_reported() {
         let mut seen = cluster_of(&["##..", "..##"]);
         (
             seen.nodes[0].wrong,

@@ -1,5 +1,6 @@
-//! `loadtest topology`: is this cluster sharded, replicated, or something else? Finds out by writing sampled keys through
-//! the router and looking at each node directly. Works with anything that speaks memcached's text protocol.
+//! `loadtest topology`: detects whether a cluster is sharded, replicated or neither. It writes test keys
+//! through the router and then reads them from each node directly. It works with any server that speaks
+//! memcached's text protocol.
 
 mod client;
 mod judge;
@@ -54,15 +55,15 @@ pub enum Expect {
     Replicated,
 }
 
-/// A place to connect to.
+/// A named server or router address from the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
-    /// As given before `=`, else the address.
+    /// The name before `=` in `NAME=HOST:PORT`, or the address if no name was given.
     pub(super) name: String,
     pub(super) address: SocketAddr,
 }
 
-/// Probes, judges, prints.
+/// Probes the cluster, classifies its topology and prints the result.
 #[must_use]
 pub fn main(args: &TopologyArgs) -> Exit {
     let (router, nodes, placement) = match resolve(args) {
@@ -98,7 +99,7 @@ pub fn main(args: &TopologyArgs) -> Exit {
     exit(&seen, &finding, args.expect)
 }
 
-/// Where `HOST:PORT` or `NAME=HOST:PORT` is.
+/// Parses and resolves `HOST:PORT` or `NAME=HOST:PORT`.
 pub(super) fn target(text: &str, allow_remote: bool) -> Result<Target, String> {
     let (name, address) = text.split_once('=').unwrap_or((text, text));
     let shape =
@@ -212,7 +213,7 @@ fn described(node: &NodeSeen, index: usize, seen: &Seen) -> String {
     }
 }
 
-/// Share of the sampled keys that this node holds.
+/// Returns the fraction of the stored test keys that this node holds.
 fn share(seen: &Seen, node: &NodeSeen) -> Option<f64> {
     crate::measure::outcome::ratio(node.keys() as u64, seen.stored as u64)
 }

@@ -1,5 +1,6 @@
-//! The experiment: set through the router, read back through it, look at each node, delete through it, look again.
-//! Keys carry a prefix of this run and a short expiry, and are deleted from every node at the end whatever happened.
+//! The topology probe. It sets keys through the router, reads them back and checks each node. Then it deletes
+//! them through the router and checks again. Keys have a per-run prefix and a short TTL, and are always
+//! deleted from every node at the end.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,28 +9,28 @@ use super::Target;
 use super::client::{Client, plain};
 use crate::clock;
 
-/// Expiry of what is written, should the clean-up not happen.
+/// TTL of the test keys, so that they disappear even if the cleanup fails.
 const EXPTIME_SECONDS: u32 = 60;
-/// Replicas written asynchronously get this many further looks …
+/// Maximum number of reads per node while waiting for asynchronous replication.
 const LOOKS_MAX: u32 = 5;
-/// … so far apart.
+/// Pause between repeated reads of a node.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// What was found at a node.
+/// The topology probe's results for one node.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct NodeSeen {
     pub(super) name: String,
     pub(super) address: SocketAddr,
     pub(super) version: String,
-    /// Why nothing is known of it.
+    /// The error that prevented probing this node.
     pub(super) problem: Option<String>,
-    /// Per sampled key: is it here?
+    /// For each test key, whether this node holds it.
     pub(super) holds: Vec<bool>,
-    /// Keys that are here with another value than was set.
+    /// Number of keys on this node whose value differs from the one that was set.
     pub(super) wrong: usize,
-    /// Keys still here after they were deleted through the router.
+    /// Number of keys still on this node after they were deleted through the router.
     pub(super) left_after_delete: usize,
-    /// The first node whose memory this one shows: itself, unless two addresses are one process.
+    /// Index of the first node that is the same server as this one. Usually its own index.
     pub(super) same_as: Option<usize>,
 }
 
@@ -39,12 +40,13 @@ impl NodeSeen {
     }
 }
 
-/// Everything the experiment showed.
+/// The topology probe's results for the router and all nodes.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Seen {
     pub(super) router_address: SocketAddr,
     pub(super) router_version: String,
-    /// Keys tried, stored (by the router's word), read back through it with the value that was set, and with another.
+    /// Number of test keys. Of these, the router acknowledged `stored`, returned `read_back` with the right
+    /// value, and returned `wrong` with another value.
     pub(super) keys: usize,
     pub(super) stored: usize,
     pub(super) read_back: usize,
@@ -54,10 +56,10 @@ pub(super) struct Seen {
     pub(super) nodes: Vec<NodeSeen>,
 }
 
-/// Runs the experiment.
+/// Runs the topology probe against the router and the nodes.
 ///
 /// # Errors
-/// The router cannot be used at all, in a sentence.
+/// Returns a message if the router cannot be used at all.
 pub(super) fn run(router: &Target, nodes: &[Target], keys: u32, timeout: Duration) -> Result<Seen, String> {
     let not_answering =
         |error: std::io::Error| format!("router {} is not answering: {}", router.address, plain(&error));
@@ -100,7 +102,7 @@ pub(super) fn run(router: &Target, nodes: &[Target], keys: u32, timeout: Duratio
     for (node, client) in &mut connected {
         look(node, client, &sampled, &items, &was_stored);
     }
-    // What the router deletes must be gone from the nodes as well.
+    // Check that a delete through the router also removes the keys from the nodes.
     let deleted = through.delete(&sampled).is_ok();
     for (node, client) in &mut connected {
         if let (true, Some(client)) = (deleted, client.as_mut()) {
@@ -144,7 +146,8 @@ fn connect(target: &Target, timeout: Duration) -> (NodeSeen, Option<Client>) {
     }
 }
 
-/// Marks each node with a key of its own: a node that shows another's mark shares its memory.
+/// Detects addresses that lead to the same server, by writing a marker key to each node and reading it from
+/// the others.
 fn find_twins(nodes: &mut [(NodeSeen, Option<Client>)], nonce: &str) {
     let marks: Vec<String> = (0..nodes.len())
         .map(|n| format!("loadtest:topology:{nonce}:node{n}"))
@@ -164,13 +167,14 @@ fn find_twins(nodes: &mut [(NodeSeen, Option<Client>)], nonce: &str) {
     }
     for (_, client) in nodes.iter_mut() {
         if let Some(client) = client {
-            // It expires by itself where this fails.
+            // If the delete fails, the marker keys expire anyway.
             let _ = client.delete(&marks);
         }
     }
 }
 
-/// Looks for the keys at a node, again if some are not there yet: a replica may be written a moment later.
+/// Reads the test keys from a node. Retries if some are missing, because a replica may be written slightly
+/// later.
 fn look(
     node: &mut NodeSeen,
     client: &mut Option<Client>,
@@ -206,7 +210,7 @@ fn look(
             .zip(stored)
             .filter(|(holds, stored)| **stored && !**holds)
             .count();
-        // Nothing more has come since the last look: that is how it is.
+        // Stop when all keys are present or none has arrived since the last read.
         if missing == 0 || missing == before {
             return;
         }
@@ -215,7 +219,8 @@ fn look(
     }
 }
 
-/// Keys that stay after a delete; waits a moment for deletes on their way.
+/// Counts the keys that remain on a node after a delete. Retries briefly, because deletes may still be in
+/// flight.
 fn left(client: &mut Client, keys: &[String]) -> usize {
     let mut left = 0;
     for _ in 0..LOOKS_MAX {
@@ -231,7 +236,7 @@ fn left(client: &mut Client, keys: &[String]) -> usize {
 fn clean_up(nodes: &mut [(NodeSeen, Option<Client>)], keys: &[String]) {
     for (_, client) in nodes.iter_mut() {
         if let Some(client) = client {
-            // Whatever cannot be deleted expires within a minute.
+            // Ignore errors, because the test keys expire within a minute anyway.
             let _ = client.delete(keys);
         }
     }

@@ -1,5 +1,6 @@
-//! The core of `bench`: gets and sets over a key range, closed loop (each connection a batch at a time) or open loop
-//! (a schedule), against one target at a time. No backing store: a miss is counted and that is all.
+//! The load generator of `bench`. It sends gets and sets over a key range to one server at a time, in a
+//! closed loop (one batch per connection) or an open loop (on a schedule). There is no backing store, so a
+//! miss is only counted.
 
 mod pump;
 mod tally;
@@ -18,38 +19,39 @@ use crate::workload::keyspace::write_key;
 use crate::workload::seed::{Random, mix};
 use crate::workload::value::{Codec, Mismatch};
 
-/// What to ask for; the same for every target.
+/// The benchmark workload, which is the same for every target.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub key_prefix: Vec<u8>,
-    /// Whole keys, prefix and zeros included; a key grows beyond it when its number needs it.
+    /// Key length in bytes, including the prefix and zero padding. A key is longer if its number does not
+    /// fit.
     pub key_len: usize,
-    /// Keys are numbers below this.
+    /// Number of keys. They are numbered from 0.
     pub keys: u64,
     pub value_len: usize,
-    /// Sets among all requests.
+    /// The fraction of requests that are sets.
     pub set_share: f64,
     /// Keys per get.
     pub multiget: usize,
-    /// Requests sent together on a connection.
+    /// Number of requests pipelined on a connection at once.
     pub pipeline: usize,
 }
 
-/// What it is doing now.
+/// The generator's current job.
 #[derive(Debug)]
 pub enum Task {
     Idle,
-    /// Stores every key of a share of the range once.
+    /// Stores each key in this thread's share of the key range once.
     Fill {
         next: u64,
         step: u64,
     },
-    /// As fast as replies come, until a time or a number of requests.
+    /// Sends requests as fast as replies arrive, until a deadline or a request count is reached.
     Closed {
         until: Nanos,
         left: u64,
     },
-    /// By the schedule.
+    /// Sends requests on an open-loop schedule.
     Open {
         until: Nanos,
         schedule: Box<Schedule>,
@@ -67,25 +69,25 @@ pub struct Ticket {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Op {
-    /// A key of a multiget that is not its last: its latency is the last one's.
+    /// A multiget key other than the last. Latency is recorded only for the last key.
     Key,
     Get,
     Set,
     Fill,
 }
 
-/// One thread's generator.
+/// The benchmark load generator of one thread.
 pub struct Hammer {
     plan: Plan,
     random: Random,
     codec: Codec,
     scratch: Vec<u8>,
-    /// Newest version sent, per key, shared by all threads; one per target.
+    /// For each server, the newest version sent for each key. Shared by all threads.
     versions: Vec<Arc<[AtomicU32]>>,
     lines: Range<usize>,
     target: usize,
     task: Task,
-    /// Unanswered requests per line, and of all lines.
+    /// In-flight requests per connection. `open_total` is their sum.
     open: Vec<usize>,
     open_total: usize,
     next_line: usize,
@@ -114,7 +116,7 @@ impl Hammer {
         }
     }
 
-    /// Turns to a target (its number, its lines) with a clean tally. Only when idle.
+    /// Starts a task on a target's connections and resets the counters. Call only when idle.
     pub fn start(&mut self, target: usize, lines: Range<usize>, task: Task) {
         if self.open.len() < lines.end {
             self.open.resize(lines.end, 0);
@@ -230,7 +232,7 @@ impl Hammer {
         &self.versions[self.target][key as usize]
     }
 
-    /// One request has its end, good or bad.
+    /// Marks a request as finished, whether it succeeded or failed.
     fn close(&mut self, at: At, ticket: Ticket) {
         if ticket.op == Op::Key {
             return;
@@ -335,7 +337,7 @@ impl Core for Hammer {
     }
 }
 
-/// A seed for one of several threads.
+/// Derives a separate random seed for each thread from the common seed.
 #[must_use]
 pub fn thread_seed(seed: u64, thread: u64) -> u64 {
     mix(seed ^ mix(thread))

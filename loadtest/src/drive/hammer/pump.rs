@@ -1,10 +1,11 @@
-//! When the next request is sent: while keys are stored, as fast as replies come, or by a schedule.
+//! Decides when the benchmark sends its next request: during the initial fill, in a closed loop, or on an
+//! open-loop schedule.
 
 use super::{Hammer, Op, Task, Ticket};
 use crate::drive::shell::Lines;
 use crate::workload::arrival::Nanos;
 
-/// Batch per connection while the keys are being stored.
+/// Maximum in-flight sets per connection during the initial fill.
 const FILL_BATCH: usize = 64;
 
 impl Hammer {
@@ -73,7 +74,7 @@ impl Hammer {
         }
     }
 
-    /// Nothing more will be sent for this task at `now`.
+    /// Returns whether the current task has no more requests to send.
     pub(super) fn exhausted(&self, now: Nanos) -> bool {
         match &self.task {
             Task::Idle => true,

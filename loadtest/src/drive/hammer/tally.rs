@@ -1,13 +1,13 @@
-//! What came of a benchmark, counted.
+//! Benchmark counters.
 
 use crate::measure::histogram::Latencies;
 
-/// What came of one target.
+/// Counters and latencies for one target.
 #[derive(Debug, Clone, Default)]
 pub struct Tally {
-    /// Requests answered; a multiget is one.
+    /// Number of requests that got a reply. A multiget counts as one.
     pub requests: u64,
-    /// Keys asked for by gets, and found.
+    /// Number of keys requested by gets. `hits` counts those that were found.
     pub gets: u64,
     pub hits: u64,
     pub sets: u64,
@@ -15,7 +15,8 @@ pub struct Tally {
     pub timeouts: u64,
     pub mismatches: u64,
     pub first_mismatch: Option<String>,
-    /// Arrivals that found `max_in_flight` requests unanswered.
+    /// Number of scheduled requests that were not sent because `max_in_flight` requests were already in
+    /// flight.
     pub dropped: u64,
     pub get_latency: Latencies,
     pub set_latency: Latencies,

@@ -1,4 +1,5 @@
-//! What follows from an answer: a miss asks the backing store, its answer fills the cache, a fill lets others go on.
+//! Handles replies. A miss reads the backing store, that result fills the cache, and the fill releases
+//! waiting gets.
 
 use super::send::Store;
 use super::ttl::earliest_expiry;
@@ -13,7 +14,7 @@ use crate::workload::arrival::Nanos;
 const SECOND: Nanos = 1_000_000_000;
 
 impl Lookaside {
-    /// A value came, whatever it was.
+    /// Records a hit, even if the value was wrong or stale.
     pub fn hit(&mut self, now: Nanos, ticket: Ticket) {
         self.states[ticket.key as usize].write_failed = false;
         if self.map.fills_itself {
@@ -31,7 +32,7 @@ impl Lookaside {
         self.open -= 1;
     }
 
-    /// A write of the client's was carried out.
+    /// Records an acknowledged set or delete.
     pub(super) fn written(&mut self, now: Nanos, ticket: Ticket) {
         self.recorder.written();
         self.recorder.served(ticket.intended, ticket.sent, now);
@@ -39,7 +40,7 @@ impl Lookaside {
         self.open -= 1;
     }
 
-    /// A miss that counts: why, and what follows from it.
+    /// Classifies and records a miss, then reads the backing store if fills are enabled.
     pub(super) fn missed(&mut self, now: Nanos, ticket: Ticket, lease: Option<u64>) {
         let state = &mut self.states[ticket.key as usize];
         let last = state.stored.then_some(LastStore {
@@ -49,7 +50,7 @@ impl Lookaside {
         });
         #[expect(clippy::cast_possible_truncation, reason = "a run ends before 136 years")]
         let mut reason = classify(last, self.map.owner(ticket.key), (now / SECOND) as u32);
-        // A node that cannot be reached is as good as empty; what it holds is not the reason.
+        // Misses at an unreachable node count as cold, whatever the node holds.
         if self.map.is_unreachable(ticket.key) && matches!(reason, Reason::Evicted | Reason::Expired) {
             reason = Reason::NodeCold;
         }
@@ -79,7 +80,7 @@ impl Lookaside {
         self.backing.ask(now, Waiting(asker));
     }
 
-    /// What the backing store had to say by now.
+    /// Sends due retries to the backing store and processes its completed reads.
     pub(super) fn hear_backing(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
         while let Some((_, asker)) = self.later.pop_front_if(|(at, _)| *at <= now) {
             self.recorder.backend_read();
@@ -118,7 +119,7 @@ impl Lookaside {
         }
     }
 
-    /// A version that was impossible by then.
+    /// Records a stale read: a version that an acknowledged write had already replaced.
     pub(super) fn was_stale(&mut self, now: Nanos, ticket: Ticket, found: u32) {
         self.recorder.stale(self.states[ticket.key as usize].deleted);
         let what = format!(
@@ -136,7 +137,7 @@ impl Lookaside {
         }
     }
 
-    /// Lets those go on who waited for this key.
+    /// Ends a key's fill and queues its waiting gets for resending.
     pub(super) fn fill_ended(&mut self, key: u32) {
         let state = &mut self.states[key as usize];
         state.filling = false;

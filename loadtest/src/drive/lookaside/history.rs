@@ -1,23 +1,23 @@
-//! Which versions of a key a get may still return.
+//! Tracks which versions of a key a get may still return.
 //!
-//! A version is impossible once another write that began after it had ended has itself ended before the get began (the
-//! rule of CacheLib's ValueHistory). Writes that overlap may take effect in either order, so neither rules the other
-//! out. Kept in a few bytes per key: versions are numbered in the order they begin.
+//! A version is stale if a later write started after it finished, and that write finished before the get
+//! started (the rule of CacheLib's `ValueHistory`). Overlapping writes may apply in either order, so both
+//! stay valid. Versions are numbered in start order, so the state takes only a few bytes per key.
 
-/// One key's writes. Packed: there are millions of them, each beside other small fields.
+/// The write history of one key. It is packed, because there are millions, each next to other small fields.
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(Rust, packed(2))]
 pub(super) struct History {
     /// The oldest version a get that begins now may return.
     floor: u32,
-    /// Every version up to this one has ended.
+    /// All writes up to this version have finished.
     settled: u32,
-    /// Writes that have begun and not ended.
+    /// Number of writes to the key that are still in flight.
     open: u16,
 }
 
 impl History {
-    /// A write begins; `newest` is the newest version before it. Returns what [`History::acked`] wants to hear.
+    /// Starts a write. `newest` is the latest version before it. Pass the result to [`History::acked`].
     pub(super) fn begins(&mut self, newest: u32) -> u32 {
         if self.open == 0 {
             self.settled = newest;
@@ -26,13 +26,13 @@ impl History {
         self.settled
     }
 
-    /// It ended, and was done.
+    /// Ends a write that the server acknowledged.
     pub(super) fn acked(&mut self, settled_at_begin: u32) {
         self.ended();
         self.floor = self.floor.max(settled_at_begin + 1);
     }
 
-    /// It ended, and nobody knows whether it was done.
+    /// Ends a write whose outcome is unknown.
     pub(super) fn ended(&mut self) {
         self.open = self.open.saturating_sub(1);
     }
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_nobody_answered_rules_nothing_out() {
+    fn an_unacknowledged_write_makes_no_version_stale() {
         let mut history = History::default();
         let _lost = history.begins(0);
         history.ended();

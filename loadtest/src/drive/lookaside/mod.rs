@@ -1,9 +1,9 @@
-//! The look-aside client: get; on a miss ask the backing store, then set. Checks every hit for key and version, knows
-//! for every key where it was last stored, and therefore why it missed.
+//! The look-aside client. It sends a get, and on a miss reads the backing store and sends a set. It verifies
+//! the key and version of every hit. It tracks where each key was last stored, to classify misses.
 //!
-//! In a closed loop, requests may overlap on the wire and still count as if one had followed the other: a get that
-//! missed because the fill of an earlier miss was under way is sent again after that fill. In the open loop clients
-//! do not know of each other: two that miss together both ask the backing store.
+//! In a closed loop, overlapping requests count as if they were sequential: a get that missed during a fill
+//! of its key is resent after the fill. In an open loop, clients are independent, so concurrent misses each
+//! read the backing store.
 
 mod hear;
 mod history;
@@ -30,14 +30,14 @@ use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::Random;
 use crate::workload::value::{Codec, Mismatch};
 
-/// Who lost a lease asks again after this long.
+/// Delay before a client that was denied a lease retries its get.
 const LEASE_RETRY: Nanos = 10_000_000;
-/// Who has no answer of the backing store asks it again after this long, as often as the scenario says.
+/// Delay before retrying a failed backing store read. The scenario sets the number of retries.
 const BACKOFF: Nanos = 10_000_000;
-/// Wrong and stale values described in words; the rest is counted.
+/// Maximum number of wrong or stale values described in the report. Further ones are only counted.
 const EXAMPLES_MAX: usize = 20;
 
-/// How requests start.
+/// How requests are paced: on a schedule (open loop), or with a fixed number in flight (closed loop).
 #[derive(Debug)]
 pub enum Pace {
     Open {
@@ -49,48 +49,49 @@ pub enum Pace {
     },
 }
 
-/// What is known of one key.
+/// The client's record of one key, used to verify values and classify misses.
 #[derive(Debug, Clone, Copy, Default)]
 struct KeyState {
-    /// Newest version the backing store has; 0 is what it had at the start.
+    /// The key's newest version in the backing store. 0 is the initial version.
     version: u32,
     /// The version last acknowledged by a cache.
     stored_version: u32,
     history: History,
-    /// Where the last acknowledged store went.
+    /// The node that received the key's last acknowledged store.
     home: Home,
     expires_at: u32,
     stored: bool,
     deleted: bool,
     /// A write has failed since the last hit. A router then deletes the key when its server is back, even after a later write.
     write_failed: bool,
-    /// A miss is being filled (closed loop only), and how many fills have ended.
+    /// Whether a miss on this key is being filled (used in a closed loop only). `fills` counts the finished
+    /// fills.
     filling: bool,
     fills: u16,
-    /// Gets sent so far.
+    /// Number of gets sent for this key so far.
     gets: u32,
-    /// What the backing store has: as the latest request for the key said.
+    /// The value length in the backing store, taken from the key's latest request.
     value_len: u32,
-    /// The TTL that its trace has for it, in seconds; [`NO_TTL`] if none.
+    /// The key's TTL from the trace in seconds, or [`NO_TTL`] if the trace gives none.
     ttl: u32,
 }
 
 const NO_TTL: u32 = u32::MAX;
 
-/// What is remembered of each of millions of keys is worth counting.
+/// There is one `KeyState` for each of millions of keys, so keep it small.
 const _: () = assert!(size_of::<KeyState>() <= 48);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Ticket {
     kind: Kind,
     key: u32,
-    /// Number of the get.
+    /// The get's sequence number within the run.
     get: u64,
     intended: Nanos,
     sent: Nanos,
-    /// Written by it; or the oldest version a get may return.
+    /// For a write, the version written. For a get, the oldest acceptable version.
     version: u32,
-    /// For a write: every version up to this one had ended when it began.
+    /// For a write: all writes up to this version had finished when this write began.
     settled: u32,
     fills: u16,
     ttl: u32,
@@ -112,49 +113,49 @@ enum Kind {
     Fill,
 }
 
-/// Who asked the backing store.
+/// A pending backing store read.
 #[derive(Debug, Clone, Copy)]
 struct Asker {
     key: u32,
     value_len: u32,
     why: Why,
-    /// When its get was meant to start: it waits for the value.
+    /// The scheduled start of the get that waits for this read.
     intended: Nanos,
-    /// How often it was asked for before.
+    /// The number of earlier attempts.
     tries: u64,
 }
 
-/// What happens with the backing store's answer.
+/// What the client does with the result of a backing store read.
 #[derive(Debug, Clone, Copy)]
 enum Why {
-    /// The client has it, and that is all.
+    /// The value is returned to the client but not cached.
     Read,
-    /// It is stored; under a lease if one was given.
+    /// The value is stored in the cache, under the lease if there is one.
     Fill { lease: Option<u64> },
 }
 
-/// The nodes as the client sees them: lines per target, owner per key.
+/// The client's view of the nodes: connections per target and the owner of each key.
 #[derive(Debug, Clone, Default)]
 pub struct Map {
-    /// Owner of each key: a node's number.
+    /// For each key, the index of the node that owns it.
     pub owners: Arc<[u16]>,
-    /// Of all losses of memory, each node's last one.
+    /// For each node, the value of the `loss` counter when it last lost its items.
     losses: Vec<u16>,
     loss: u16,
-    /// Every node has every key; these are in the pool.
+    /// The pool's members, if the pool is replicated.
     pub replicas: Option<Vec<usize>>,
-    /// Lines to each node, or to the router.
+    /// Connection indices for each node, or for the router.
     pub lines: Vec<Range<usize>>,
-    /// Everything goes through target 0.
+    /// Whether requests go through a router. If so, they all use the connections of target 0.
     pub router: bool,
-    /// Nodes that are down or cut off.
+    /// For each node, whether it is down or partitioned.
     pub unreachable: Vec<bool>,
-    /// The pool is given what it lacks: a key that was hit is with its owner from then on.
+    /// Whether the router copies items to their new owner, so that a key is at its owner after a hit.
     pub fills_itself: bool,
 }
 
 impl Map {
-    /// Without nodes yet.
+    /// Creates a map with these key owners and no nodes. Call `add_node` for each node.
     #[must_use]
     pub fn new(owners: Arc<[u16]>) -> Self {
         Self {
@@ -163,19 +164,19 @@ impl Map {
         }
     }
 
-    /// One more node, empty.
+    /// Registers an additional, empty node.
     pub fn add_node(&mut self) {
         self.losses.push(self.loss);
         self.unreachable.push(false);
     }
 
-    /// A node's memory is gone.
+    /// Records that a node has lost all of its items.
     pub fn lose(&mut self, node: usize) {
         self.loss = self.loss.saturating_add(1);
         self.losses[node] = self.loss;
     }
 
-    /// Who is asked for a key. Of replicas all have to have lost it.
+    /// The key's owner. In a replicated pool, a data loss counts only once all replicas have had one.
     fn owner(&self, key: u32) -> Owner {
         let node = self.owners[key as usize];
         let last_loss = match &self.replicas {
@@ -197,7 +198,7 @@ impl Map {
     }
 }
 
-/// What a look-aside client needs to begin.
+/// The settings and components from which a look-aside client is built.
 pub struct Setup {
     pub source: Source,
     pub keys: Arc<KeySpace>,
@@ -206,28 +207,29 @@ pub struct Setup {
     pub fill: Fill,
     pub on_error: OnError,
     pub ttl: Option<Ttl>,
-    /// The share by which TTLs are spread here, and that by which nodes may let items expire early.
+    /// `jitter` is the fraction by which the client randomizes TTLs. `early` is the fraction by which nodes
+    /// may expire items early.
     pub jitter: f64,
     pub early: f64,
     pub multiget: usize,
     /// Every key keeps its value length for the whole run, so that it can be checked.
     pub lens_fixed: bool,
     pub backing: BackingStore<Waiting>,
-    /// How often the backing store is asked again that did not answer.
+    /// Number of retries for a failed backing store read.
     pub retries: u64,
     /// How long a client waits for the backing store, or for another client's fill.
     pub patience: Nanos,
-    /// Keys from this number on are asked for once: see [`crate::drive::source::Lone`].
+    /// Key numbers from here on are one-time keys. See [`crate::drive::source::Lone`].
     pub lone_from: u32,
     pub recorder: Recorder,
     pub random: Random,
 }
 
-/// Opaque to the outside: who waits for the backing store.
+/// An opaque handle for a pending backing store read.
 #[derive(Debug, Clone, Copy)]
 pub struct Waiting(Asker);
 
-/// The core of `run`.
+/// The look-aside client that generates the load of `loadtest run`.
 pub struct Lookaside {
     source: Source,
     keys: Arc<KeySpace>,
@@ -243,7 +245,7 @@ pub struct Lookaside {
     lens_fixed: bool,
     backing: BackingStore<Waiting>,
     retries: u64,
-    /// Reads to be asked for again, in the order of their times.
+    /// Backing store retries, ordered by due time.
     later: VecDeque<(Nanos, Asker)>,
     pub recorder: Recorder,
     random: Random,
@@ -251,28 +253,29 @@ pub struct Lookaside {
     states: Vec<KeyState>,
     scratch: Vec<u8>,
     batch: Vec<Request>,
-    /// Gets that wait for a fill of their key, and those whose fill has ended.
+    /// Gets that wait for a fill of their key. They move to `again` for resending when the fill ends.
     waiting: HashMap<u32, Vec<Ticket>>,
     again: Vec<Ticket>,
-    /// Gets that lost a lease ask again then; in the order of their times.
+    /// Gets that were denied a lease, ordered by retry time.
     leased: VecDeque<(Nanos, Ticket)>,
     patience: Nanos,
     lone_from: u32,
-    /// Requests on the wire, at the backing store or waiting.
+    /// Number of unfinished requests, whether they wait for the cache, the backing store or another client's
+    /// fill.
     open: usize,
     /// Requests issued so far, dropped ones included.
     issued: u64,
-    /// Attention is wanted when so many have been issued; in a closed loop no more are sent then.
+    /// The core signals the run once this many requests are issued. A closed loop also stops sending.
     mark: u64,
     running: bool,
-    /// Nodes that were started again.
+    /// The timing of each node restart.
     returns: Vec<Return>,
-    /// The first wrong and stale values, in words.
+    /// Descriptions of the first wrong and stale values.
     pub examples: Vec<String>,
     named: Vec<u8>,
 }
 
-/// A node was started again, and had its first hit so much later: what the start takes, and until routers notice and read from it.
+/// The time from a node's restart to its first hit. It includes startup and the routers' detection delay.
 #[derive(Debug, Clone, Copy)]
 struct Return {
     node: usize,
@@ -401,7 +404,7 @@ impl Core for Lookaside {
             (Kind::Fill, ReplyKind::NotStored | ReplyKind::Exists | ReplyKind::NotFound)
                 if self.fill == Fill::Lease =>
             {
-                // The lease was void: deleted or stored since. What is there is newer.
+                // A later delete or set invalidated the lease, so this fill is obsolete.
                 self.fill_ended(ticket.key);
                 self.open -= 1;
             }
@@ -426,7 +429,7 @@ impl Core for Lookaside {
         if ticket.kind == Kind::Get {
             self.recorder.get(ticket.get, GetEnd::Error, at.now);
             if self.fill != Fill::None && self.on_error == OnError::Backend {
-                // The cache did not answer: the user still wants the value, and there is nowhere to put it.
+                // The cache failed, so read the backing store without filling the cache.
                 self.ask(at.now, ticket, Why::Read);
                 return;
             }

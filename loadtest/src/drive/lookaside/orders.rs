@@ -1,4 +1,4 @@
-//! What the run tells the client, and what it may look at.
+//! The methods with which a run controls and inspects the look-aside client.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::workload::popularity::Shift;
 use crate::workload::sizes::Distribution;
 
 impl Lookaside {
-    /// Begins: the clock of the windows and the schedule start now.
+    /// Starts the load, the schedule and the measurement windows at `now`.
     pub fn start(&mut self, pace: Pace, now: Nanos) {
         self.pace = pace;
         self.recorder.start(now);
@@ -18,18 +18,19 @@ impl Lookaside {
         self.running = true;
     }
 
-    /// Sends nothing any more.
+    /// Stops issuing new requests.
     pub fn stop(&mut self) {
         self.running = false;
         self.mark = u64::MAX;
     }
 
-    /// Wants attention once `issued` requests have been issued; see [`Lookaside::at_mark`].
+    /// Makes the client signal the run once `issued` requests have been issued. See [`Lookaside::at_mark`].
     pub fn set_mark(&mut self, issued: u64) {
         self.mark = issued;
     }
 
-    /// The mark was reached, and in a closed loop everything before it has ended.
+    /// Returns whether the request count given to `set_mark` has been reached and, in a closed loop, all
+    /// requests have finished.
     #[must_use]
     pub fn at_mark(&self) -> bool {
         self.issued >= self.mark && (self.is_open_loop() || self.open == 0)
@@ -40,13 +41,13 @@ impl Lookaside {
         self.issued
     }
 
-    /// Requests not yet ended.
+    /// Returns the number of unfinished requests.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.open
     }
 
-    /// No more rows, or not running, and nothing under way.
+    /// Whether nothing is in flight and the client has stopped or run out of requests.
     #[must_use]
     pub fn idle(&self) -> bool {
         self.open == 0 && (!self.running || self.source.is_empty())
@@ -57,7 +58,7 @@ impl Lookaside {
         matches!(self.pace, Pace::Open { .. })
     }
 
-    /// Another rate from now on; a closed loop has none.
+    /// Changes the request rate. Has no effect in a closed loop.
     pub fn set_rate(&mut self, rate: f64, now: Nanos) {
         if let Pace::Open { schedule, .. } = &mut self.pace {
             schedule.set_rate(rate, now);
@@ -72,12 +73,12 @@ impl Lookaside {
         }
     }
 
-    /// Other keys become popular.
+    /// Changes which keys are popular.
     pub fn shift_popularity(&mut self, shift: Shift) {
         self.source.shift(shift);
     }
 
-    /// What is not given stays.
+    /// Changes the backing store's settings. `None` keeps the current value.
     pub fn change_backend(
         &mut self,
         now: Nanos,
@@ -88,7 +89,7 @@ impl Lookaside {
         self.backing.change(now, capacity, latency, fail);
     }
 
-    /// These keys were touched from outside: they expire `ttl` seconds from now, or at once.
+    /// Records that an event touched these keys. They expire in `ttl` seconds, or immediately for `None`.
     pub fn touched(&mut self, keys: &[u32], ttl: Option<u32>, now: Nanos) {
         for key in keys {
             self.states[*key as usize].expires_at =
@@ -105,7 +106,7 @@ impl Lookaside {
         &mut self.map
     }
 
-    /// Keys belong to these nodes from now on; the share of those asked for so far that has another owner than before.
+    /// Sets new key owners. Returns the fraction of the keys read so far that changed owner.
     pub fn assign(&mut self, owners: Arc<[u16]>) -> Option<f64> {
         let asked = (0..owners.len()).filter(|key| self.states[*key].gets > 0);
         let (all, moved) = asked.fold((0, 0), |(all, moved), key| {
@@ -115,12 +116,12 @@ impl Lookaside {
         crate::measure::outcome::ratio(moved, all)
     }
 
-    /// Gets so far of every key.
+    /// Returns the number of gets sent so far for each key.
     pub fn gets_per_key(&self) -> impl ExactSizeIterator<Item = u32> {
         self.states.iter().map(|state| state.gets)
     }
 
-    /// Keys acknowledged as stored and not deleted since.
+    /// Returns the keys whose store was acknowledged and that have not been deleted since.
     #[must_use]
     pub fn stored_keys(&self) -> Vec<u32> {
         let stored = (0..)
@@ -132,7 +133,7 @@ impl Lookaside {
             .collect()
     }
 
-    /// A node was started again at this time: from now on it is looked out for its first hit.
+    /// Starts timing a restarted node until its first hit.
     pub fn expect_return(&mut self, node: usize, started: Nanos) {
         self.returns.push(Return {
             node,
@@ -141,7 +142,7 @@ impl Lookaside {
         });
     }
 
-    /// How long each node that was started again took until its first hit, in their order.
+    /// Returns the time from each node restart to that node's first hit, in restart order.
     pub fn returns(&self) -> impl Iterator<Item = Nanos> {
         self.returns.iter().map(|one| one.took.unwrap_or_default())
     }
@@ -151,7 +152,7 @@ impl Lookaside {
         &self.source
     }
 
-    /// Reads per second the backing store can answer; `None` when that is unlimited.
+    /// Returns the backing store's capacity in reads per second, or `None` if it is unlimited.
     #[must_use]
     pub fn backend_capacity(&self) -> Option<f64> {
         self.backing.capacity()

@@ -1,4 +1,4 @@
-//! What the client sends: which line a request takes, what it says, and what its ticket remembers.
+//! Builds the look-aside client's requests and tickets, and picks their connections.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use crate::scenario::Fill;
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::mix;
 
-/// What a store is and says, beside its request.
+/// The parameters of a set or fill, apart from its key and value length.
 pub(super) struct Store {
     pub kind: Kind,
     pub version: u32,
@@ -47,7 +47,7 @@ impl Lookaside {
         let lone = self.is_lone(request.key);
         let state = &mut self.states[request.key as usize];
         if lone {
-            // The place is used again; under a new version it is another key.
+            // The slot is reused. A new version gives it a new key name.
             let version = state.version.wrapping_add(1);
             *state = KeyState {
                 version,
@@ -93,7 +93,7 @@ impl Lookaside {
         }
     }
 
-    /// A lease outlives the backing store's answer, so that a slow one is not asked for twice.
+    /// The lease outlasts the backing store timeout, so that a slow read does not cause a second fill.
     fn lease_seconds(&self) -> u32 {
         let seconds = self.patience.div_ceil(1_000_000_000) + 1;
         u32::try_from(seconds).unwrap_or(u32::MAX)
@@ -116,7 +116,7 @@ impl Lookaside {
                 self.batch.push(request);
             }
         }
-        // Without a router, each node gets the keys it owns.
+        // Without a router, split the multiget so that each node is asked only for the keys it owns.
         let mut batch = std::mem::take(&mut self.batch);
         if !self.map.router {
             batch.sort_by_key(|request| self.map.owners[request.key as usize]);
@@ -160,7 +160,8 @@ impl Lookaside {
         self.send_store(&store, request.key, request.value_len, now, lines);
     }
 
-    /// The backing store has a new version from here on: whatever the cache holds is old.
+    /// Starts a write by incrementing the key's version in the backing store, which makes any cached value
+    /// outdated.
     fn begin_write(&mut self, key: u32) -> (u32, u32) {
         let state = &mut self.states[key as usize];
         let settled = state.history.begins(state.version);
@@ -231,12 +232,12 @@ impl Lookaside {
         lines.delete(line, &self.named, ticket, now);
     }
 
-    /// Places after the key space are for keys that are asked for once.
+    /// Whether the key number is a slot for one-time keys.
     pub(super) fn is_lone(&self, key: u32) -> bool {
         key >= self.lone_from
     }
 
-    /// Puts the text of a key together; a lone one is another key under each version.
+    /// Builds the key's name in `named`. One-time keys get their version as a suffix.
     fn name(&mut self, key: u32, version: u32) {
         self.named.clear();
         self.named
@@ -248,7 +249,7 @@ impl Lookaside {
         }
     }
 
-    /// A key's requests share a line, so that they keep their order.
+    /// Picks the key's connection. All requests for a key use the same one, which keeps them in order.
     pub(super) fn line(&self, key: u32) -> usize {
         let lines = self.lines_of(key);
         #[expect(

@@ -1,4 +1,4 @@
-//! How long what is stored lives, and from when on it may be gone.
+//! Chooses TTLs and computes the earliest time at which an item can expire.
 
 use rand::RngExt;
 
@@ -6,10 +6,11 @@ use crate::scenario::Ttl;
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::Random;
 
-/// Rows after which the pace of a replay is known.
+/// Rows needed to estimate the replay speed.
 const ROWS_MIN: u64 = 1_000;
 
-/// How fast the time of a trace passes: its TTLs pass as fast, or an hour's worth of requests in a minute would see nothing expire.
+/// Scales a trace's TTLs to the replay speed. Otherwise nothing would expire when an hour of traffic is
+/// replayed in a minute.
 #[derive(Debug, Default)]
 pub(super) struct TraceTime {
     rows: u64,
@@ -19,7 +20,7 @@ pub(super) struct TraceTime {
 }
 
 impl TraceTime {
-    /// A row of this time is sent at `now`; what becomes of its TTL. One of less than a second becomes one.
+    /// Returns the scaled TTL of a row sent at `now`. A nonzero TTL stays at least one second.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -30,7 +31,7 @@ impl TraceTime {
             (self.began, self.last_ms) = (now, at_ms);
         }
         self.rows += 1;
-        // A trace that begins again goes on from where it was.
+        // When a trace repeats, its elapsed time keeps accumulating.
         self.passed_ms += f64::from(at_ms.saturating_sub(self.last_ms));
         self.last_ms = at_ms;
         let took_ms = now.saturating_sub(self.began) as f64 / 1e6;
@@ -41,7 +42,8 @@ impl TraceTime {
     }
 }
 
-/// Seconds to live of one store: the scenario's, give or take `jitter`. 0 is for ever.
+/// Draws the TTL in seconds for one store: the scenario's TTL, randomized by the fraction `jitter`. 0 means
+/// no expiry.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -64,8 +66,8 @@ pub(super) fn draw(ttl: Option<&Ttl>, jitter: f64, random: &mut Random) -> u32 {
     ((base * factor).round() as u32).max(1)
 }
 
-/// The second from which on an item stored (or touched) at `now` may have expired, the share `early` of its TTL before
-/// its time; 1 or later, since 0 is never.
+/// The earliest second at which an item stored or touched at `now` can expire. Nodes may shorten the TTL by
+/// the fraction `early`. 0 means never, so an item with a TTL gets at least 1.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -97,7 +99,7 @@ mod tests {
         let drawn: Vec<u32> = (0..20_000).map(|_| draw(Some(&ttl), 0.1, &mut random)).collect();
         let within = |from: u32, to: u32| drawn.iter().filter(|ttl| (from..to).contains(ttl)).count();
         assert_eq!(within(900_000, 1_100_001), 20_000);
-        // A quarter of a uniform draw, within four standard deviations.
+        // A quarter of the range should get a quarter of the draws, within four standard deviations.
         assert!(
             within(900_000, 950_000).abs_diff(5_000) < 245,
             "{}",
@@ -121,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_ttls_of_a_trace_keep_pace_with_its_replay() {
-        // 100 rows a second of the trace, replayed a hundred times as fast.
+        // The trace has 100 rows per second and is replayed 100 times faster.
         let mut time = TraceTime::default();
         let last = (0..50_000_u32)
             .map(|row| time.scale(row * 10, 3_600, u64::from(row) * 100_000))

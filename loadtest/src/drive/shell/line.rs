@@ -1,4 +1,4 @@
-//! A line's task: connect, serve until it breaks, connect again.
+//! The task that maintains one connection and reads its replies.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_MIN: Duration = Duration::from_millis(5);
 const RECONNECT_MAX: Duration = Duration::from_millis(250);
 
-/// A line's task: connect, serve until it breaks, connect again.
+/// Connects, reads replies until the connection fails, and reconnects with backoff.
 pub(super) async fn keep_connected<C: Core>(inner: Rc<Inner<C>>, number: usize) {
     let address = inner.state.borrow().wires.lines[number].address;
     let mut pause = RECONNECT_MIN;
@@ -56,7 +56,7 @@ async fn connect(address: SocketAddr) -> io::Result<(OwnedReadHalf, OwnedWriteHa
     Ok(stream.into_split())
 }
 
-/// Reads until the connection ends, and says why it did.
+/// Reads replies until the connection closes or fails, and returns the cause.
 async fn serve<C: Core>(inner: &Inner<C>, number: usize, mut read: OwnedReadHalf) -> io::Error {
     poll_fn(|cx| {
         loop {
@@ -99,12 +99,12 @@ fn poll_read(
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     input.reserve(READ_LEN);
-    // The future keeps no state between polls, so making it anew each time loses nothing.
+    // The `read_buf` future keeps no state between polls, so recreating it each time loses no data.
     pin!(read.read_buf(input)).poll(cx)
 }
 
 impl<C: Core> Inner<C> {
-    /// The connection is gone: fail what waited on it and let the core go on.
+    /// Handles a lost connection: fails its pending requests and lets the load generator continue.
     fn hang_up(&self, number: usize, error: io::Error) {
         let now = self.now();
         let mut state = self.state.borrow_mut();

@@ -1,5 +1,6 @@
-//! Sockets and the alarm around a core. The core is told what came and what time it is; it says what to send and when
-//! to wake it. One thread, no channel: a reader task hands its batch of replies to the core, lets it send, flushes.
+//! Runs a `Core` with sockets and a timer. The core receives replies and the current time, and decides what
+//! to send and when to wake up. Everything runs on one thread: a reader task passes replies to the core, lets
+//! it send, and flushes.
 //!
 //! ```text
 //! epoll -> reader task -> Requests::read -> Core::value/miss/… -> Core::pump -> Requests -> one write per line
@@ -30,59 +31,60 @@ use super::timer::Alarm;
 use crate::clock;
 use crate::workload::arrival::Nanos;
 
-/// How often unanswered requests are looked through for those that are too old.
+/// Interval between checks for timed-out requests.
 const TIMEOUT_TICK: Nanos = 10_000_000;
-/// A connection whose oldest request is older than this many timeouts is broken, not slow.
+/// A connection counts as broken rather than slow if its oldest request has waited this many times the
+/// request timeout.
 const STUCK_TIMEOUTS: u64 = 8;
-/// A request that could not be sent at all is told so at once; the core is asked for the next after this pause.
+/// Pause before the core runs again after a request was rejected because its connection is down.
 const REJECTED_PAUSE: Nanos = 1_000_000;
 
-/// When and where something came.
+/// The time and connection of a reply.
 #[derive(Debug, Clone, Copy)]
 pub struct At {
     pub now: Nanos,
     pub line: usize,
 }
 
-/// Why a request has no answer.
+/// The reason why a request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
-    /// The server said `ERROR`, `CLIENT_ERROR` or `SERVER_ERROR`.
+    /// The server replied with `ERROR`, `CLIENT_ERROR` or `SERVER_ERROR`.
     Refused,
-    /// No answer in time. The server may still carry it out.
+    /// The request timed out. The server may still execute it.
     Timeout,
-    /// The connection broke, or was not there.
+    /// The connection broke or was not established.
     Disconnected,
-    /// The answer was no protocol, or an answer to another question.
+    /// The reply was malformed or did not match the request.
     Nonsense,
 }
 
-/// What drives: hears replies, decides what to send. Knows no socket and no clock.
+/// The logic of a load generator: handles replies and decides what to send. It uses no sockets or clocks.
 pub trait Core {
     type Ticket: Copy + 'static;
 
     fn value(&mut self, at: At, ticket: Self::Ticket, flags: u32, data: &[u8]);
     fn miss(&mut self, at: At, ticket: Self::Ticket);
-    /// How a request that is no retrieval ended.
+    /// Handles the reply to a request other than a get, such as a set or a delete.
     fn done(&mut self, at: At, ticket: Self::Ticket, reply: ReplyKind);
     fn failed(&mut self, at: At, ticket: Self::Ticket, why: Failure);
-    /// A lease: nothing is stored, and this client is the one to store it, under this cas unique.
+    /// The get missed and this client won the lease. It must fill the key with this cas unique.
     fn won(&mut self, at: At, ticket: Self::Ticket, _cas: u64) {
         self.failed(at, ticket, Failure::Nonsense);
     }
-    /// Nothing is stored, and another client has been told to store it.
+    /// The get missed and another client holds the lease.
     fn lost(&mut self, at: At, ticket: Self::Ticket) {
         self.failed(at, ticket, Failure::Nonsense);
     }
-    /// Sends what is due. Called after every batch of replies and when woken.
+    /// Sends the requests that are due. Called after every batch of replies and when the timer fires.
     fn pump(&mut self, now: Nanos, lines: &mut impl Lines<Self::Ticket>);
-    /// When to be pumped again though nothing came.
+    /// When to call `pump` again if no reply arrives.
     fn next_wakeup(&self) -> Option<Nanos>;
-    /// True when somebody outside should look: it has finished, or stands at a gate.
+    /// Whether the caller must act, because the core has finished or reached its request mark.
     fn wants_attention(&self) -> bool;
 }
 
-/// A core with its sockets. Dropping it closes them all.
+/// Runs a load generator (`Core`) over real sockets. Dropping it closes all connections.
 pub struct Shell<C: Core> {
     inner: Rc<Inner<C>>,
     tasks: RefCell<JoinSet<()>>,
@@ -100,12 +102,12 @@ struct Inner<C: Core> {
 struct State<C: Core> {
     core: C,
     wires: Wires<C::Ticket>,
-    /// When the alarm will ring.
+    /// The time for which the timer is currently armed.
     alarm_at: Nanos,
     timeouts_at: Nanos,
 }
 
-/// A target that could not be reached.
+/// The error returned when the load generator cannot connect to a server or router.
 #[derive(Debug, thiserror::Error)]
 #[error("connect to {address} failed")]
 pub struct ConnectError {
@@ -114,7 +116,8 @@ pub struct ConnectError {
 }
 
 impl<C: Core + 'static> Shell<C> {
-    /// Must be made inside a `LocalSet`. Times count from `epoch`; a reply later than `timeout` is a failure.
+    /// Creates a shell without connections. Must be called inside a `LocalSet`. Times are measured from
+    /// `epoch`, and a request fails if its reply takes longer than `timeout`.
     pub fn new(core: C, epoch: Instant, timeout: Duration) -> io::Result<Self> {
         let inner = Rc::new(Inner {
             epoch,
@@ -141,8 +144,8 @@ impl<C: Core + 'static> Shell<C> {
         })
     }
 
-    /// Opens `connections` lines to `address` and returns their numbers. They connect in the background, and again
-    /// whenever they break.
+    /// Opens `connections` connections to `address` and returns their indices. They connect and reconnect in
+    /// the background.
     pub fn add_target(&self, address: SocketAddr, connections: usize) -> Range<usize> {
         let mut state = self.inner.state.borrow_mut();
         let first = state.wires.lines.len();
@@ -165,7 +168,7 @@ impl<C: Core + 'static> Shell<C> {
         first..first + connections
     }
 
-    /// Closes these lines for good; what they still wait for fails.
+    /// Closes these connections permanently. Their pending requests fail.
     pub fn remove_target(&self, lines: Range<usize>) {
         let mut state = self.inner.state.borrow_mut();
         for line in &mut state.wires.lines[lines] {
@@ -174,7 +177,7 @@ impl<C: Core + 'static> Shell<C> {
         }
     }
 
-    /// Waits until all `lines` are connected, `patience` at most.
+    /// Waits until all connections in `lines` are established, or fails after the timeout `patience`.
     pub async fn connected(&self, lines: Range<usize>, patience: Duration) -> Result<(), ConnectError> {
         let deadline = clock::now() + patience;
         loop {
@@ -203,12 +206,13 @@ impl<C: Core + 'static> Shell<C> {
         }
     }
 
-    /// Nanoseconds since the epoch.
+    /// Returns the nanoseconds since the shell's `epoch`.
     pub fn now(&self) -> Nanos {
         self.inner.now()
     }
 
-    /// Tells the core something and lets it send what follows from it. `change` must not call back into the shell.
+    /// Applies `change` to the core, then sends any resulting requests. `change` must not call back into the
+    /// shell.
     pub fn with<R>(&self, change: impl FnOnce(&mut C, Nanos) -> R) -> R {
         let now = self.inner.now();
         let mut state = self.inner.state.borrow_mut();
@@ -217,12 +221,12 @@ impl<C: Core + 'static> Shell<C> {
         result
     }
 
-    /// Looks at the core.
+    /// Borrows the core.
     pub fn core(&self) -> Ref<'_, C> {
         Ref::map(self.inner.state.borrow(), |state| &state.core)
     }
 
-    /// Waits until the core wants attention.
+    /// Waits until the load generator signals that the caller must act, for example because it has finished.
     pub async fn attention(&self) {
         loop {
             let notified = self.inner.attention.notified();
@@ -233,8 +237,8 @@ impl<C: Core + 'static> Shell<C> {
         }
     }
 
-    /// Ends all connections and gives the core back. `None` while someone else holds the shell's insides (never, once
-    /// its tasks are gone).
+    /// Closes all connections and returns the core. Returns `None` if the shared state is still referenced,
+    /// which cannot happen once the tasks have ended.
     pub async fn finish(self) -> Option<C> {
         let Self { inner, tasks } = self;
         tasks.into_inner().shutdown().await;
@@ -247,7 +251,8 @@ impl<C: Core> Inner<C> {
         nanos(clock::now().saturating_duration_since(self.epoch))
     }
 
-    /// What ends every visit: let the core send, flush, set the alarm.
+    /// Runs after every call into the core: sends due requests, flushes, checks timeouts and rearms the
+    /// timer.
     fn turn(&self, state: &mut RefMut<'_, State<C>>, now: Nanos) {
         let State {
             core,
@@ -258,7 +263,8 @@ impl<C: Core> Inner<C> {
         core.pump(now, wires);
         let mut wakeup = core.next_wakeup().unwrap_or(Nanos::MAX);
         if !wires.rejected.is_empty() {
-            // The core may answer a rejection with another request: that one waits for the next turn.
+            // The core may react to a rejected request by sending another. That request is handled in the
+            // next turn.
             for (line, ticket) in std::mem::take(&mut wires.rejected) {
                 core.failed(At { now, line }, ticket, Failure::Disconnected);
             }
@@ -272,7 +278,7 @@ impl<C: Core> Inner<C> {
         wakeup = wakeup.min(*timeouts_at);
         if wakeup < *alarm_at {
             *alarm_at = wakeup;
-            // A timer that cannot be set would hang the run; ringing at once only costs CPU, and the error shows.
+            // Log the error, because a timer that is not armed can hang the run.
             if let Err(error) = self.alarm.set(Duration::from_nanos(wakeup.saturating_sub(now))) {
                 tracing::error!(%error, "the alarm could not be set");
             }
@@ -298,7 +304,7 @@ fn give_up<C: Core>(core: &mut C, wires: &mut Wires<C::Ticket>, now: Nanos, time
     }
 }
 
-/// The alarm's task.
+/// The timer task, which runs the load generator each time the timer fires.
 async fn ring<C: Core>(inner: Rc<Inner<C>>) {
     loop {
         if let Err(error) = inner.alarm.rung().await {
@@ -312,7 +318,7 @@ async fn ring<C: Core>(inner: Rc<Inner<C>>) {
     }
 }
 
-/// Saturates after 584 years.
+/// Converts a duration to nanoseconds, saturating at about 584 years.
 #[must_use]
 pub fn nanos(duration: Duration) -> Nanos {
     Nanos::try_from(duration.as_nanos()).unwrap_or(Nanos::MAX)

@@ -1,4 +1,4 @@
-//! A core without sockets, in a time of the test's own making.
+//! A test harness that runs a core without sockets, in virtual time.
 
 use super::requests::Requests;
 use super::wires::{Line, Orders, Wires};
@@ -31,7 +31,7 @@ impl<C: Core> Bench<C> {
         Self { core, wires }
     }
 
-    /// Lets the core send; what it sent, per line.
+    /// Runs the core and returns the bytes it sent on each connection.
     pub(in crate::drive) fn pump(&mut self, now: Nanos) -> Vec<Vec<u8>> {
         self.core.pump(now, &mut self.wires);
         for (line, ticket) in std::mem::take(&mut self.wires.rejected) {
@@ -47,7 +47,7 @@ impl<C: Core> Bench<C> {
         self.wires.lines.iter_mut().map(take).collect()
     }
 
-    /// The server says something.
+    /// Feeds reply bytes to a connection.
     pub(in crate::drive) fn hear(&mut self, line: usize, bytes: &[u8], now: Nanos) {
         let requests = &mut self.wires.lines[line].requests;
         requests.input().extend_from_slice(bytes);
@@ -55,7 +55,7 @@ impl<C: Core> Bench<C> {
         heard.expect("the fake server speaks the protocol");
     }
 
-    /// The connection breaks and is not back.
+    /// Simulates a connection that breaks and stays down.
     pub(in crate::drive) fn cut(&mut self, line: usize, now: Nanos) {
         self.wires.lines[line].up = false;
         self.wires.lines[line]

@@ -1,4 +1,4 @@
-//! The connections as a core sees them: numbered lines, written to once per turn.
+//! The shell's connections. Each is called a line, has an index, and is flushed once per turn.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use super::requests::{Item, Requests};
 use crate::workload::arrival::Nanos;
 
-/// The connections, as a core sees them: numbered lines.
+/// All connections of a shell, by index.
 #[derive(Debug)]
 pub struct Wires<T> {
     pub(super) lines: Vec<Line<T>>,
@@ -24,10 +24,11 @@ pub(super) struct Line<T> {
     pub(super) address: SocketAddr,
     pub(super) up: bool,
     pub(super) socket: Option<OwnedWriteHalf>,
-    /// The socket took no more; the line's task waits until it does.
+    /// The socket's send buffer is full. The connection's task waits until it is writable.
     pub(super) blocked: bool,
     pub(super) dirty: bool,
-    /// Break the connection (stuck), or end the line (its target was removed).
+    /// Tells the connection's task to keep serving, to reconnect (the connection is stuck) or to exit (its
+    /// target was removed).
     pub(super) orders: Orders,
     pub(super) waker: Option<Waker>,
     pub(super) last_error: Option<io::Error>,
@@ -40,25 +41,27 @@ pub(super) enum Orders {
     End,
 }
 
-/// Where a core sends its requests: connections, or a simulated cluster. Each answer comes back with the request's ticket.
+/// The destination of a load generator's requests: real connections or a simulated cluster. Each reply is
+/// delivered with its request's ticket.
 pub trait Lines<T> {
     fn get(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos);
-    /// Asks for a key; if it is not there, one of all who ask within `lease` seconds is told to store it.
+    /// Gets a key. On a miss, the first client receives a lease to fill it, valid for `lease` seconds.
     fn get_or_lease(&mut self, line: usize, key: &[u8], lease: u32, ticket: T, now: Nanos);
-    /// Asks for several keys in one request: `keys` appends each to what it is given, until it returns `None`.
+    /// Sends one multiget. Each call of `keys` appends a key to the buffer and returns its ticket, until it
+    /// returns `None`.
     fn multiget(&mut self, line: usize, keys: impl FnMut(&mut BytesMut) -> Option<T>, now: Nanos);
     fn set(&mut self, line: usize, item: &Item<'_>, value: impl FnOnce(&mut BytesMut), ticket: T, now: Nanos);
     fn delete(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos);
 }
 
 impl<T: Copy> Wires<T> {
-    /// Whether requests on this line can be sent now.
+    /// Returns whether this connection is established.
     #[must_use]
     pub fn is_up(&self, line: usize) -> bool {
         self.lines[line].up
     }
 
-    /// Where to write a request, or the ticket is rejected.
+    /// Returns the connection's request buffer. If the connection is down, rejects the ticket.
     fn requests(&mut self, line: usize, ticket: T) -> Option<&mut Requests<T>> {
         if self.is_up(line) {
             self.mark(line);
@@ -75,7 +78,7 @@ impl<T: Copy> Wires<T> {
         }
     }
 
-    /// One write per line that has something to send.
+    /// Writes the buffered requests of every connection that has any.
     pub(super) fn flush(&mut self) {
         while let Some(line) = self.dirty.pop() {
             let line = &mut self.lines[line];
@@ -104,7 +107,7 @@ impl<T: Copy> Lines<T> for Wires<T> {
         }
     }
 
-    /// On a line that is down every ticket is rejected.
+    /// If the connection is down, every key of the multiget is rejected.
     fn multiget(&mut self, line: usize, mut keys: impl FnMut(&mut BytesMut) -> Option<T>, now: Nanos) {
         if self.is_up(line) {
             self.mark(line);
@@ -139,7 +142,8 @@ impl<T: Copy> Lines<T> for Wires<T> {
 }
 
 impl<T: Copy> Line<T> {
-    /// Writes until everything is out or the socket is full. An error is left to the reader, who will see it too.
+    /// Writes until the send buffer is empty or the socket is full. After a write error, the connection's
+    /// task reconnects.
     pub(super) fn flush(&mut self) {
         let Some(socket) = &self.socket else { return };
         self.blocked = false;

@@ -1,18 +1,18 @@
-//! A memcached of a few lines.
+//! A minimal fake memcached.
 
 use std::collections::HashMap;
 
-/// Items and leases, and an answer to every request there is.
+/// A fake memcached that stores items and leases, and replies to every command that the load generator uses.
 #[derive(Default)]
 pub(super) struct Fake {
     pub(super) items: HashMap<Vec<u8>, (Vec<u8>, Vec<u8>)>,
-    /// Keys whose filler has been chosen.
+    /// The cas unique of each active lease.
     leases: HashMap<Vec<u8>, u64>,
     next_cas: u64,
 }
 
 impl Fake {
-    /// Answers every whole request in `bytes`.
+    /// Returns the replies to all complete requests in `bytes`.
     pub(super) fn answer(&mut self, mut bytes: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         while let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") {

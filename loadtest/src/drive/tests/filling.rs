@@ -1,4 +1,4 @@
-//! How a miss is filled: who asks the backing store, how often, and what is read meanwhile.
+//! Tests of how misses are filled: leases, backing store retries and staleness.
 
 use super::{
     MS, a_thousand_a_second, backend, begin, client_that, evenly, get, keys, replay, run_dry, setup,
@@ -9,7 +9,8 @@ use crate::workload::seed::stream;
 use crate::workload::sizes::Distribution;
 use crate::workload::trace::{Op, Row};
 
-/// A thousand requests a second for one key that is not there, a backing store that takes 100 ms.
+/// Simulates a thundering herd: 1,000 gets per second for one missing key, with a backing store that takes
+/// 100 ms.
 fn herd(fill: Fill) -> crate::measure::outcome::Totals {
     let space = keys(2);
     let pace = || a_thousand_a_second(10_000);
@@ -38,11 +39,12 @@ fn of_a_herd_one_client_asks_the_backing_store_under_a_lease_and_all_without() {
     );
     assert!(leased.hits > 890, "{leased:?}");
     let plain = herd(Fill::Lookaside);
-    // 1 + rate x fetch time.
+    // Without leases, expect 1 + request rate × fetch time = 101 backing store reads.
     assert!(plain.backend_reads.abs_diff(101) <= 2, "{}", plain.backend_reads);
 }
 
-/// Reads and errors of 1,000 misses of a backing store that fails each.
+/// Runs 1,000 misses against a backing store that always fails, with `times` retries each. Returns the
+/// numbers of reads and errors.
 fn retried(times: u64) -> (u64, u64) {
     let space = keys(1_000);
     let rows: Vec<Row> = (0..1_000).map(|key| get(key, &space)).collect();
@@ -74,7 +76,7 @@ fn retried(times: u64) -> (u64, u64) {
 }
 
 #[test]
-fn who_asks_again_multiplies_the_load() {
+fn retries_multiply_backing_store_reads() {
     assert_eq!(retried(0), (1_000, 1_000));
     assert_eq!(retried(2), (3_000, 1_000), "each three times, and then an error");
 }

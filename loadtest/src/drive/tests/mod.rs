@@ -1,4 +1,4 @@
-//! The cores against servers that exist only as maps, in a time that only the test moves.
+//! Tests of the cores against in-memory fake servers, in virtual time.
 
 mod fake;
 mod filling;
@@ -72,7 +72,7 @@ fn keys(count: u32) -> KeySpace {
     KeySpace::numbered(count, &Distribution::Fixed(6.0), &lens, 1)
 }
 
-/// Drives a closed loop to its end: each turn the servers answer everything that was sent.
+/// Runs a closed loop until it sends nothing more. In each turn, the fake servers reply to all requests.
 fn run_dry(bench: &mut Bench<Lookaside>, fakes: &mut [Fake], mut now: u64) -> u64 {
     for _ in 0..1_000_000 {
         let sent = bench.pump(now);
@@ -106,7 +106,7 @@ fn get(key: u32, keys: &KeySpace) -> Row {
     }
 }
 
-/// One key as likely as the other, and nothing but gets.
+/// A source of gets only, with uniform key popularity.
 fn evenly(popular: u32, keys: &KeySpace) -> Source {
     Source::Drawn {
         popularity: Popularity::uniform(u64::from(popular), 1),
@@ -129,7 +129,7 @@ fn a_thousand_a_second(max_in_flight: usize) -> Pace {
     }
 }
 
-/// The client and three servers, before the first request; it goes on until `mark` have been issued.
+/// Sets up the client and three fake servers. The client will send requests until `mark` have been issued.
 fn begin(mut core: Lookaside, pace: Pace, mark: u64) -> (Bench<Lookaside>, [Fake; 3]) {
     core.start(pace, 0);
     core.set_mark(mark);

@@ -1,4 +1,4 @@
-//! When requests start: a server that stands still, and more arrivals than may be under way.
+//! Tests of request pacing, with a stalled server and with arrivals beyond the in-flight limit.
 
 use super::{Fake, MS, a_thousand_a_second, begin, client, evenly, keys};
 use crate::drive::hammer::{Hammer, Plan, Task};
@@ -6,7 +6,8 @@ use crate::drive::shell::testing::Bench;
 use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 
-/// One connection, 1,000 requests a second, a server that answers at once but stands still for the second second.
+/// Runs the generator on one connection against a server that replies instantly, except that it stalls from 1
+/// s to 2 s.
 fn frozen(core: Hammer) -> Hammer {
     let mut bench = Bench::new(core, 1);
     let mut fake = Fake::default();
@@ -52,7 +53,7 @@ fn an_open_loop_tells_what_users_waited_while_a_closed_loop_omits_it() {
     let open = frozen(open);
     assert_eq!((open.tally.requests, open.tally.dropped), (3000, 0));
     let response = open.tally.get_latency.response.percentiles();
-    // The thousand who came while it stood still waited half a second each, in the mean.
+    // The 1,000 requests that arrived during the stall waited 0.5 s on average.
     assert!(
         (response.mean_us - 1e6 / 6.0).abs() < 3_000.0,
         "{}",
@@ -83,7 +84,7 @@ fn arrivals_beyond_the_limit_are_dropped_and_counted() {
     let pace = || a_thousand_a_second(10);
     let core = client(evenly(10, &space), space, pace());
     let (mut bench, _) = begin(core, pace(), u64::MAX);
-    // Nobody answers for 50 ms: 51 arrivals (the first at once), 10 sent.
+    // With no replies for 50 ms, 51 requests are due (the first at time 0), and only 10 are sent.
     bench.pump(50 * MS);
     let totals = bench.core.recorder.totals();
     assert_eq!((totals.offered, totals.dropped, totals.gets), (51, 41, 10));

@@ -1,4 +1,4 @@
-//! What every hit and miss is counted as, and that a server that lies is caught.
+//! Tests of miss classification and of detecting wrong values.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ fn a_key_that_is_deleted_because_a_write_failed_does_not_count_as_evicted() {
     bench.hear(0, b"SERVER_ERROR unavailable\r\n", 3);
     bench.core.set_mark(2);
     let now = run_dry(&mut bench, &mut fakes, 4);
-    // The router replays its pending delete.
+    // Simulate the router replaying its pending delete by removing the item.
     assert_eq!(fakes[0].items.drain().count(), 1);
     bench.core.set_mark(u64::MAX);
     run_dry(&mut bench, &mut fakes, now);
@@ -121,7 +121,7 @@ fn deletes_writes_and_evictions_are_told_apart() {
         ),
         (1, 1)
     );
-    // Gone without anybody's order: for space.
+    // An item that disappears without a delete counts as evicted.
     let core = client(
         replay(&[row(1, Op::Set), row(1, Op::Get)]),
         space.clone(),
@@ -152,7 +152,8 @@ fn a_lying_server_is_caught_at_every_hit() {
     let old = fakes[0].items.get(&b"k00002"[..]).cloned().unwrap();
     bench.core.set_mark(20);
     run_dry(&mut bench, &mut fakes, 0);
-    // The value from before the second write: stale. Another key's value: a mismatch. One bit: a mismatch.
+    // Plant three bad values: an outdated version (a stale read), another key's value and a flipped bit (both
+    // mismatches).
     fakes[0].items.insert(b"k00002".to_vec(), old);
     let other = fakes[0].items.get(&b"k00006"[..]).cloned().unwrap();
     fakes[0].items.insert(b"k00004".to_vec(), other);
@@ -238,7 +239,7 @@ fn a_key_of_a_replicated_pool_is_lost_with_its_last_copy() {
     while !bench.core.at_mark() {
         now = run_dry(&mut bench, &mut fakes, now);
     }
-    // What is gone though one of them has kept its memory was evicted.
+    // A miss counts as evicted as long as one replica has kept its items.
     for (lost, evicted, cold) in [(&[1][..], 10, 0), (&[0, 1], 10, 10)] {
         lost.iter().for_each(|node| bench.core.map_mut().lose(*node));
         fakes[0] = Fake::default();

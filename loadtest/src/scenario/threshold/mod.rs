@@ -27,7 +27,7 @@ use crate::program;
 const DEPTH_MAX: usize = 32;
 const COMPARISONS: [&str; 6] = ["<=", ">=", "==", "!=", "<", ">"];
 const WORDS: [&str; 8] = ["and", "never", "true", "false", "abs", "min", "max", "predicted"];
-/// What may follow a number, and what it multiplies it by. Times are in seconds.
+/// Unit suffixes that a number in an expression may have, each with its multiplier. Times convert to seconds.
 const UNITS: [(&str, f64); 7] = [
     ("ms", 1e-3),
     ("us", 1e-6),
@@ -38,7 +38,7 @@ const UNITS: [(&str, f64); 7] = [
     ("k", 1e3),
 ];
 
-/// What is wrong with an expression; `span` counts bytes of its text.
+/// A parse error in a threshold expression. `span` is a byte range in the expression's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mistake {
     pub span: Range<usize>,
@@ -46,7 +46,7 @@ pub struct Mistake {
     pub expected: String,
 }
 
-/// One comparison, or several joined with `and`.
+/// A parsed threshold expression: one comparison, or several joined with `and`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Condition(Vec<(Term, &'static str, Term)>);
 
@@ -58,11 +58,11 @@ enum Term {
         predicted: bool,
         metric: &'static Metric,
     },
-    /// `+`, `-`, `*`, `/`, `abs`, `min`, `max`.
+    /// An operator or function (`+`, `-`, `*`, `/`, `abs`, `min` or `max`) applied to its operands.
     Of(&'static str, Vec<Self>),
 }
 
-/// Words that mean something in an expression: no phase may be called so.
+/// Whether the name is an expression keyword, which a phase may not use.
 pub(super) fn is_taken(name: &str) -> bool {
     WORDS.contains(&name)
 }
@@ -94,7 +94,7 @@ impl Term {
         }
     }
 
-    /// The metrics in it.
+    /// The metrics that this term uses.
     fn metrics(&self) -> Vec<(String, &'static Metric, &Self)> {
         match self {
             Self::Number(_) => Vec::new(),
@@ -112,7 +112,7 @@ impl Term {
     }
 }
 
-/// Evaluates every threshold over what was measured.
+/// Evaluates every threshold against a run's results.
 #[must_use]
 pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult> {
     let judge = |threshold: &Threshold| {
@@ -129,7 +129,7 @@ pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult
 }
 
 impl Condition {
-    /// Whether it asks what a simulation says.
+    /// Whether the condition uses a predicted metric.
     #[must_use]
     pub fn asks_prediction(&self) -> bool {
         let terms = self.0.iter().flat_map(|(left, _, right)| [left, right]);
@@ -143,7 +143,8 @@ impl Condition {
             let metrics: Vec<_> = left.metrics().into_iter().chain(right.metrics()).collect();
             let late =
                 outcome.generator.late.is_some() && metrics.iter().any(|(_, metric, _)| metric.of_time);
-            // Only a search is certain of what it found in spite of that.
+            // A late generator voids timing thresholds, except in a search, where a rate that passed is still
+            // valid.
             if late && outcome.probes.is_empty() {
                 return (
                     ThresholdEnd::Void,
@@ -181,7 +182,7 @@ impl Condition {
     }
 }
 
-/// Parses `text` for a run with these phases.
+/// Parses a threshold expression, resolving phase names against `phases`.
 pub fn parse(text: &str, phases: &[Phase]) -> Result<Condition, Mistake> {
     let mut parser = Parser {
         text,
@@ -219,7 +220,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// What is still to be read, from its first word on.
+    /// Skips whitespace and returns the remaining input.
     fn rest(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
         self.at += rest.len() - rest.trim_start().len();
@@ -238,7 +239,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes the next symbol if it is one of these.
+    /// Consumes and returns the next token if it is one of the `wanted` symbols.
     fn symbol(&mut self, wanted: &[&'static str]) -> Option<&'static str> {
         let rest = self.rest();
         let found = wanted.iter().copied().find(|symbol| rest.starts_with(symbol))?;
@@ -248,7 +249,7 @@ impl<'a> Parser<'a> {
 
     fn sum(&mut self) -> Result<Term, Mistake> {
         let mut left = self.product()?;
-        // Word processors and web pages make a long dash of a minus.
+        // Also accept an en dash or a Unicode minus, which word processors and web pages substitute for `-`.
         while let Some(operator) = self.symbol(&["+", "-", "–", "−"]) {
             let operator = if operator == "+" { "+" } else { "-" };
             left = Term::Of(operator, vec![left, self.product()?]);
@@ -337,7 +338,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `PHASE.METRIC` where there is such a phase, or else a metric of the run, whose name may have a dot, too.
+    /// Resolves a word as `PHASE.METRIC` if such a phase exists. Otherwise it names a metric of the whole
+    /// run, and may also contain a dot.
     fn metric(&mut self, word: &str) -> Result<Term, Mistake> {
         let phases = self.phases.iter().map(|phase| phase.name.as_str());
         let mut of_phases =
@@ -459,7 +461,7 @@ mod tests {
         assert_eq!(end("resize.p99 < 1ms", &late).0, ThresholdEnd::Void);
         assert_eq!(end("resize.hit_rate > 0.6", &late).0, ThresholdEnd::Held);
         assert_eq!(end("resize.errors == 0", &late).0, ThresholdEnd::Failed);
-        // What a search found in spite of it was found.
+        // A rate that passed in a search counts even if the generator was late.
         let probes = vec![Probe {
             rate: 2000.0,
             held: true,

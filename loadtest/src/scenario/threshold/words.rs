@@ -1,5 +1,5 @@
-//! A condition in words: `cold.first_1k >= 0.75 * steady.hit_rate` reads "Hit rate in the first 1,000 requests after the change (cold)
-//! ≥ 0.75 × hit rate (steady)".
+//! Describes a threshold condition in words. For example, `cold.first_1k >= 0.75 * steady.hit_rate` becomes
+//! "Hit rate in the first 1,000 requests after the change (cold) ≥ 0.75 × hit rate (steady)".
 
 use super::{Condition, Term};
 use crate::measure::metrics::Unit;
@@ -7,7 +7,7 @@ use crate::number::three_digits;
 use crate::text::lower_first as lower;
 
 impl Condition {
-    /// The condition with the titles of its metrics. They are those of reports.
+    /// Describes the condition in words, using the metric titles that reports show.
     #[must_use]
     pub fn words(&self) -> String {
         let comparison = |(left, operator, right): &(Term, &'static str, Term)| {
@@ -46,7 +46,7 @@ impl Condition {
 }
 
 impl Term {
-    /// `unit`: of the metrics that it is compared with.
+    /// Describes the term in words. Numbers are formatted in `unit`, the unit of the compared metric.
     fn words(&self, unit: Unit) -> String {
         match self {
             Self::Number(number) => unit.text(*number),
@@ -93,7 +93,7 @@ impl Term {
         }
     }
 
-    /// The same metric of the same phase, as the simulation has it.
+    /// Returns whether this term is the predicted value of the same metric and phase as `measured`.
     fn is_forecast_of(&self, measured: &Self) -> bool {
         match (self, measured) {
             (

@@ -1,5 +1,5 @@
-//! When requests are meant to start. Intended times are data, not a side effect of sending: a generator that falls
-//! behind falls behind the schedule, and the schedule tells by how much.
+//! The schedule of request start times. It is independent of actual sending, so the generator's lag can be
+//! measured against it.
 
 mod traced;
 
@@ -15,7 +15,7 @@ use super::trace::Row;
 /// Nanoseconds since the start of the run.
 pub type Nanos = u64;
 
-/// How requests arrive.
+/// How request start times are spaced: randomly (Poisson) or evenly.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Arrival {
@@ -24,27 +24,27 @@ pub enum Arrival {
     Constant,
 }
 
-/// How far apart the intended starts are, beside their mean.
+/// The distribution of gaps between scheduled starts.
 #[derive(Debug, Clone, PartialEq)]
 enum Gaps {
     Arrival(Arrival),
-    /// As a trace has them.
+    /// The gaps recorded in a trace.
     Traced(Traced),
 }
 
-/// Endless intended start times, ascending.
+/// An endless, ascending sequence of scheduled request start times.
 #[derive(Debug, Clone)]
 pub struct Schedule {
     gaps: Gaps,
     random: Random,
-    /// Not rounded: whole nanoseconds would drift at high rates.
+    /// The next start time in nanoseconds. It is a float, because rounding would cause drift at high rates.
     next: f64,
     mean_gap: f64,
 }
 
 impl Schedule {
-    /// From `start` on, `rate` per second (above zero). The first arrival of the Poisson process is a random gap
-    /// away, that of the constant one is at once.
+    /// Creates a schedule of `rate` (above zero) requests per second from `start` on. A Poisson schedule
+    /// begins after a random gap, and a constant one begins at once.
     #[must_use]
     pub fn new(arrival: Arrival, rate: f64, start: Nanos, random: Random) -> Self {
         let mut schedule = Self {
@@ -59,7 +59,8 @@ impl Schedule {
         schedule
     }
 
-    /// The times of a trace's rows, `speed` times as fast, the first at 0; `None` if they have none.
+    /// Creates a schedule from a trace's timestamps, starting at 0 and sped up by `speed`. Returns `None` if
+    /// the trace has no usable timestamps.
     #[must_use]
     pub fn traced(rows: Arc<[Row]>, speed: f64, random: Random) -> Option<Self> {
         let traced = Traced::new(rows)?;
@@ -71,14 +72,14 @@ impl Schedule {
         })
     }
 
-    /// The same, so much later.
+    /// Shifts the schedule later by `start`.
     #[must_use]
     pub fn starting_at(mut self, start: Nanos) -> Self {
         self.next += start as f64;
         self
     }
 
-    /// The next intended start.
+    /// Returns the next scheduled start time without advancing.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -89,12 +90,12 @@ impl Schedule {
         self.next as Nanos
     }
 
-    /// Moves on to the one after.
+    /// Advances to the next scheduled start.
     pub fn advance(&mut self) {
         self.next += self.gap();
     }
 
-    /// Another rate from `now` on: what is left of the gap under way is stretched with it.
+    /// Changes the rate from `now` on, and rescales the rest of the current gap.
     pub fn set_rate(&mut self, rate: f64, now: Nanos) {
         let gap = 1e9 / rate;
         let left = (self.next - now as f64).max(0.0);
@@ -138,7 +139,7 @@ mod tests {
                 })
                 .collect();
             gaps.sort_by(f64::total_cmp);
-            // Kolmogorov–Smirnov: 1.95/√n is the 0.1 % point.
+            // Kolmogorov–Smirnov test: 1.95/√n is the critical value at the 0.1 % significance level.
             let n = gaps.len() as f64;
             let distance = gaps
                 .iter()

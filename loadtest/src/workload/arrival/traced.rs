@@ -1,23 +1,23 @@
-//! The arrivals of a trace, as far apart as it has them.
+//! Schedules requests with the gaps between a trace's timestamps.
 
 use std::sync::Arc;
 
 use crate::workload::trace::Row;
 
-/// Gaps in units of their mean, without end: after the last row comes the first. Rows of one moment (many traces know
-/// whole seconds only) are spread evenly until the next.
+/// Yields a trace's gaps as multiples of their mean, looping forever. Many traces have only whole seconds, so
+/// rows with equal timestamps are spread evenly until the next timestamp.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Traced {
     rows: Arc<[Row]>,
     position: usize,
-    /// One past the last row of the same moment, and the gap after each of them.
+    /// The index after the last row with the current timestamp. Those rows are spread evenly, `gap` apart.
     moment_end: usize,
     gap: f64,
     mean_ms: f64,
 }
 
 impl Traced {
-    /// `None` if all rows have the same time.
+    /// Creates the gap sequence for these rows. Returns `None` if they all have the same timestamp.
     pub(super) fn new(rows: Arc<[Row]>) -> Option<Self> {
         let (first, last) = (rows.first()?.at_ms, rows.iter().map(|row| row.at_ms).max()?);
         let before_last = rows.iter().position(|row| row.at_ms == last)?;
@@ -34,14 +34,14 @@ impl Traced {
         self.mean_ms
     }
 
-    /// From the current row to the next.
+    /// Returns the gap from the current row to the next, as a multiple of the mean gap, and advances.
     pub(super) fn next_gap(&mut self) -> f64 {
         if self.position >= self.rows.len() {
             (self.position, self.moment_end) = (0, 0);
         }
         if self.position >= self.moment_end {
             let at = self.rows[self.position].at_ms;
-            // A time before the last one is taken for the same moment.
+            // A timestamp that goes backwards is treated as equal to the current one.
             let rest = &self.rows[self.position..];
             (self.moment_end, self.gap) = match rest.iter().position(|row| row.at_ms > at) {
                 Some(n) => {
@@ -97,8 +97,8 @@ mod tests {
     }
 
     #[test]
-    fn it_begins_again_after_the_last_row_and_a_step_back_is_no_step() {
-        // The mean gap, 500 ms, comes after the last.
+    fn the_schedule_loops_and_ignores_backward_timestamps() {
+        // After the last row, the trace restarts with the mean gap of 500 ms.
         assert_eq!(
             first_ms(schedule(&[0, 500, 400, 1500], 1.0).unwrap(), 6),
             [0, 500, 1000, 1500, 2000, 2500]

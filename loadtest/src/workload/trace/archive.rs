@@ -1,4 +1,5 @@
-//! Compressed traces: gzip and zstd, recognised by their first bytes. Others are refused by name.
+//! Decompresses gzip and zstd traces, which are recognised by their first bytes. Other archive formats are
+//! rejected with an error that names the format.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -8,11 +9,11 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::text::peek;
 
-/// The largest beginning that is looked at: a tar archive says what it is this far in.
+/// Number of leading bytes examined. The tar magic ends at this offset.
 const START: usize = 262;
 const BUFFER: usize = 1 << 16;
 
-/// First bytes of archives that are not read, and how to unpack them.
+/// Unsupported archive formats: the magic bytes, the format's name and the command that unpacks it.
 const UNREAD: [(&[u8], &str, &str); 5] = [
     (b"PK\x03\x04", "zip", "unzip"),
     (b"\xfd7zXZ\x00", "xz", "xz -d"),
@@ -21,7 +22,7 @@ const UNREAD: [(&[u8], &str, &str); 5] = [
     (b"\x04\x22\x4d\x18", "lz4", "lz4 -d"),
 ];
 
-/// The content, and whether it comes out of an archive.
+/// Returns a reader for the decompressed content, and whether the source was compressed.
 pub(super) fn unpacked<'a>(source: impl Read + 'a) -> io::Result<(Box<dyn BufRead + 'a>, bool)> {
     let (start, source) = peek(BufReader::with_capacity(BUFFER, source), START)?;
     let (source, is_packed): (Box<dyn BufRead + 'a>, bool) = match &start[..] {
@@ -53,11 +54,11 @@ pub(super) fn unpacked<'a>(source: impl Read + 'a) -> io::Result<(Box<dyn BufRea
     }
 }
 
-/// A zstd file: frames one after the other, some of which say nothing.
+/// A reader for multi-frame zstd files that ignores skippable frames.
 struct Frames<R> {
     source: R,
     decoder: FrameDecoder,
-    /// Within a frame.
+    /// Whether the decoder is in the middle of a zstd frame.
     is_open: bool,
 }
 
@@ -74,7 +75,7 @@ impl<R: BufRead> Frames<R> {
         }
     }
 
-    /// Opens the next frame that has content; `false` at the end of the file.
+    /// Starts decoding the next zstd frame that has content. Returns false at the end of the file.
     fn open(&mut self) -> io::Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.decoder.init(&mut self.source) {

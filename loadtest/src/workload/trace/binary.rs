@@ -15,20 +15,20 @@ use crate::text::{Peeked, peek};
 
 const LCS_MAGIC: [u8; 8] = 0x1234_5678_9abc_def0_u64.to_le_bytes();
 const LCS_HEADER: usize = 8_192;
-/// Bytes of a record by version, from 1 on.
+/// The record length in bytes for each lcs format version, starting with version 1.
 const LCS_RECORDS: [usize; 8] = [24, 28, 36, 40, 44, 52, 68, 100];
-/// Looked at to tell a binary file from text, and one format from another.
+/// Number of leading bytes used to detect the format.
 const START: usize = 240;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     OracleGeneral,
-    /// Of this version.
+    /// libCacheSim's lcs format, with its version number.
     Lcs(u64),
     Vscsi1,
     Vscsi2,
     Twr,
-    /// The same with the client in two more bytes.
+    /// The twr format with two extra bytes per record for the client.
     TwrNs,
 }
 
@@ -44,7 +44,7 @@ fn u64_at(record: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(record[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// The format, by what is in the file or what the file is called; `None` for text.
+/// Detects a binary trace format from the file's first bytes or its name. Returns `None` for a text file.
 pub(super) fn format(name: &str, start: &[u8]) -> Result<Option<Format>, Problem> {
     if start.starts_with(&LCS_MAGIC) {
         let version = start.get(8..16).map_or(0, |version| u64_at(version, 0));
@@ -55,7 +55,7 @@ pub(super) fn format(name: &str, start: &[u8]) -> Result<Option<Format>, Problem
             ))),
         };
     }
-    // Text has no zeros, but in UTF-16 every other byte is one.
+    // Zero bytes indicate a binary file, except in UTF-16 text, where every other byte is zero.
     let words = |first: usize| {
         let mut bytes = start.iter().skip(first).step_by(2);
         bytes.all(|byte| byte.is_ascii() && *byte > 0)
@@ -84,7 +84,7 @@ pub(super) fn format(name: &str, start: &[u8]) -> Result<Option<Format>, Problem
     }
 }
 
-/// Times that do not fall, sizes of objects, and the number of a later record or -1.
+/// Heuristic for oracleGeneral: non-decreasing times, plausible sizes and a plausible next-access field.
 fn looks_like_oracle_general(start: &[u8]) -> bool {
     let records: Vec<&[u8]> = start.chunks_exact(24).collect();
     let rises = records.is_sorted_by_key(|record| u32_at(record, 0));
@@ -108,7 +108,7 @@ impl Format {
         }
     }
 
-    /// Time, object, size of key and value, operation, TTL.
+    /// Decodes a record into its time in seconds, object id, size (key plus value), operation and TTL.
     fn record(self, record: &[u8]) -> (f64, u64, u64, Op, Option<u32>) {
         match self {
             Self::OracleGeneral | Self::Lcs(1) => (
@@ -148,7 +148,7 @@ impl Format {
             ),
             Self::Twr | Self::TwrNs => {
                 let (sizes, ends) = (u32_at(record, 12), u32_at(record, 16));
-                // Without a value there is no size: the get missed.
+                // A value length of 0 means that the get missed, so the size is unknown.
                 let value = u64::from(sizes & 0x003f_ffff);
                 let size = if value == 0 {
                     0
@@ -168,7 +168,8 @@ impl Format {
     }
 }
 
-/// By libCacheSim's numbers: 1 and 2 are gets, 9 is a delete, 12 a read; the others write.
+/// Maps a libCacheSim operation code to an operation. 1, 2 and 12 are reads, 9 is a delete, and the other
+/// known codes are writes.
 fn operation(code: u8) -> Op {
     match code {
         3..=8 | 10 | 11 | 13 | 14 => Op::Set,
@@ -177,7 +178,7 @@ fn operation(code: u8) -> Op {
     }
 }
 
-/// Reads a binary trace if it is one; otherwise gives the source back as it was.
+/// Reads a binary trace into `requests`. If the file is text, returns the source unconsumed instead.
 pub(super) fn read<R: BufRead>(
     name: &str,
     source: R,

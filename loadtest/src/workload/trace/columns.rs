@@ -9,17 +9,17 @@
 
 use service::nearest;
 
-/// What a column says.
+/// The meaning of a trace column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Column {
     Time,
     Key,
-    /// Of key and value.
+    /// The size of key and value together.
     Size,
     ValueSize,
     Op,
     Ttl,
-    /// How often the row is to be repeated.
+    /// The number of identical requests that the row stands for.
     Times,
 }
 
@@ -27,7 +27,7 @@ impl Column {
     pub(super) const COUNT: usize = 7;
 }
 
-/// Names in lower case with `_` for blanks, and what they say; nothing for columns that are passed over.
+/// Normalized column names and their meaning. `None` marks a known column that is ignored.
 const NAMES: [(&str, Option<Column>); 42] = [
     ("time_s", Some(Column::Time)),
     ("time", Some(Column::Time)),
@@ -74,7 +74,7 @@ const NAMES: [(&str, Option<Column>); 42] = [
 ];
 
 const OURS: &str = "time_s,key,size[,op,ttl]";
-/// Twitter's columns, by their number.
+/// The columns of Twitter's headerless trace format, by position.
 const TWITTER: [Option<Column>; 7] = [
     Some(Column::Time),
     Some(Column::Key),
@@ -84,31 +84,32 @@ const TWITTER: [Option<Column>; 7] = [
     Some(Column::Op),
     Some(Column::Ttl),
 ];
-/// libCacheSim's plain text: a key in each line.
+/// The columns of libCacheSim's plain text format, which has one key per line.
 const KEYS_ONLY: [Option<Column>; 1] = [Some(Column::Key)];
 
-/// Where each column stands.
+/// The column layout of a text trace.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Columns {
-    /// Up to the last one that has a name.
+    /// Number of columns, up to the last one that has a name.
     pub(super) count: usize,
-    /// As the heading spells it, for messages.
+    /// The time column's name as written in the header, for error messages.
     pub(super) time_name: String,
-    /// Of the times, in seconds.
+    /// Seconds per unit of the time column.
     pub(super) time_unit: f64,
-    /// It is our own format, in which a get may say that what fills it never expires.
+    /// Whether this is our own format, where a TTL of 0 on a get means that its fill never expires.
     pub(super) is_ours: bool,
     by_position: Vec<Option<Column>>,
 }
 
-/// A name as [`NAMES`] has it: `Size (bytes)` is `size`.
+/// Normalizes a column name for lookup in [`NAMES`]. For example, `Size (bytes)` becomes `size`.
 fn plain(name: &str) -> String {
     let name = name.trim().trim_start_matches('#').trim();
     let name = name.split(['(', '[']).next().unwrap_or_default().trim();
     name.to_lowercase().replace([' ', '-', '.'], "_")
 }
 
-/// Whether `short` is `long` without one of its letters. Of the shortest words anything would be.
+/// Whether `short` is `long` with one letter removed. Names under three letters are excluded, because they
+/// would match too much.
 fn lacks_a_letter(short: &str, long: &str) -> bool {
     long.len() > 2
         && long
@@ -117,7 +118,8 @@ fn lacks_a_letter(short: &str, long: &str) -> bool {
 }
 
 impl Columns {
-    /// A first row that is no heading but a request of Twitter's: seven fields, the first a number, the sixth an operation.
+    /// Detects Twitter's headerless format from the first row: seven fields, with a number in the first and
+    /// an operation in the sixth.
     pub(super) fn without_heading(fields: &[&str]) -> Option<Self> {
         let is_request = fields.len() == TWITTER.len()
             && fields[0].trim().parse::<f64>().is_ok()
@@ -125,7 +127,7 @@ impl Columns {
         is_request.then(|| Self::by_number(&TWITTER))
     }
 
-    /// A key in each line, and nothing else.
+    /// Returns the layout of a trace that has only one key per line.
     pub(super) fn keys_only() -> Self {
         Self::by_number(&KEYS_ONLY)
     }
@@ -147,7 +149,7 @@ impl Columns {
             .rposition(|name| !name.is_empty())
             .map_or(0, |last| last + 1);
         let names = &names[..count];
-        // Meta's `size` is the value's: the key has a column of its own.
+        // In Meta's traces, `size` covers only the value, because `key_size` is a separate column.
         let value_only = names.iter().any(|name| name == "key_size");
         let known = |name: &str| {
             NAMES
@@ -165,7 +167,7 @@ impl Columns {
         for (name, written) in names.iter().zip(fields) {
             let column = match known(name).flatten() {
                 Some(Column::Size) if value_only => Some(Column::ValueSize),
-                // Of blocks of a disk the operation is a code of its own; they are read like any object.
+                // Disk traces have their own operation codes. Ignore them and treat every row as a get.
                 Some(Column::Op) if names.iter().any(|name| name == "lbn") => None,
                 column => column,
             };
@@ -185,7 +187,7 @@ impl Columns {
             }
             columns.by_position.push(column);
         }
-        // A column that nobody knows is passed over, unless it looks like one that is missing.
+        // Ignore an unknown column, unless it looks like a misspelling of a missing one.
         for (name, written) in names.iter().zip(fields) {
             if name.is_empty() || known(name).is_some() {
                 continue;
@@ -211,7 +213,7 @@ impl Columns {
         let missing = match () {
             () if !columns.has(Column::Key) => "key",
             () if !columns.has(Column::Size) && !columns.has(Column::ValueSize) => "size",
-            // Meta's first format has no times: its rows follow each other as fast as they are asked for.
+            // Meta's first format has no timestamps, so it needs no time column.
             () if !columns.has(Column::Time) && !columns.has(Column::Times) => "time_s",
             () => return Ok(columns),
         };

@@ -1,8 +1,9 @@
-//! Traces to replay, plain or compressed: ours, Twitter's and Meta's as tables of text (`columns.rs`), libCacheSim's also as binary
-//! records (`binary.rs`).
+//! Reads traces to replay, plain or compressed. Text tables in our, Twitter's, Meta's and libCacheSim's
+//! formats are handled by `columns.rs`, and libCacheSim's binary formats by `binary.rs`.
 //!
-//! A request has a time (from the first one on), a key (any text a memcached key may be), a size, an op (one of `get set delete` and
-//! their memcached relatives; a get where there is none) and a TTL in seconds (0: never).
+//! Each request has a time (relative to the first request), a valid memcached key, a size, an operation and a
+//! TTL in seconds (0 means no expiry). The operation is `get`, `set`, `delete` or a related memcached
+//! command, and defaults to `get`.
 
 mod archive;
 mod binary;
@@ -19,27 +20,27 @@ use self::requests::{Disorder, Requests};
 use super::keyspace::KeySpace;
 use crate::text::why;
 
-/// The packaged trace; its licence lies beside it in `loadtest/traces`.
+/// The Twitter trace that is built into the program. Its licence is next to it in `loadtest/traces`.
 const TWITTER_C52: &[u8] = include_bytes!("../../../traces/twitter_cluster52_1m.csv.gz");
 const TWITTER_C52_NAME: &str = "twitter_cluster52_1m.csv.gz";
 
-/// Most rows read from one file: 20 bytes each are kept in memory.
+/// Maximum number of rows read from a trace file. Each takes 20 bytes of memory.
 pub const ROWS_MAX: u64 = 100_000_000;
 
-/// What a row does.
+/// The operation of a trace row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op {
     /// A look-aside read.
     Get,
-    /// A write, whatever its verb was.
+    /// Any storage command, such as `set`, `add` or `incr`.
     Set,
     Delete,
 }
 
-/// The first line of a trace of ours.
+/// The header line of our own CSV trace format.
 pub const HEADER: &str = "time_s,key,size,op,ttl\n";
 
-/// Adds a row of ours; `size` is that of key and value.
+/// Appends a row in our own CSV trace format. `size` covers both key and value.
 pub fn write_row(out: &mut String, at_ms: u64, key: &str, size: u64, op: Op, ttl_seconds: Option<u32>) {
     let op = match op {
         Op::Get => "get",
@@ -55,30 +56,30 @@ pub fn write_row(out: &mut String, at_ms: u64, key: &str, size: u64, op: Op, ttl
     );
 }
 
-/// One request.
+/// One request of a trace, with its time, key, value length, operation and TTL.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Row {
     /// Milliseconds from the start of the trace.
     pub at_ms: u32,
-    /// Number of the key, in order of first appearance.
+    /// The key's number. Keys are numbered in order of first appearance.
     pub key: u32,
     pub value_len: u32,
     pub op: Op,
-    /// Seconds; `None` where the trace says nothing.
+    /// The TTL in seconds, or `None` if the trace does not give one.
     pub ttl_seconds: Option<u32>,
 }
 
 /// A whole trace in memory.
 #[derive(Debug, Clone)]
 pub struct Trace {
-    /// For people: the file's name.
+    /// The trace's file name, for display.
     pub name: String,
     pub rows: Vec<Row>,
     /// The distinct keys; each with the value length of its first row.
     pub keys: KeySpace,
 }
 
-/// What is wrong with a trace: `traces/a.csv.gz:17: …`.
+/// An error in reading a trace. Its message names the file and, where known, the line.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
     #[error("{file}: {why}")]
@@ -103,7 +104,7 @@ pub enum TraceError {
     },
 }
 
-/// The same before it is known which file it is about.
+/// A `TraceError` without the file name.
 #[derive(Debug)]
 enum Problem {
     Io(io::Error),
@@ -128,17 +129,18 @@ impl From<csv::Error> for Problem {
 }
 
 impl Trace {
-    /// The packaged trace, at most `limit` rows of it.
+    /// Loads the built-in Twitter trace, up to `limit` rows.
     pub fn twitter_c52(limit: Option<u64>) -> Result<Self, TraceError> {
         read(TWITTER_C52_NAME, TWITTER_C52, limit)
     }
 
-    /// From memory, called `name` in messages.
+    /// Parses a trace from memory. Error messages call it `name`.
     pub fn of(name: &str, text: &[u8]) -> Result<Self, TraceError> {
         read(name, text, None)
     }
 
-    /// The packaged trace by its name, or a file: what it is and how it is compressed is told by its first bytes.
+    /// Loads a trace file, or the built-in trace by its name. The format and compression are detected from
+    /// the first bytes.
     pub fn open(path: &Path, limit: Option<u64>) -> Result<Self, TraceError> {
         if path == Path::new("builtin:twitter-c52") {
             return Self::twitter_c52(limit);
@@ -153,8 +155,8 @@ impl Trace {
         }
     }
 
-    /// Every row `times` times, one after the other, under its key with `:0`, `:1`, … behind it: as many requests over as many keys, as
-    /// popular and as far apart as they were.
+    /// Repeats every row `times` times, with the key suffixes `:0`, `:1`, …. This multiplies requests and
+    /// keys but preserves popularity and timing.
     pub fn amplified(self, times: u32) -> Result<Self, TraceError> {
         if times <= 1 {
             return Ok(self);
@@ -263,7 +265,7 @@ fn read(file: &str, source: impl Read, limit: Option<u64>) -> Result<Trace, Trac
     })
 }
 
-/// What an operation is, by the names of memcached's commands and of Meta's.
+/// Maps a command name of memcached or of Meta's traces to a get, set or delete.
 fn operation(name: &[u8]) -> Option<Op> {
     match &name.to_ascii_lowercase()[..] {
         b"get" | b"gets" | b"gat" | b"gats" | b"mg" | b"get_lease" | b"read" | b"touch" => Some(Op::Get),
@@ -274,7 +276,7 @@ fn operation(name: &[u8]) -> Option<Op> {
     }
 }
 
-/// The beginning of a text, for messages.
+/// Truncates text to 40 characters for an error message.
 fn clip(text: &str) -> String {
     text.chars().take(40).collect()
 }

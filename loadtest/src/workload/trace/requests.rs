@@ -1,5 +1,5 @@
-//! From the requests of a file to a `Trace`: keys get numbers, times count from the first request, and what a missed get could not say
-//! is taken from the key's other requests.
+//! Builds a `Trace` from parsed requests. It numbers the keys, makes times relative to the first request, and
+//! fills in missing sizes and TTLs from the key's other requests.
 
 use ahash::AHashMap;
 
@@ -7,27 +7,27 @@ use super::{Op, Row, Trace};
 use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::mix;
 
-/// The longest trace: its milliseconds are counted in 32 bits.
+/// Maximum duration of a trace in seconds, so that its times in milliseconds fit in 32 bits.
 const SECONDS_MAX: f64 = 4_000_000.0;
-/// Rows may be out of order by so much: several servers wrote them.
+/// Rows may be out of order by this many seconds, because several servers may have written them.
 const DISORDER_SECONDS: f64 = 60.0;
-/// More rows than this share may not be later than that.
+/// Maximum fraction of rows that may be further out of order than `DISORDER_SECONDS`.
 const DISORDER_SHARE: f64 = 0.1;
-/// A size that nobody said.
+/// Marks a value size that the trace does not give.
 const UNKNOWN: u32 = u32::MAX;
 
-/// One request as a file has it.
+/// A request as parsed from a trace file, before its key is numbered.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Request<'a> {
     pub seconds: f64,
     pub key: &'a [u8],
-    /// Of the value; `None` where the server had none to measure.
+    /// The value length. `None` if the trace has none, as for a miss.
     pub value_len: Option<u32>,
     pub op: Op,
     pub ttl: Option<u32>,
 }
 
-/// What is wrong with the order of the rows.
+/// The way in which a trace's rows are out of time order.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Disorder {
     Reversed,
@@ -43,7 +43,7 @@ pub(super) struct Requests {
     times: Times,
 }
 
-/// What is known of the rows' times.
+/// Statistics on the order of a trace's timestamps, used to detect unsorted traces.
 #[derive(Debug, Default)]
 struct Times {
     first: Option<f64>,
@@ -52,7 +52,7 @@ struct Times {
     forward: u64,
     backward: u64,
     late: u64,
-    /// The first row that is earlier than the one before it.
+    /// The line of the first row whose time is earlier than the previous row's.
     backward_at: u64,
 }
 
@@ -61,7 +61,7 @@ impl Requests {
         self.rows.len() as u64
     }
 
-    /// Takes a request in, so many times. `line` is told if it is out of order.
+    /// Adds a request `times` times. `line` is used in error messages about row order.
     pub(super) fn push(&mut self, request: &Request<'_>, times: u64, line: u64) -> Result<(), String> {
         let key = request.key;
         if key.is_empty() || key.len() > 250 || key.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
@@ -105,7 +105,8 @@ impl Requests {
         Ok(number)
     }
 
-    /// Whether the rows are in the order of their times; if not, how, and the line where that shows.
+    /// Returns how the rows are out of time order and the first line that shows it, or `None` if they are
+    /// sorted well enough.
     pub(super) fn disorder(&self) -> Option<(Disorder, u64)> {
         let times = &self.times;
         let is_reversed = times.backward > times.forward && times.last < times.first.unwrap_or(0.0);
@@ -134,7 +135,7 @@ impl Requests {
 }
 
 impl Times {
-    /// Seconds since the first row.
+    /// Records a row's timestamp and returns the seconds since the first row.
     fn note(&mut self, seconds: f64, line: u64) -> f64 {
         let Some(first) = self.first else {
             (self.first, self.last, self.latest) = (Some(seconds), seconds, seconds);
@@ -154,15 +155,15 @@ impl Times {
     }
 }
 
-/// What is known of a key.
+/// A key's known value length and TTL, used to complete rows that lack them.
 #[derive(Clone, Copy)]
 struct Known {
     value_len: u32,
     ttl: Option<u32>,
 }
 
-/// Sizes and TTLs that rows do not say: those that the key had last, else those that it has next. A key of which no size is known
-/// takes after another one. Returns the first size of each key.
+/// Fills in missing sizes and TTLs from the key's previous row, or else its next one. A key without any size
+/// borrows another key's. Returns the first size of each key.
 fn fill_in(rows: &mut [Row], keys: usize) -> Vec<u32> {
     let mut first = vec![
         Known {

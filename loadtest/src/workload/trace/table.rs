@@ -1,5 +1,5 @@
-//! Traces as tables of text: CSV as programs, spreadsheets and people write it. Finds the heading, what separates the fields, and
-//! whether numbers have a decimal comma.
+//! Parses text traces: CSV as programs, spreadsheets and people write it. Detects the header row, the field
+//! separator and whether numbers have a decimal comma.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};
@@ -12,35 +12,36 @@ use super::requests::{Request, Requests};
 use super::{Op, Problem, operation};
 use crate::text::{peek, utf8};
 
-/// The beginning in which the heading is looked for; titles and empty rows may stand above it.
+/// Number of leading bytes searched for the header row. Titles and empty rows may precede it.
 const START: usize = 1 << 16;
 const ROWS_ABOVE_MAX: usize = 20;
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
-/// A row has a key of 250 bytes and a few numbers. More than this is a quote that nobody closed.
+/// Maximum row length. A longer row indicates an unclosed quote.
 const ROW_BYTES_MAX: usize = 1 << 20;
-/// Value length where a trace says none.
+/// The value length used if a trace has no size column.
 const VALUE_LEN: u32 = 200;
 
-/// How a table is written.
+/// The detected dialect of a CSV trace: separator, columns, line endings and number format.
 #[derive(Debug)]
 struct Form {
     separator: u8,
     columns: Columns,
-    /// Number of the first record below the heading.
+    /// The record number of the first data row, after the header.
     first: u64,
     ends: LineEnds,
     heading_row: Option<ByteRecord>,
     comma: Comma,
 }
 
-/// How lines end. The reader counts a line when it meets the second of two characters, which is with the next record.
+/// The line ending style, needed to correct line numbers. With `\r\n`, the CSV reader counts a line only when
+/// it reads the next record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LineEnds {
-    /// `\n`
+    /// Unix line endings (`\n`).
     One,
-    /// `\r\n`
+    /// Windows line endings (`\r\n`).
     Two,
-    /// `\r`, which is not counted.
+    /// Classic Mac line endings (`\r`), which the CSV reader does not count as lines.
     Old,
 }
 
@@ -58,7 +59,7 @@ fn record_of(row: &ByteRecord) -> u64 {
     row.position().map_or(0, csv::Position::record)
 }
 
-/// Where a row stands in the file, from 1 on.
+/// Returns a row's line number in the file, counted from 1.
 fn line_of(row: &ByteRecord, ends: LineEnds) -> u64 {
     let (record, line) = (record_of(row), row.position().map_or(1, csv::Position::line));
     match ends {
@@ -68,16 +69,16 @@ fn line_of(row: &ByteRecord, ends: LineEnds) -> u64 {
     }
 }
 
-/// What a comma within a number is.
+/// Whether a comma in a number is a decimal or a thousands separator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Comma {
     Decimal,
     Thousands,
-    /// `1,234` may be either.
+    /// The trace does not show which is meant, so a number like `1,234` is ambiguous.
     Unclear,
 }
 
-/// Reads the rows up to `limit` requests.
+/// Parses a text trace into `requests`, stopping at `limit` requests.
 pub(super) fn read(
     source: impl BufRead,
     is_plain: bool,
@@ -106,7 +107,7 @@ pub(super) fn read(
             continue;
         }
         let is_comment = row[0].trim_ascii_start().starts_with(b"#") && row.len() < form.columns.count;
-        // Files that were joined have it again.
+        // Concatenated files repeat the header row.
         let is_heading_again = form.heading_row.as_ref().is_some_and(|heading| *heading == row);
         if is_comment || is_heading_again {
             continue;
@@ -127,7 +128,7 @@ fn reader<R: Read>(separator: u8, source: R) -> Reader<R> {
         .from_reader(source)
 }
 
-/// Ends a row that does not end.
+/// A reader that fails when one row exceeds `ROW_BYTES_MAX`.
 struct Guarded<R> {
     source: R,
     left: Rc<Cell<usize>>,
@@ -150,7 +151,7 @@ impl<R: Read> Read for Guarded<R> {
 }
 
 fn texts(row: &ByteRecord) -> Option<Vec<&str>> {
-    // Only words make a heading, and its first field is one.
+    // A header row must be text and must not start with a digit.
     let first = row.iter().find(|field| !field.trim_ascii().is_empty())?;
     if first.trim_ascii_start().first().is_none_or(u8::is_ascii_digit) {
         return None;
@@ -160,7 +161,7 @@ fn texts(row: &ByteRecord) -> Option<Vec<&str>> {
 
 impl Form {
     fn of(start: &[u8], is_whole: bool, is_plain: bool) -> Result<Self, Problem> {
-        // The last line may be cut.
+        // The sample may end in the middle of a line, so drop that partial line.
         let end = if is_whole {
             start.len()
         } else {
@@ -214,7 +215,7 @@ impl Form {
         Ok(form)
     }
 
-    /// Twitter's requests, a key in each line, or why it is neither.
+    /// Detects the headerless formats: Twitter's, or one key per line.
     fn without_heading<I: Iterator<Item = ByteRecord>>(
         rows: &impl Fn(u8) -> I,
         is_plain: bool,
@@ -253,7 +254,8 @@ impl Form {
         Err(Problem::Row { line, what })
     }
 
-    /// What a comma is: most often one number tells for all.
+    /// Decides from the time column whether commas are decimal or thousands separators. The first unambiguous
+    /// number decides.
     fn comma_of(&self, rows: impl Iterator<Item = ByteRecord>) -> Comma {
         let mut has_comma = false;
         for row in rows {
@@ -272,7 +274,7 @@ impl Form {
                 }
             }
         }
-        // Where commas are decimal a spreadsheet separates fields by semicolons.
+        // Spreadsheets separate fields with semicolons in locales that use a decimal comma.
         if has_comma && self.separator == b';' {
             Comma::Decimal
         } else {
@@ -280,7 +282,7 @@ impl Form {
         }
     }
 
-    /// The request of a row, and how often it is repeated.
+    /// Parses a row into its request and its repeat count.
     fn request<'r>(&self, row: &'r ByteRecord) -> Result<(Request<'r>, u64), String> {
         let columns = &self.columns;
         let mut fields = [&b""[..]; Column::COUNT];
@@ -322,7 +324,7 @@ impl Form {
             let size = self.whole(field(Column::ValueSize), "the value's size", "bytes such as 200")?;
             (size, size > 0)
         } else if columns.has(Column::Size) {
-            // A size below the key's own length is an empty value.
+            // If the size is less than the key's length, treat the value as empty.
             let size = self.whole(field(Column::Size), "size", "bytes of key and value such as 216")?;
             let value_len = size.saturating_sub(key.len() as u64);
             (value_len, value_len > 0 || (size > 0 && columns.is_ours))
@@ -341,10 +343,11 @@ impl Form {
         let request = Request {
             seconds,
             key,
-            // The server had nothing to measure for a get that missed, and nothing that a delete could say.
+            // Missed gets and deletes carry no value size.
             value_len: Some(narrow(value_len)).filter(|_| op == Op::Set || (op == Op::Get && is_measured)),
             op,
-            // In the traces of others a read says 0 because it has no TTL.
+            // Other trace formats write 0 for a get because it has no TTL, not because the item never
+            // expires.
             ttl: ttl
                 .map(narrow)
                 .filter(|ttl| *ttl > 0 || op == Op::Set || (op == Op::Get && columns.is_ours)),
@@ -355,7 +358,7 @@ impl Form {
     fn seconds(&self, field: &[u8]) -> Result<f64, String> {
         let name = &self.columns.time_name;
         let text = without_blanks(field);
-        // Two points are none of a fraction.
+        // Several dots must be thousands separators.
         let text = if text.matches('.').count() > 1 {
             text.replace('.', "")
         } else {
@@ -384,7 +387,7 @@ impl Form {
         })
     }
 
-    /// A whole number, also one that a spreadsheet wrote as `1,200`, `200.0` or `2E+02`.
+    /// Parses an integer, including spreadsheet forms such as `1,200`, `200.0` or `2E+02`.
     fn whole(&self, field: &[u8], name: &str, expected: &str) -> Result<u64, String> {
         let text = without_blanks(field);
         if let Ok(number) = text.parse() {
@@ -420,14 +423,14 @@ impl Form {
     }
 }
 
-/// A number without the blanks that spreadsheets put between thousands.
+/// Removes the spaces and apostrophes that spreadsheets use as thousands separators.
 fn without_blanks(field: &[u8]) -> String {
     let text = String::from_utf8_lossy(field);
     text.replace([' ', '\u{a0}', '\u{202f}', '\''], "")
 }
 
-/// Seconds of a time that may count from 1970 in milliseconds, microseconds or nanoseconds: as seconds those would lie thousands of
-/// years ahead.
+/// Converts a timestamp to seconds. Very large values are taken as Unix time in milliseconds, microseconds or
+/// nanoseconds.
 fn since_1970(time: f64) -> f64 {
     match time {
         time if time >= 1e17 => time / 1e9,

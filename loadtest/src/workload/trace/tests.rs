@@ -22,7 +22,7 @@ fn gzipped(text: &[u8]) -> Vec<u8> {
     gzip.finish().unwrap()
 }
 
-/// Two frames, with one between them that says nothing.
+/// Compresses into two zstd frames with a skippable frame between them.
 fn zstd(text: &[u8]) -> Vec<u8> {
     let (first, second) = text.split_at(text.len() / 2);
     let frame = |text| ruzstd::encoding::compress_to_vec(text, ruzstd::encoding::CompressionLevel::Fastest);
@@ -232,7 +232,7 @@ fn a_missing_file_and_a_damaged_archive_are_told_plainly() {
         let half = &packed[..packed.len() / 2];
         let told = read("t.csv.gz", half, None).unwrap_err().to_string();
         assert!(told.contains("damaged or incomplete after "), "{told}");
-        // What is wanted of it may lie before the damage.
+        // Reading succeeds if the row limit is reached before the damage.
         assert_eq!(read("t.csv.gz", half, Some(100)).unwrap().rows.len(), 100);
         let middle = packed.len() / 3;
         packed[middle..middle + 40].fill(0xa5);

@@ -1,5 +1,5 @@
-//! What one connection has under way, without the socket: bytes to send, tickets that wait for their reply, bytes
-//! received. A ticket is whatever the core wants back with the reply; one per key of a multiget.
+//! The protocol state of one connection: send buffer, receive buffer and pending tickets. A ticket is the
+//! core's context for a request and is returned with the reply. A multiget has one per key.
 //!
 //! ```text
 //! get(a b) set(c)  ->  tickets [a][b][c]   VALUE a, END -> value(a) miss(b)   STORED -> done(c)
@@ -14,24 +14,24 @@ use protocol::{Response, ResponseDecoder, responses};
 use super::{At, Core, Failure};
 use crate::workload::arrival::Nanos;
 
-/// The stream cannot go on: a reply was no reply, or answered nothing that was asked.
+/// A malformed or unexpected reply, which makes the connection unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("unexpected reply from the server: {0}")]
 pub(super) struct Broken(&'static str);
 
-/// What a set says before its bytes.
+/// The header fields of a set.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
     pub key: &'a [u8],
     pub flags: u32,
-    /// Seconds; 0 is never.
+    /// The TTL in seconds. 0 means no expiry.
     pub exptime: u32,
     pub value_len: usize,
-    /// Only if the item still has this cas unique: a lease that is still good.
+    /// The lease's cas unique. The item is stored only if it still matches.
     pub lease: Option<u64>,
 }
 
-/// One request.
+/// A request that awaits its reply: its number of tickets and the expected reply format.
 #[derive(Debug, Clone, Copy)]
 struct Asked {
     tickets: usize,
@@ -50,7 +50,7 @@ pub(super) struct Requests<T> {
     input: BytesMut,
     pipeline: Pipeline<Asked, Nanos>,
     tickets: VecDeque<T>,
-    /// So many of the first tickets have failed already: their late replies are read and dropped.
+    /// The number of leading tickets that have timed out. Their late replies are discarded.
     given_up: usize,
 }
 
@@ -66,18 +66,18 @@ impl<T> Default for Requests<T> {
     }
 }
 
-/// Requests are spelled here and not by `protocol`: values are written in place, and a key that the server will refuse is
-/// the server's to refuse.
+/// Requests are encoded here instead of by `protocol`, so that values are written in place and key validation
+/// is left to the server.
 impl<T: Copy> Requests<T> {
-    /// Asks for one key; if it is not there, one of all who ask within `lease` seconds is told to store it.
+    /// Gets a key. On a miss, the first client receives a lease to fill it, valid for `lease` seconds.
     pub(super) fn get_or_lease(&mut self, key: &[u8], lease: u32, ticket: T, now: Nanos) {
         let mut digits = itoa::Buffer::new();
         self.line(&[b"mg ", key, b" v f c N", digits.format(lease).as_bytes()]);
         self.wait(ReplyFormat::MetaGet, ticket, now);
     }
 
-    /// Asks for several keys in one request: `keys` is called with a place to append each key (and the blank before
-    /// it is written for it) until it returns `None`. No key, no request.
+    /// Encodes one multiget. Each call of `keys` appends a key to the buffer, until it returns `None`. This
+    /// function adds the spaces, and encodes nothing if there are no keys.
     pub(super) fn multiget(&mut self, mut keys: impl FnMut(&mut BytesMut) -> Option<T>, now: Nanos) {
         let (start, first) = (self.out.len(), self.tickets.len());
         self.out.extend_from_slice(b"get ");
@@ -101,7 +101,7 @@ impl<T: Copy> Requests<T> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// Stores the bytes that `value` appends: as many as `item` says.
+    /// Encodes a set, or an `ms` if the item has a lease. `value` must append exactly `item.value_len` bytes.
     pub(super) fn set(&mut self, item: &Item<'_>, value: impl FnOnce(&mut BytesMut), ticket: T, now: Nanos) {
         let mut digits = itoa::Buffer::new();
         let (flags, exptime, len) = (
@@ -147,32 +147,32 @@ impl<T: Copy> Requests<T> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// A request was written whose reply comes after those of all that wait already.
+    /// Adds a just-encoded request to the queue of requests that await a reply.
     fn wait(&mut self, expect: ReplyFormat, ticket: T, now: Nanos) {
         self.pipeline.push(Asked { tickets: 1, expect }, now);
         self.tickets.push_back(ticket);
     }
 
-    /// Bytes not yet handed to the socket.
+    /// Returns the encoded requests that have not been written to the socket yet.
     pub(super) fn unsent(&self) -> &[u8] {
         &self.out
     }
 
-    /// The socket took the first `n` of them.
+    /// Removes the first `n` bytes from the send buffer after they were written to the socket.
     pub(super) fn sent(&mut self, n: usize) {
         self.out.advance(n);
         if self.out.is_empty() {
-            // Gives the room back instead of growing for ever behind the cursor.
+            // Reset the empty buffer so that its space can be reused.
             self.out.clear();
         }
     }
 
-    /// Where received bytes are appended.
+    /// Returns the receive buffer, to which the caller appends bytes from the socket.
     pub(super) fn input(&mut self) -> &mut BytesMut {
         &mut self.input
     }
 
-    /// Tells `core` every answer that has come whole.
+    /// Passes every complete reply to `core`.
     pub(super) fn read(&mut self, core: &mut impl Core<Ticket = T>, at: At) -> Result<(), Broken> {
         let mut done = 0;
         let result = loop {
@@ -204,7 +204,7 @@ impl<T: Copy> Requests<T> {
         result
     }
 
-    /// Gives up on what was sent before `before` and is still unanswered.
+    /// Times out all unanswered requests that were sent before the time `before`.
     pub(super) fn give_up(&mut self, before: Nanos, core: &mut impl Core<Ticket = T>, at: At) {
         while let Some((_, entry, _)) = self.pipeline.give_up(before) {
             for ticket in self
@@ -217,12 +217,12 @@ impl<T: Copy> Requests<T> {
         }
     }
 
-    /// When the oldest unanswered request was sent, given up or not.
+    /// Returns the send time of the oldest unanswered request, including requests that have timed out.
     pub(super) fn oldest(&self) -> Option<Nanos> {
         self.pipeline.head_sent_at()
     }
 
-    /// The connection is gone: everything that waits has failed, and a new stream begins.
+    /// Fails all pending requests and clears the buffers after the connection was lost.
     pub(super) fn reset(&mut self, why: Failure, core: &mut impl Core<Ticket = T>, at: At) {
         let gone = std::mem::take(self);
         for ticket in gone.tickets.range(gone.given_up..) {
@@ -231,7 +231,7 @@ impl<T: Copy> Requests<T> {
     }
 }
 
-/// Tells what became of one request's tickets.
+/// Reports the result of each of a request's tickets to the core.
 fn answer<C: Core>(
     core: &mut C,
     at: At,
@@ -252,7 +252,7 @@ fn answer<C: Core>(
             .and_then(|value| responses(&body[value.range()]).next());
         match (value, expect) {
             (Some(Response::Value { flags, data, .. }), _) => core.value(at, ticket, flags, data),
-            // In place of END, perhaps behind some values: the rest of a retrieval has failed with it.
+            // An error replaced `END`, so all keys without a value have failed.
             _ if failed => core.failed(at, ticket, Failure::Refused),
             (_, ReplyFormat::Retrieval) => core.miss(at, ticket),
             (_, ReplyFormat::MetaGet) => leased(core, at, ticket, body),
@@ -261,7 +261,8 @@ fn answer<C: Core>(
     }
 }
 
-/// A value, a lease won, or a lease somebody else has. Without a lease (`EN`) the server knows none: a plain miss.
+/// Handles an `mg` reply: a value, a won lease or another client's lease. `EN` means that the server has no
+/// leases, and is a plain miss.
 fn leased<C: Core>(core: &mut C, at: At, ticket: C::Ticket, body: &[u8]) {
     let Some(Response::Meta(reply)) = responses(body).next() else {
         return core.failed(at, ticket, Failure::Nonsense);

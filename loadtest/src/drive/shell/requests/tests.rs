@@ -1,4 +1,4 @@
-//! Requests as they are spelled; each reply is told to its tickets.
+//! Tests of request encoding and of matching replies to tickets.
 
 use client::ReplyKind;
 
@@ -8,7 +8,7 @@ use crate::workload::arrival::Nanos;
 
 const AT: At = At { now: 0, line: 0 };
 
-/// Tickets are the keys; what was heard is written down.
+/// A core that logs every callback. Its tickets are the keys.
 #[derive(Default)]
 struct Heard(Vec<String>);
 
@@ -146,7 +146,7 @@ fn a_lease_is_a_value_won_or_lost() {
 }
 
 #[test]
-fn an_answer_to_another_question_breaks_the_stream() {
+fn a_reply_that_does_not_match_its_request_breaks_the_connection() {
     check(
         &["get a", "get b"],
         "VALUE z 0 1\r\nZ\r\nEND\r\n",
