@@ -1,5 +1,14 @@
 //! Turns the text of a configuration into plain JSON: removes comments, expands macros, and reads pools and
 //! imports from other files.
+//!
+//! The result is not checked here. The router checks pools and routes. No [`error::ConfigError`] goes away by
+//! a retry: the file must change first.
+//!
+//! ```
+//! let config = config_file::parse(r#"{"route": "NullRoute" /* no servers yet */}"#)?;
+//! assert_eq!(config["route"], "NullRoute");
+//! # Ok::<(), config_file::error::ConfigError>(())
+//! ```
 
 pub mod error;
 mod from_yaml;

@@ -2,7 +2,18 @@
 //! router. Client requests never touch the store.
 //!
 //! [`store`] defines the interface, and [`own`], [`peer`] and [`etcd`] implement it. [`records`] defines what
-//! routers write there. How a router reacts is in `control`.
+//! routers write there. How a router reacts is in the router's module `control`.
+//!
+//! Example: a router creates a record, unless another router was faster.
+//!
+//! ```
+//! use coordination::store::{Store, StoreError, Swap, Swapped};
+//!
+//! async fn create(store: &dyn Store, key: &str, json: &str) -> Result<bool, StoreError> {
+//!     let swap = Swap { key: key.into(), expected: 0, value: Some(json.into()), session: None };
+//!     Ok(matches!(store.swap(swap).await?, Swapped::Done(_)))
+//! }
+//! ```
 
 pub mod store;
 

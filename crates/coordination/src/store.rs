@@ -72,6 +72,13 @@ pub enum StoreError {
     SessionEnded,
 }
 
+impl StoreError {
+    /// Whether the same call can succeed later, without a change by the operator.
+    pub const fn is_retryable(&self) -> bool {
+        matches!(self, Self::Unreachable(_))
+    }
+}
+
 /// Maximum time that a `watch` waits for a change, because a connection that stays silent for longer may be
 /// dead.
 pub const WATCH_MAX: Duration = Duration::from_secs(30);

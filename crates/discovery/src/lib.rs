@@ -2,6 +2,23 @@
 //! thread, never on a worker, and repeat when their TTL expires. The results form a [`Table`], and a changed
 //! table is applied like a changed configuration. A host's new address applies at once. A new server list
 //! must first pass [`membership_damping`].
+//!
+//! A failed lookup is repeated here, so callers get no errors. Example: the servers behind a DNS name.
+//!
+//! ```
+//! use std::collections::BTreeSet;
+//! use std::time::Duration;
+//!
+//! use discovery::Resolver;
+//! use discovery::table::Query;
+//! use servers::server::Source;
+//!
+//! fn count_servers(resolver: &Resolver, queries: &BTreeSet<Query>) -> usize {
+//!     resolver.ask(queries, Duration::from_secs(5));
+//!     let source = Source::Addresses { host: "cache.local".into(), port: 11211 };
+//!     resolver.table().members(&source).len()
+//! }
+//! ```
 
 mod dns;
 mod key;

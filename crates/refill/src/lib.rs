@@ -5,7 +5,16 @@
 //! derives how many concurrent reads the database handles well. [`Gate`] lets that many misses through, one
 //! per key, and makes the other clients wait.
 //!
-//! This module has no clock, socket or thread. Callers pass in the time and poll for decisions.
+//! This crate has no clock, socket or thread. Callers pass in the time and poll for decisions.
+//!
+//! Example: two clients miss `user:1` at the same time.
+//!
+//! ```text
+//! Gate::missed   first client    gets the miss and reads the database
+//! Gate::missed   second client   waits, because the key is being filled
+//! Gate::stored   first client    the time since its miss adjusts the limit
+//! Gate::decided                  returns the second client, which now reads the stored value
+//! ```
 
 mod clients;
 mod limit;

@@ -30,6 +30,13 @@ pub enum InspectError {
     Refused(String),
 }
 
+impl InspectError {
+    /// Whether the same call can succeed later, without a change by the operator.
+    pub const fn is_retryable(&self) -> bool {
+        matches!(self, Self::Unreachable(_))
+    }
+}
+
 /// Opens a connection with a timeout that suits long replies.
 pub async fn open(server: &Server, tls: &Tls) -> io::Result<Connection> {
     connection(server, tls, SILENCE_MAX).await

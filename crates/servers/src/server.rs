@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::tls::ServerTls;
 
+// The router also uses this type for failed sets. The comment below is the text of the schema.
 /// What a get returns if no server answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -1,10 +1,11 @@
-//! Runs a route tree. Each handle takes a request, asks its children or a server, and gives a reply.
+//! The route tree. Each handle takes a request, sends it to its children or to a server, and returns a reply.
 //!
-//! A handle decides by [`Route::step`], and [`walk`] carries out what it decides: for a request to one server without a future
-//! or an allocation, whatever stands above it. What needs more goes on as a [`task`]. An [`explanation`] takes the same
-//! steps and asks nobody.
+//! A handle decides in [`Route::step`], and [`walk`] executes the decision. A request to one server needs no
+//! future and no allocation, whichever handles it passes. Other requests continue as a [`task`]. An
+//! [`explanation`] runs the same steps but sends nothing.
 //!
-//! A handle has two lives: [`Blueprint`], checked once and shared by all workers, and the handle a worker makes of it.
+//! A handle exists in two forms: a [`Blueprint`], validated once and shared by all workers, and the instance
+//! that each worker builds from it.
 
 pub(crate) mod explanation;
 pub(crate) mod gutter_writes;

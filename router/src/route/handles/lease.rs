@@ -1,15 +1,18 @@
-//! LeaseRoute: one client fills a missing key, and no more are filled at a time than the database can answer.
+//! LeaseRoute lets one client fill a missing key, and limits concurrent fills to what the database can
+//! handle.
 //!
-//! A [`Guard`] decides which client gets a miss, and which waits for another client's value or for its turn. It knows what passes
-//! this router. With `serve_stale`, clients get the [last value](last_values) instead of waiting.
+//! A [`Guard`] decides which client gets a miss, and which waits for another client's value or for its turn.
+//! It sees only this router's requests. With `serve_stale`, clients get the [last value](crate::route::state::last_values) instead
+//! of waiting.
 //!
-//! What a client has made of data that it read before a delete is not stored after that delete, unless `old_values` allows it. For
-//! this, a get that misses leaves a lease on the key, which is a [claim](crate::route::pool::copy) for 10 s, for the client connection that it
-//! came over. The set that follows over that connection stores only if the lease is still good: whatever is written under the key
-//! ends it. The client is told that its value was stored either way. A client that misses while a client of another router has the
-//! lease waits a moment for that one's value. A set without a lease is stored as always.
+//! A value computed from data read before a delete is not stored after that delete, unless `old_values`
+//! allows it. To enforce this, a miss gives the client connection a lease, backed by a [claim](crate::route::pool::copy)
+//! for 10 s. The next set on that connection stores only if the claim still exists, and any write to the key
+//! removes it. The client gets "stored" either way. If another router's client holds the lease, a get waits
+//! briefly for its value. A set without a lease is always stored.
 //!
-//! Nobody is told of a lease as if it were an item. A server that cannot hold claims has no leases, and all sets are stored.
+//! Clients never see a claim as an item. On a server that cannot hold claims there are no leases, and all
+//! sets are stored.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};

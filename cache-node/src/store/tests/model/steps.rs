@@ -28,7 +28,7 @@ impl Run {
             )
         });
         if result.is_err() && before.is_none() {
-            return; // refused before anybody looked
+            return; // refused before the lookup
         }
         self.compare(key, before);
         let new = Expected {
@@ -61,7 +61,7 @@ impl Run {
             });
         let existed = before.is_some();
         if result.is_err() && !existed {
-            return; // refused before anybody looked
+            return; // refused before the lookup
         }
         self.compare(key, before);
         let Ok(updated) = result else { return };

@@ -51,6 +51,13 @@ pub enum SpoolError {
     Io { path: PathBuf, source: io::Error },
 }
 
+impl SpoolError {
+    /// Whether the same call can succeed later, without a change by the operator.
+    pub const fn is_retryable(&self) -> bool {
+        matches!(self, Self::Locked { .. })
+    }
+}
+
 fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
     let path = path.to_owned();
     move |source| {

@@ -1,26 +1,29 @@
-//! ReplicatedPoolRoute: every key on every server of the pool, and alike on all of them once writes have ended.
+//! ReplicatedPoolRoute stores every key on every server of the pool. Once writes have ended, all copies are
+//! equal.
 //!
-//! A key's *leader* is the server that it prefers among those that may be read. A write ends the others' copies, is decided by
-//! the leader, and puts the copies back, under claims that anybody else's write ends (see [`crate::route::pool::copy`]):
+//! A key's *leader* is its most preferred readable server. A write first replaces the other copies with
+//! claims, then runs on the leader, and then stores the new copies. Any concurrent write removes a claim (see
+//! [`crate::route::pool::copy`]):
 //!
 //! ```text
-//! set      1  others, at once   ms KEY 0 F… T5 c     HD c92: the old copy is gone, and the claim 92 is ours
-//!          2  leader            set KEY …            from now on the new value counts
-//!          3  others, at once   ms KEY … C92         EX: somebody else has written here, delete KEY
+//! set      1  others, at once   ms KEY 0 F… T5 c     HD c92: the old copy is gone, and we hold claim 92
+//!          2  leader            set KEY …            the new value takes effect
+//!          3  others, at once   ms KEY … C92         EX: another write came in between, so delete KEY
 //! delete   1  leader            delete KEY
 //!          2  others, at once   delete KEY
 //! ```
-//! Suppose the leader ends with A and another server with B. B's copy was stored, so nobody touched that server between B's claim
-//! and its store: A's last touch came before B's claim, A was at the leader before B was, and the leader would have ended with B.
-//! `docs/model/writes.rs` explores every schedule.
+//! Suppose that the leader ended with value A and another server with B. B's copy was stored, so no write
+//! reached that server between B's claim and B's store. A therefore finished there before B's claim and
+//! reached the leader before B, so the leader would hold B. `docs/model/writes.rs` checks every schedule.
 //!
-//! What depends on the item (`add`, `cas`, `incr`, `append`, …) is looked at first, so that a refusal costs no copies. Reads go to the
-//! leader and, if that has nothing, to the next: it may have been restarted. Some go to another server first, so that no copy is
-//! forgotten; what that one lacks is copied from the leader behind the client's back.
+//! Commands that depend on the item (`add`, `cas`, `incr`, `append`, …) inspect it first, so that a refused
+//! command does not destroy the copies. Reads go to the leader and, after a miss, to the next server, because
+//! the leader may have restarted. Some reads try another server first, which keeps its copies from being
+//! evicted. If it misses, the item is copied from the leader in the background.
 //!
-//! For a server that missed something a delete of the key is pending, and it is not read until that is done; see
-//! [`invalidation::pending_deletes`]. The client hears of success only when that is kept. A delete that is neither done nor durably pending
-//! everywhere is an error.
+//! A server that misses a write gets a pending delete for the key, and is not read until the delete is
+//! applied. See [`invalidation::pending_deletes`]. The client gets a success only after the pending delete is
+//! recorded. A delete fails unless it is applied or durably pending on every server.
 
 mod read;
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! Servers that record what they are asked and say what they are told to: for tests of the route tree, carried out by the
-//! same [`walk`](crate::route::engine::walk) as in a worker, without a socket. Stories are checked in [`stories`].
+//! Mock servers for route tree tests. They record requests and return scripted replies. Requests run through
+//! the same [`walk`](crate::route::engine::walk) as in a worker, without sockets. [`stories`] tests trees of several
+//! handles.
 
 mod stage;
 mod stories;
