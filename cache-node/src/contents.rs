@@ -82,7 +82,7 @@ impl MemoryReport {
             .collect();
         ages.sort_unstable();
         Self {
-            contents: look(node),
+            contents: sample_contents(node),
             evicted_after_seconds: ages.get(ages.len() / 2).copied(),
             evicted_after: classes_of_times(ages.into_iter()),
             limit_bytes,
@@ -106,7 +106,7 @@ fn share(part: u64, whole: u64) -> f64 {
 }
 
 /// Samples the first items of a scan. Scan order follows the key hash, so the sample is unbiased.
-fn look(node: &Node) -> Contents {
+fn sample_contents(node: &Node) -> Contents {
     let now: Seconds = node.store.seconds(node.now());
     let (mut samples, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
     while let Some(at) = cursor.filter(|_| samples.len() < ITEMS_MAX) {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use protocol::UnixSeconds;
 use service::admin::{Token, TokenError};
 
-use crate::clients::{Client, Clients, ConnectionMemory, Kept, Peer};
+use crate::clients::{Client, Clients, ConnectionMemory, ParkedBuffers, Peer};
 use crate::clock::Clock;
 use crate::config::{Config, Gossip};
 use crate::counters::{Counters, Totals};
@@ -355,7 +355,7 @@ impl Node {
 
     /// Parks the buffered data of a waiting connection, or records that it has none. Closes connections if
     /// the total exceeds the connection memory limit.
-    pub(crate) fn hold_for(&self, client: &Client, kept: Option<Kept>) {
+    pub(crate) fn hold_for(&self, client: &Client, kept: Option<ParkedBuffers>) {
         if self.connection_memory.hold(client, kept) {
             let clients = self.workers.iter().map(|worker| &worker.clients);
             let closed = self.connection_memory.make_room(clients);

@@ -117,7 +117,7 @@ impl Live {
 }
 
 impl Page {
-    fn look(&self) -> Option<Arc<Outcome>> {
+    fn latest_snapshot(&self) -> Option<Arc<Outcome>> {
         let now = u64::try_from(clock::unix_now().as_millis()).unwrap_or(u64::MAX);
         self.asked_ms.store(now, Ordering::Relaxed);
         self.outcome.lock().ok()?.clone()
@@ -125,7 +125,7 @@ impl Page {
 }
 
 fn json(page: &Page) -> ([(axum::http::HeaderName, &'static str); 1], String) {
-    let outcome = page.look();
+    let outcome = page.latest_snapshot();
     let text = outcome.map_or_else(|| "null".to_owned(), |outcome| page::json_so_far(&outcome));
     ([(CONTENT_TYPE, "application/json")], text)
 }
@@ -133,7 +133,7 @@ fn json(page: &Page) -> ([(axum::http::HeaderName, &'static str); 1], String) {
 /// Renders all metrics of the run and its phases as gauges. The first scrape is empty, because no snapshot
 /// exists yet.
 fn metrics(page: &Page) -> String {
-    let Some(outcome) = page.look() else {
+    let Some(outcome) = page.latest_snapshot() else {
         return String::new();
     };
     let phases = outcome.measured.phases.iter().map(|phase| phase.name.as_str());

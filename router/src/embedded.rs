@@ -87,7 +87,7 @@ where
             return ExitCode::from(BAD_CONFIG);
         }
     };
-    if let Some(told) = tell(&options) {
+    if let Some(told) = one_shot_output(&options) {
         return match told {
             Ok(text) => answer(&text),
             Err(why) => refuse(&why),
@@ -132,7 +132,7 @@ fn answer(text: &str) -> ExitCode {
 }
 
 /// The output of options such as `--schema` that print and exit. `None` if the router should serve.
-fn tell(options: &Options) -> Option<Result<String, String>> {
+fn one_shot_output(options: &Options) -> Option<Result<String, String>> {
     let configuration =
         |options: &Options| startup::configuration(options).map_err(|error| error.to_string());
     if options.schema {

@@ -11,7 +11,7 @@ use super::{Client, Clients, CloseReason, Input};
 
 /// The buffers that a connection keeps while it waits.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct ParkedBuffers {
     /// Received input that has not been processed yet.
     pub(crate) rest: Input,
     /// Replies not yet sent.
@@ -20,7 +20,7 @@ pub(crate) struct Kept {
     pub(crate) unsent_allocated: usize,
 }
 
-impl Kept {
+impl ParkedBuffers {
     /// The allocated size of both buffers.
     #[inline]
     pub(crate) fn allocated_bytes(&self) -> usize {
@@ -45,7 +45,7 @@ impl Kept {
 /// A client's parked buffers and their accounting.
 #[derive(Debug, Default)]
 pub(super) struct Holding {
-    kept: Option<Kept>,
+    kept: Option<ParkedBuffers>,
     /// Bytes charged to the client, also while the connection is using the buffers.
     bytes: usize,
     /// The value of the change counter since which this client's usage has not shrunk.
@@ -91,8 +91,8 @@ impl ConnectionMemory {
 
     /// Parks the buffers of a waiting connection. A closing connection passes `None`. Returns `true` if the
     /// budget is exceeded.
-    pub(crate) fn hold(&self, client: &Client, kept: Option<Kept>) -> bool {
-        let bytes = kept.as_ref().map_or(0, Kept::allocated_bytes);
+    pub(crate) fn hold(&self, client: &Client, kept: Option<ParkedBuffers>) -> bool {
+        let bytes = kept.as_ref().map_or(0, ParkedBuffers::allocated_bytes);
         let mut holding = client.holding.lock();
         if holding.bytes == 0 || bytes < holding.bytes {
             holding.since = self.changes.load(Ordering::Relaxed);
@@ -105,7 +105,7 @@ impl ConnectionMemory {
     }
 
     /// Returns a connection's parked buffers, or `None` if they were dropped to free memory.
-    pub(crate) fn take_back(client: &Client) -> Option<Kept> {
+    pub(crate) fn take_back(client: &Client) -> Option<ParkedBuffers> {
         client.holding.lock().kept.take()
     }
 
@@ -175,10 +175,10 @@ mod tests {
         Arc::new(Client::new(Peer::Unix { path }, number, Seconds(0)))
     }
 
-    fn kept(bytes: usize) -> Option<Kept> {
-        (bytes > 0).then(|| Kept {
+    fn kept(bytes: usize) -> Option<ParkedBuffers> {
+        (bytes > 0).then(|| ParkedBuffers {
             rest: Input::with_room(bytes),
-            ..Kept::default()
+            ..ParkedBuffers::default()
         })
     }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::input::Input;
 use self::memory::Holding;
-pub(crate) use self::memory::{ConnectionMemory, Kept};
+pub(crate) use self::memory::{ConnectionMemory, ParkedBuffers};
 use crate::store::Seconds;
 
 /// The registry of the client connections that one worker thread serves.
@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// Records the slot that [`Clients::insert`] returned.
-    pub(crate) fn sits_in(&self, slot: usize) {
+    pub(crate) fn set_slot(&self, slot: usize) {
         self.slot.store(slot, Ordering::Relaxed);
     }
 
@@ -166,7 +166,7 @@ impl Client {
     }
 
     /// Records the close reason, unless one is already set.
-    pub(crate) fn ends_for(&self, reason: CloseReason) {
+    pub(crate) fn set_close_reason(&self, reason: CloseReason) {
         if self.close_reason() == CloseReason::Normal {
             self.close_reason.store(reason as u8, Ordering::Relaxed);
         }
@@ -218,7 +218,7 @@ impl Clients {
             .filter(|entry| wanted(&entry.client));
         picked
             .map(|entry| {
-                entry.client.ends_for(reason);
+                entry.client.set_close_reason(reason);
                 (entry.end)();
             })
             .count()

@@ -16,7 +16,7 @@ use crate::config::Gossip;
 use crate::node::{NodeError, cluster_key};
 
 /// Interval and timeout of the health probe.
-const LOOK: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive failed probes after which the server leaves the cluster.
 const SILENT_MAX: u32 = 3;
 
@@ -80,7 +80,7 @@ async fn speak_for(server: SocketAddr, gossip_config: &GossipConfig, joined: &mu
                 }
             }
         }
-        sleep(LOOK).await;
+        sleep(PROBE_INTERVAL).await;
     }
 }
 
@@ -91,5 +91,7 @@ async fn answers(server: SocketAddr) -> bool {
         stream.write_all(b"version\r\n").await?;
         stream.read_u8().await
     };
-    timeout(LOOK, ask).await.is_ok_and(|answer| answer.is_ok())
+    timeout(PROBE_INTERVAL, ask)
+        .await
+        .is_ok_and(|answer| answer.is_ok())
 }

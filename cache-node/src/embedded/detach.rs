@@ -57,7 +57,7 @@ pub(super) enum Keep {
 }
 
 /// Redirects the inherited output streams to `/dev/null`, after the `ready` line.
-pub(super) fn let_go(keep: Keep) {
+pub(super) fn release_streams(keep: Keep) {
     let Ok(nothing) = OpenOptions::new().write(true).open("/dev/null") else {
         return;
     };

@@ -149,7 +149,7 @@ pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         let ready = || {
             let _nobody_reads = service::print(&format!("ready announces={server}\n"));
             if detach == Detach::Done {
-                detach::let_go(keep(config.verbosity));
+                detach::release_streams(keep(config.verbosity));
             }
         };
         return match announcer::run(gossip, server, ready) {
@@ -204,7 +204,7 @@ fn run(config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
     let announce = |bound: &Bound| {
         announce(bound);
         if detach == Detach::Done {
-            detach::let_go(keep(bound.node.config.verbosity));
+            detach::release_streams(keep(bound.node.config.verbosity));
         }
     };
     let stop = || {

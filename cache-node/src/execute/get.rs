@@ -98,23 +98,23 @@ pub(crate) fn lease(
     } else {
         let look = cx.store().get(lookup, cx.at, request.read, |item| {
             let Some(item) = item else {
-                return Look::Done(None);
+                return FirstLookup::Done(None);
             };
             if item.stale && !item.win_sent {
-                return Look::Stale {
+                return FirstLookup::Stale {
                     fetched: item.fetched,
                     last_access: item.last_access,
                 };
             }
             visit(&item, false);
-            Look::Done(Some(Found::of(&item)))
+            FirstLookup::Done(Some(Found::of(&item)))
         });
         Some(look)
     };
     let outcome = match first_look {
-        Some(Look::Done(found)) => Outcome::of_read(found),
+        Some(FirstLookup::Done(found)) => Outcome::of_read(found),
         // Granting a lease modifies the item, so look it up again for update.
-        look => winning(cx, request, lookup, look.as_ref(), visit),
+        look => lease_with_update(cx, request, lookup, look.as_ref(), visit),
     };
     cx.sample(lookup, Touch::Get);
     match outcome.status {
@@ -130,7 +130,7 @@ pub(crate) fn lease(
 }
 
 /// The result of the read-only first lookup.
-enum Look {
+enum FirstLookup {
     Done(Option<Found>),
     /// The item is stale and needs a lease. The fields hold its state before this lookup updated it.
     Stale {
@@ -140,11 +140,11 @@ enum Look {
 }
 
 /// The `mg` path that may modify the item: sets an expiry, creates the item, or grants a lease.
-fn winning(
+fn lease_with_update(
     cx: &Context<'_>,
     request: &Lease<'_>,
     lookup: Lookup<'_>,
-    earlier: Option<&Look>,
+    earlier: Option<&FirstLookup>,
     mut visit: impl FnMut(&Item<'_>, bool),
 ) -> Outcome {
     let touch = request.touch.map(|exptime| cx.expires(exptime));
@@ -177,7 +177,7 @@ fn winning(
             .unwrap_or(item.expires);
         let is_due = due_before.is_some_and(|before| counts_from.is_some_and(|expires| expires < before));
         let has_won = !item.win_sent && (item.stale || is_due);
-        if let Some(Look::Stale { fetched, last_access }) = earlier {
+        if let Some(FirstLookup::Stale { fetched, last_access }) = earlier {
             (item.fetched, item.last_access) = (*fetched, *last_access);
         }
         visit(&item, has_won);

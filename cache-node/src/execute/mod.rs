@@ -127,12 +127,12 @@ impl Context<'_> {
     #[inline]
     pub(crate) fn sample(&self, lookup: Lookup<'_>, touch: Touch) {
         if self.node.reuse.wants(lookup.hash) {
-            self.look_at(lookup, touch);
+            self.record_sample(lookup, touch);
         }
     }
 
     #[cold]
-    fn look_at(&self, lookup: Lookup<'_>, touch: Touch) {
+    fn record_sample(&self, lookup: Lookup<'_>, touch: Touch) {
         let size = |item: Option<Item<'_>>| item.map(|item| item.size_bytes());
         let bytes = self.store().get(lookup, self.at, Read::Peek, size);
         let delimiter = self.node.config.prefix_delimiter;
@@ -154,7 +154,7 @@ impl Context<'_> {
     /// Converts an exptime to store time with TTL jitter. Use it for cache fills, not for items that act as
     /// locks or need an exact TTL.
     #[inline]
-    fn expires_about(&mut self, exptime: Exptime) -> Option<Seconds> {
+    fn expires_with_jitter(&mut self, exptime: Exptime) -> Option<Seconds> {
         let jitter = self.node.config.ttl_jitter;
         // Jitter applies only to relative TTLs, so skip the random number otherwise.
         if exptime.0 <= 0 || jitter.permille == 0 {

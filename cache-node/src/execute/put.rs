@@ -49,7 +49,7 @@ impl Put<'_> {
 
 pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
     let expires = if request.is_unconditional() {
-        cx.expires_about(request.exptime)
+        cx.expires_with_jitter(request.exptime)
     } else {
         cx.expires(request.vivify.unwrap_or(request.exptime))
     };

@@ -9,7 +9,7 @@ use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::tls::Farewell;
+use crate::tls::CloseNotifyStream;
 
 /// A client's socket: a two-way byte stream over TCP, TLS or a Unix socket.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin {
@@ -98,7 +98,7 @@ at_once! {
     UnixStream;
 }
 
-impl Socket for Farewell {
+impl Socket for CloseNotifyStream {
     fn poll_drain(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(self).poll_flush(task)
     }

@@ -22,7 +22,7 @@ use crate::clients::{Client, CloseReason, Peer, State};
 use crate::clock::Stopwatch;
 use crate::config::{ClientCerts, OverLimit, Transport};
 use crate::node::Node;
-use crate::tls::Farewell;
+use crate::tls::CloseNotifyStream;
 use crate::watch::Event;
 
 /// An accepted connection that is being handed to a worker.
@@ -317,7 +317,7 @@ impl Shared {
         let task = tokio::spawn(async move {
             let ConnectionGuard { shared, client } = &seat;
             let counters = &shared.node.workers[shared.index].counters;
-            let end = match greet(&shared.node, stream, kind).await {
+            let end = match tls_handshake(&shared.node, stream, kind).await {
                 Ok(stream) => connection::serve(stream, &shared.node, shared.index, client).await,
                 Err(error) => {
                     counters.tls_handshake_errors.add(1);
@@ -336,7 +336,7 @@ impl Shared {
         let clients = &self.node.workers[self.index].clients;
         // The connection's task runs on this thread, so it cannot start before the client is registered.
         let slot = clients.insert(Arc::clone(&client), Box::new(move || task.abort()));
-        client.sits_in(slot);
+        client.set_slot(slot);
     }
 
     async fn pause(&self, error: &io::Error) {
@@ -364,15 +364,15 @@ fn number_of(stream: &impl AsRawFd) -> i32 {
 }
 
 /// Performs the TLS handshake. The control loop enforces its timeout.
-async fn greet(node: &Node, stream: TcpStream, kind: ClientCerts) -> io::Result<Farewell> {
+async fn tls_handshake(node: &Node, stream: TcpStream, kind: ClientCerts) -> io::Result<CloseNotifyStream> {
     let tls = node.tls.as_ref();
-    let greeting = tls.and_then(|tls| tls.greeting(kind));
+    let greeting = tls.and_then(|tls| tls.server_config(kind));
     let greeting = greeting.ok_or_else(|| io::Error::other("no certificates for this listener"))?;
     let buffer = tls.map(|tls| tls.config().write_buffer_bytes);
     TlsAcceptor::from(greeting)
         .accept_with(stream, |session| session.set_buffer_limit(buffer))
         .await
-        .map(Farewell)
+        .map(CloseNotifyStream)
 }
 
 /// Marks a listener as paused and records the duration on drop.
@@ -413,7 +413,7 @@ impl ConnectionGuard {
             .load
             .fetch_add(1, Ordering::Relaxed);
         let client = Arc::new(Client::new(peer, number, now));
-        shared.node.watchers.tell(&Event::Opened(&client));
+        shared.node.watchers.publish(&Event::Opened(&client));
         debug!(client = number, peer = %client.peer(), "client connected");
         Self {
             shared: Arc::clone(shared),
@@ -425,10 +425,10 @@ impl ConnectionGuard {
     fn leave(&self, end: &ConnectionEnd) {
         match end {
             ConnectionEnd::Closed => {}
-            ConnectionEnd::HungUp => self.client.ends_for(CloseReason::Error),
+            ConnectionEnd::HungUp => self.client.set_close_reason(CloseReason::Error),
             ConnectionEnd::Shutdown => self.shared.stop.notify_one(),
             ConnectionEnd::Broken(error) => {
-                self.client.ends_for(CloseReason::Error);
+                self.client.set_close_reason(CloseReason::Error);
                 debug!(client = self.client.number(), %error, "connection failed");
             }
         }
@@ -440,7 +440,7 @@ impl Drop for ConnectionGuard {
         let Self { shared, client } = self;
         let worker = &shared.node.workers[shared.index];
         let reason = client.close_reason();
-        shared.node.watchers.tell(&Event::Closed(client, reason));
+        shared.node.watchers.publish(&Event::Closed(client, reason));
         debug!(
             client = client.number(),
             reason = reason.word(),

@@ -19,7 +19,7 @@ use crate::store::{Item, Read};
 
 /// The state of a binary protocol connection.
 #[derive(Debug)]
-pub(super) struct Talk {
+pub(super) struct BinarySession {
     decoder: RequestDecoder,
     limits: RequestLimits,
     /// The SASL exchange so far, while the client still has to authenticate.
@@ -38,7 +38,7 @@ fn log_request(client: i32, request: &Request<'_>) {
     }
 }
 
-impl Talk {
+impl BinarySession {
     pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
         // Do not buffer values from an unauthenticated client.
         let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };

@@ -32,8 +32,8 @@ enum ClientProtocol {
     /// No input has arrived yet.
     #[default]
     New,
-    Text(text::Talk),
-    Binary(binary::Talk),
+    Text(text::TextSession),
+    Binary(binary::BinarySession),
 }
 
 /// The result of one call of [`Session::serve`]: how much input it processed, and what to do next.
@@ -109,11 +109,13 @@ impl ClientProtocol {
         let must_log_in = cx.node.users.is_some();
         match (config.protocol, first) {
             (Protocol::Auto | Protocol::Binary, MAGIC) => {
-                Some(Self::Binary(binary::Talk::new(limits, must_log_in)))
+                Some(Self::Binary(binary::BinarySession::new(limits, must_log_in)))
             }
             (Protocol::Binary, _) => None,
             // With `-B ascii`, the text decoder rejects a binary frame itself.
-            (Protocol::Auto | Protocol::Ascii, _) => Some(Self::Text(text::Talk::new(limits, must_log_in))),
+            (Protocol::Auto | Protocol::Ascii, _) => {
+                Some(Self::Text(text::TextSession::new(limits, must_log_in)))
+            }
         }
     }
 }

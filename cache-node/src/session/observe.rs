@@ -45,15 +45,15 @@ impl From<&Put<'_>> for Action {
 #[inline]
 pub(super) fn report(cx: &Context<'_>, key: &[u8], action: impl FnOnce() -> Action, outcome: &Outcome) {
     if cx.node.is_observed() {
-        tell(cx, key, action(), outcome);
+        report_observed(cx, key, action(), outcome);
     }
 }
 
 #[cold]
-fn tell(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
+fn report_observed(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
     let (watchers, prefixes) = (&cx.node.watchers, &cx.node.prefixes);
     let found = outcome.found.map(|found| found.len);
-    watchers.tell(&Event::Fetched {
+    watchers.publish(&Event::Fetched {
         key,
         len: found,
         client: cx.client,
@@ -67,7 +67,7 @@ fn tell(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
             len,
         } => {
             prefixes.count(key, Use::Set);
-            watchers.tell(&Event::Stored {
+            watchers.publish(&Event::Stored {
                 key,
                 status: match outcome.status {
                     Status::Done => "stored",
@@ -86,7 +86,7 @@ fn tell(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
         Action::Delete { command } => {
             prefixes.count(key, Use::Delete);
             if let Some(len) = found.filter(|_| outcome.status == Status::Done) {
-                watchers.tell(&Event::Deleted { key, command, len });
+                watchers.publish(&Event::Deleted { key, command, len });
             }
         }
     }
@@ -95,7 +95,7 @@ fn tell(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
 /// Reports a value that the decoder rejected as too large.
 #[cold]
 pub(super) fn too_large(cx: &Context<'_>, key: &[u8]) {
-    cx.node.watchers.tell(&Event::Stored {
+    cx.node.watchers.publish(&Event::Stored {
         key,
         status: "too_large",
         command: "set",

@@ -10,9 +10,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 /// A TLS stream that sends the `close_notify` alert when it is dropped.
-pub(crate) struct Farewell(pub(crate) TlsStream<TcpStream>);
+pub(crate) struct CloseNotifyStream(pub(crate) TlsStream<TcpStream>);
 
-impl Drop for Farewell {
+impl Drop for CloseNotifyStream {
     fn drop(&mut self) {
         let (socket, session) = self.0.get_mut();
         session.send_close_notify();
@@ -35,7 +35,7 @@ impl io::Write for AtOnce<'_> {
     }
 }
 
-impl AsyncRead for Farewell {
+impl AsyncRead for CloseNotifyStream {
     #[inline]
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -46,7 +46,7 @@ impl AsyncRead for Farewell {
     }
 }
 
-impl AsyncWrite for Farewell {
+impl AsyncWrite for CloseNotifyStream {
     #[inline]
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(task, bytes)

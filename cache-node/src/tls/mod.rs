@@ -1,5 +1,5 @@
 //! The TLS server configuration and its reloading at runtime. This module must not depend on tasks: the
-//! server wraps its sockets with the result of [`Tls::greeting`].
+//! server wraps its sockets with the result of [`Tls::server_config`].
 
 mod ciphers;
 mod farewell;
@@ -16,7 +16,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 
 use crate::config::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};
-pub(crate) use farewell::Farewell;
+pub(crate) use farewell::CloseNotifyStream;
 use sessions::Sessions;
 
 /// Why TLS cannot be set up. The text is one line that names the file.
@@ -38,14 +38,14 @@ pub(crate) struct Tls {
     config: TlsConfig,
     /// The client certificate policies that the listeners use.
     kinds: Vec<ClientCerts>,
-    greetings: RwLock<Greetings>,
+    greetings: RwLock<ServerConfigs>,
     sessions: Option<Arc<Sessions>>,
     /// The Unix time at which the certificate files were last loaded.
     refreshed_at: AtomicU64,
 }
 
 /// One rustls configuration per client certificate policy.
-struct Greetings {
+struct ServerConfigs {
     configs: Vec<Arc<ServerConfig>>,
     /// The server certificate's expiry, in Unix seconds.
     ends: Option<u64>,
@@ -74,7 +74,7 @@ impl Tls {
     }
 
     /// The rustls configuration for this client certificate policy, or `None` if no listener uses it.
-    pub(crate) fn greeting(&self, kind: ClientCerts) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn server_config(&self, kind: ClientCerts) -> Option<Arc<ServerConfig>> {
         let at = self.kinds.iter().position(|known| *known == kind)?;
         self.greetings.read().configs.get(at).cloned()
     }
@@ -112,7 +112,7 @@ fn build(
     config: &TlsConfig,
     kinds: &[ClientCerts],
     sessions: Option<&Arc<Sessions>>,
-) -> Result<Greetings, TlsError> {
+) -> Result<ServerConfigs, TlsError> {
     let provider = Arc::new(ciphers::provider(config.ciphers.as_deref())?);
     let key = config.key.as_deref().unwrap_or(&config.chain);
     let identity = Identity::load(&config.chain, key, config.key_format)?;
@@ -149,7 +149,7 @@ fn build(
             Ok(Arc::new(greeting))
         })
         .collect();
-    Ok(Greetings {
+    Ok(ServerConfigs {
         configs: configs?,
         ends: identity.ends,
     })

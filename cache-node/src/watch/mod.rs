@@ -159,7 +159,7 @@ impl Watchers {
     }
 
     /// Appends an event to the buffers of its subscribers.
-    pub(crate) fn tell(&self, event: &Event<'_>) {
+    pub(crate) fn publish(&self, event: &Event<'_>) {
         let class = event.class();
         if !self.wants(class) {
             return;
@@ -197,7 +197,7 @@ impl EvictionListener for Watchers {
     }
 
     fn evicted(&self, key: &[u8], item: &Item<'_>, now: Seconds) {
-        self.tell(&Event::Evicted {
+        self.publish(&Event::Evicted {
             key,
             fetched: item.fetched,
             ttl: item.expires.map(|expires| expires.0.saturating_sub(now.0)),
@@ -288,7 +288,7 @@ mod tests {
         let others = watchers
             .subscribe(EventKinds::parse(b"fetchers  evictions").unwrap())
             .unwrap();
-        watchers.tell(&deleted(b"k 1"));
+        watchers.publish(&deleted(b"k 1"));
         let expected = "ts=1700000000.0 gid=1 type=deleted key=k%201 cmd=delete clsid=1 size=3\n";
         assert_eq!(taken(&deletions), expected);
         assert_eq!(taken(&others), "");
@@ -303,10 +303,10 @@ mod tests {
         let watchers = watchers(100);
         let slow = watchers.subscribe(EventKinds::DELETIONS).unwrap();
         for _ in 0..4 {
-            watchers.tell(&deleted(b"k"));
+            watchers.publish(&deleted(b"k"));
         }
         assert_eq!(taken(&slow).lines().count(), 1);
-        watchers.tell(&deleted(b"k"));
+        watchers.publish(&deleted(b"k"));
         let text = taken(&slow);
         assert!(text.starts_with("skipped=3\nts="), "{text}");
         assert_eq!((watchers.counts().sent, watchers.counts().skipped), (2, 3));

@@ -158,11 +158,11 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         .map_err(serde::de::Error::custom)
 }
 
-fn describe(text: &str) -> String {
+fn encode_base64(text: &str) -> String {
     BASE64.encode(text)
 }
 
-fn read_told(text: &str) -> Result<String, StoreError> {
+fn decode_base64(text: &str) -> Result<String, StoreError> {
     let bytes = BASE64.decode(text).ok();
     bytes
         .and_then(|bytes| String::from_utf8(bytes).ok())
@@ -171,7 +171,7 @@ fn read_told(text: &str) -> Result<String, StoreError> {
 
 /// The range for a single key.
 fn exactly(key: &str) -> Value {
-    json!({"key": describe(key)})
+    json!({"key": encode_base64(key)})
 }
 
 /// The range of all keys that begin with `prefix`.
@@ -181,7 +181,7 @@ fn range(prefix: &str) -> Value {
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
-    json!({"key": describe(prefix), "range_end": BASE64.encode(end)})
+    json!({"key": encode_base64(prefix), "range_end": BASE64.encode(end)})
 }
 
 impl Etcd {
@@ -277,8 +277,8 @@ impl Etcd {
         let found: RangeAnswer = self.ask("/v3/kv/range", range).await?;
         let record = |found: KeyValue| {
             Ok(Record {
-                key: read_told(&found.key)?,
-                value: read_told(&found.value)?,
+                key: decode_base64(&found.key)?,
+                value: decode_base64(&found.value)?,
                 revision: found.mod_revision,
             })
         };
@@ -312,11 +312,11 @@ impl Store for Etcd {
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
-        let key = describe(&swap.key);
+        let key = encode_base64(&swap.key);
         let change = match swap.value {
             Some(value) => json!({"request_put": {
                 "key": key,
-                "value": describe(&value),
+                "value": encode_base64(&value),
                 "lease": swap.session.map_or(0, |session| session.0).to_string(),
             }}),
             None => json!({"request_delete_range": {"key": key}}),

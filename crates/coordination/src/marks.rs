@@ -57,7 +57,7 @@ impl Marks {
 
     /// Evaluates the records and returns the next change to write. Servers in `behind` get marked. The caller
     /// must apply the returned view before it writes the change.
-    pub fn look(
+    pub fn evaluate(
         &mut self,
         view: &View,
         behind: &BTreeSet<String>,
@@ -250,7 +250,7 @@ mod tests {
         }
 
         /// Runs one step of a router, and returns whether it changed a record.
-        fn look(&mut self, router: usize) -> bool {
+        fn evaluate(&mut self, router: usize) -> bool {
             let view = View::read(PREFIX, &self.store.read(PREFIX)).expect("records");
             let Router {
                 marks,
@@ -258,7 +258,7 @@ mod tests {
                 behind,
                 told,
             } = &mut self.routers[router];
-            let (said, swap) = marks.look(&view, behind, *session, self.now);
+            let (said, swap) = marks.evaluate(&view, behind, *session, self.now);
             *told = said;
             let changes = swap.is_some();
             if let Some(swap) = swap {
@@ -272,7 +272,7 @@ mod tests {
             for _ in 0..50 {
                 let mut changed = false;
                 for router in of {
-                    changed |= self.look(*router);
+                    changed |= self.evaluate(*router);
                 }
                 if !changed {
                     return;
@@ -330,9 +330,9 @@ mod tests {
         world.settle(&[1]);
         assert_eq!(world.told(1), ["x", "", ""], "it may be back");
         world.now += LOST_AFTER;
-        world.look(1);
+        world.evaluate(1);
         assert_eq!(world.told(1), ["x", "", "x"]);
-        world.look(1);
+        world.evaluate(1);
         assert_eq!(world.told(1), ["x", "x", "x"], "its own mark stands for it");
         world.settle(&[1]);
         assert_eq!(world.told(1), ["", "", ""], "and goes when the server is empty");

@@ -49,7 +49,7 @@ impl Reading {
     }
 
     /// Records that the store may have changed.
-    pub fn hear(&mut self, news: News) {
+    pub fn note_change(&mut self, news: News) {
         self.news = self.news.max(news);
     }
 
@@ -73,7 +73,7 @@ impl Reading {
             }
             _ => {}
         }
-        self.hear(News::Anything);
+        self.note_change(News::Anything);
     }
 
     /// The key prefix to read next, and the kind of news that it covers. `None` if [`Self::view`] is recent

@@ -318,7 +318,7 @@ fn run(inner: &std::sync::Weak<Inner>, words: mpsc::UnboundedReceiver<Command>) 
 }
 
 /// A query and the result of its lookup.
-type PendingQuery = (Query, Result<(Answer, Instant), String>);
+type FinishedLookup = (Query, Result<(Answer, Instant), String>);
 
 /// Runs lookups as they become due, until the resolver is dropped.
 async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver<Command>) {
@@ -328,7 +328,7 @@ async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver
     else {
         return;
     };
-    let mut asking: JoinSet<PendingQuery> = JoinSet::new();
+    let mut asking: JoinSet<FinishedLookup> = JoinSet::new();
     // Callers blocked in `Resolver::ask`, with the queries that they wait for.
     let mut waiting: Vec<(BTreeSet<Query>, channel::Sender<()>)> = Vec::new();
     let mut system_files = SystemFiles::now();

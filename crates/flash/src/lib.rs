@@ -301,7 +301,7 @@ impl Flash {
         }
         excerpt.free_until_read();
         let (answer, pending) = oneshot::channel();
-        let is_queued = self.readers.ask(Job {
+        let is_queued = self.readers.enqueue(Job {
             excerpt,
             log: id,
             position: place.position,

@@ -45,7 +45,7 @@ impl Readers {
     }
 
     /// Queues a flash read. Returns `false` if the queue is full or closed.
-    pub(crate) fn ask(&self, job: Job) -> bool {
+    pub(crate) fn enqueue(&self, job: Job) -> bool {
         let mut queue = self.queue.lock();
         if queue.is_closed || queue.jobs.len() >= self.waiting_max {
             return false;

@@ -222,7 +222,7 @@ impl Envelope {
     }
 
     /// Records a packet from the member at `from`, and rejects replays.
-    pub(crate) fn hear(&mut self, from: SocketAddr, opened: &Opened<'_>) -> Result<(), Refused> {
+    pub(crate) fn record_packet(&mut self, from: SocketAddr, opened: &Opened<'_>) -> Result<(), Refused> {
         if self.heard.len() >= MEMBERS_MAX && !self.heard.contains_key(&from) {
             return Err(Refused::Full);
         }
@@ -298,7 +298,7 @@ mod tests {
         let packets: Vec<Vec<u8>> = (0..10).map(|_| seal()).collect();
         let mut open = |packet: &[u8]| {
             let opened = here.open(packet, NOW)?;
-            here.hear(from, &opened)
+            here.record_packet(from, &opened)
         };
         for packet in packets[2..].iter().rev() {
             assert_eq!(open(packet), Ok(()), "some were overtaken");

@@ -171,7 +171,7 @@ fn settings() -> Config {
         max_packet_size: number(MESSAGE_MAX),
         notify_down_members: true,
         periodic_announce: every(Duration::from_secs(30), 1),
-        // `look` does this instead, and includes the seeds.
+        // `announce_to_absent` does this instead, and includes the seeds.
         periodic_announce_to_down_members: None,
         periodic_gossip: every(Duration::from_millis(200), 3),
     }
@@ -257,7 +257,7 @@ impl Gossip {
     /// # Errors
     /// Why the packet was rejected.
     pub(crate) fn on_packet(&mut self, packet: &[u8], from: SocketAddr, now: Now) -> Result<(), Refused> {
-        self.tell_time(now);
+        self.set_time(now);
         let opened = self.outside.envelope.open(packet, now.unix)?;
         let mut message = opened.message;
         let header = Codec
@@ -266,7 +266,7 @@ impl Gossip {
         if header.src.address() != from {
             return Err(Refused::Stranger);
         }
-        self.outside.envelope.hear(from, &opened)?;
+        self.outside.envelope.record_packet(from, &opened)?;
         if header.dst != *self.me() {
             // The packet is for an earlier member at this address, or announces itself to any member here. An
             // announcement may be a replay of one that the earlier member got.
@@ -300,7 +300,7 @@ impl Gossip {
         if late > LATE {
             self.slept += late;
         }
-        self.tell_time(now);
+        self.set_time(now);
         while let Some(entry) = self.outside.timers.first_entry()
             && entry.key().0 <= self.outside.time
         {
@@ -318,25 +318,25 @@ impl Gossip {
                     incarnation,
                     left,
                 } => self.appeal(to, incarnation, left),
-                Event::Look => self.look(),
+                Event::Look => self.announce_to_absent(),
             }
         }
     }
 
     /// Announces that this member will stop soon but still serves requests.
     pub(crate) fn leave(&mut self, now: Now) {
-        self.tell_time(now);
+        self.set_time(now);
         let leaving = self.me().leaving();
         drop(self.swim.change_identity(leaving, &mut self.outside));
     }
 
     /// Announces that this member stops now.
     pub(crate) fn end(&mut self, now: Now) {
-        self.tell_time(now);
+        self.set_time(now);
         drop(self.swim.leave_cluster(&mut self.outside));
     }
 
-    fn tell_time(&mut self, now: Now) {
+    fn set_time(&mut self, now: Now) {
         self.outside.time = now.monotonic.saturating_sub(self.slept);
         self.outside.unix = now.unix;
     }
@@ -404,7 +404,7 @@ impl Gossip {
     }
 
     /// Announces this member to absent seeds and lost members.
-    fn look(&mut self) {
+    fn announce_to_absent(&mut self) {
         self.outside.envelope.forget(self.outside.unix);
         let is_alone = self.swim.num_members() == 0;
         let (pause, most) = match is_alone {

@@ -249,7 +249,7 @@ impl Part {
             };
             self.traffic.count(0, length);
             match self.gossip.on_packet(&buffer[..length], from, self.clock.now()) {
-                Ok(()) => self.look(Some(from)),
+                Ok(()) => self.publish_members(Some(from)),
                 Err(why) => self.complain(&why, from),
             }
         }
@@ -259,12 +259,12 @@ impl Part {
         let now = self.clock.now();
         if now.monotonic >= self.gossip.next_wakeup() {
             self.gossip.on_wakeup(now);
-            self.look(None);
+            self.publish_members(None);
         }
     }
 
     /// Publishes the member list if it changed or the round-trip estimates are due.
-    fn look(&mut self, told_by: Option<SocketAddr>) {
+    fn publish_members(&mut self, told_by: Option<SocketAddr>) {
         let now = self.clock.now();
         let has_changed = self.gossip.has_news() && self.roster.update(&self.gossip, told_by, now.unix);
         if has_changed || now.monotonic >= self.told + TELL {

@@ -90,7 +90,7 @@ impl Announcer {
         let session = self.session().await?;
         let behind = self.invalidations.to_be_announced();
         let view = self.read(&behind).await?;
-        let (told, change) = self.marks.look(&view, &behind, session, clock::now());
+        let (told, change) = self.marks.evaluate(&view, &behind, session, clock::now());
         for server in &told.flush_when_back {
             warn!(
                 server,

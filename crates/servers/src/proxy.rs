@@ -32,11 +32,11 @@ const GLANCE: Duration = Duration::from_millis(300);
 
 /// Detects whether a server is a cache or a proxy.
 pub async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
-    match look(server, tls).await? {
+    match probe_kind(server, tls).await? {
         Seen::Router => Ok(ServerKind::Proxy),
         Seen::Cache => Ok(ServerKind::Cache),
         // A server that is shutting down also closes connections, so check a second time.
-        Seen::ClosedOnStats => match look(server, tls).await? {
+        Seen::ClosedOnStats => match probe_kind(server, tls).await? {
             Seen::Cache => Ok(ServerKind::Cache),
             Seen::Router | Seen::ClosedOnStats => Ok(ServerKind::Proxy),
         },
@@ -57,7 +57,7 @@ enum Seen {
     ClosedOnStats,
 }
 
-async fn look(server: &Server, tls: &Tls) -> io::Result<Seen> {
+async fn probe_kind(server: &Server, tls: &Tls) -> io::Result<Seen> {
     let mut connection = connection(server, tls, SILENCE_MAX).await?;
     connection.ask_for_lines(b"get __mcrouter__.version\r\n").await?;
     let line = connection.line().await?;

@@ -76,7 +76,7 @@ pub fn main(args: &BackendArgs) -> Exit {
 }
 
 /// The simulated store and the requests waiting for it.
-struct Desk {
+struct SharedStore {
     store: RefCell<BackingStore<u64>>,
     waiting: RefCell<HashMap<u64, oneshot::Sender<Answer>>>,
     next_ticket: RefCell<u64>,
@@ -89,7 +89,7 @@ async fn serve(listen: SocketAddr, store: BackingStore<u64>, value: Vec<u8>) -> 
     let listener = TcpListener::bind(listen).await?;
     // Print the same `ready` line as the other services, because scripts wait for it.
     println!("ready tcp={}", listener.local_addr()?);
-    let desk = Rc::new(Desk {
+    let desk = Rc::new(SharedStore {
         store: RefCell::new(store),
         waiting: RefCell::default(),
         next_ticket: RefCell::default(),
@@ -119,7 +119,7 @@ async fn serve(listen: SocketAddr, store: BackingStore<u64>, value: Vec<u8>) -> 
 }
 
 /// Delivers each of the store's replies to the waiting client when its simulated service time is over.
-async fn answer(desk: Rc<Desk>) {
+async fn answer(desk: Rc<SharedStore>) {
     loop {
         let now = desk.now();
         loop {
@@ -141,7 +141,7 @@ async fn answer(desk: Rc<Desk>) {
     }
 }
 
-impl Desk {
+impl SharedStore {
     fn now(&self) -> u64 {
         u64::try_from(self.epoch.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -161,7 +161,7 @@ impl Desk {
     }
 }
 
-async fn client(mut socket: TcpStream, desk: &Desk) -> std::io::Result<()> {
+async fn client(mut socket: TcpStream, desk: &SharedStore) -> std::io::Result<()> {
     let mut decoder = RequestDecoder::new(Limits::default());
     let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
     loop {
@@ -211,7 +211,7 @@ async fn client(mut socket: TcpStream, desk: &Desk) -> std::io::Result<()> {
 }
 
 /// Reads all keys concurrently. If any read fails, the whole reply is an error.
-async fn get(keys: &[Vec<u8>], desk: &Desk, output: &mut BytesMut) {
+async fn get(keys: &[Vec<u8>], desk: &SharedStore, output: &mut BytesMut) {
     let asked: Vec<oneshot::Receiver<Answer>> = keys.iter().map(|_| desk.ask()).collect();
     let start = output.len();
     for (key, answer) in keys.iter().zip(asked) {

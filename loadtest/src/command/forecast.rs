@@ -9,7 +9,7 @@ use cluster::{HashKind, Placement, Server, Topology};
 use futures_util::future::try_join_all;
 use service::amount;
 
-use super::record::{Stats, Taken, lost, stats, take};
+use super::record::{Capture, Stats, lost, stats, take};
 use super::topology::{Target, target};
 use crate::exit::Exit;
 use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model, Traffic};
@@ -91,7 +91,7 @@ pub fn main(args: &ForecastArgs) -> Exit {
         .map_err(|error| error.to_string())
         .and_then(|runtime| runtime.block_on(observe(args, &servers)))
         .and_then(|(fleet, drift)| {
-            let told = tell(&fleet, &change).map_err(|error| error.to_string())?;
+            let told = format_forecast(&fleet, &change).map_err(|error| error.to_string())?;
             Ok(told + &drift)
         });
     match told {
@@ -197,7 +197,7 @@ async fn observe(args: &ForecastArgs, servers: &[Target]) -> Result<(Fleet, Stri
             let before = try_join_all(servers.iter().map(stats)).await?;
             tokio::time::sleep(LOOK).await;
             let after = try_join_all(servers.iter().map(stats)).await?;
-            let taken = Taken {
+            let taken = Capture {
                 recordings: Vec::new(),
                 stats: before.into_iter().zip(after).collect(),
                 silent: Vec::new(),
@@ -306,7 +306,7 @@ fn placed_by(
 }
 
 /// Formats the forecast: a summary, the recovery curve and a table of other cluster sizes.
-fn tell(fleet: &Fleet, planned: &Planned) -> Result<String, cluster::PlacementError> {
+fn format_forecast(fleet: &Fleet, planned: &Planned) -> Result<String, cluster::PlacementError> {
     let sizes = fleet.members.len().saturating_sub(1).max(1)..=fleet.members.len() + 1;
     let progress = super::progress("computing", 6 + 1 + 3 * sizes.clone().count() as u64);
     let model = Model::fit(fleet, &mut || progress.inc(1))?;

@@ -114,7 +114,7 @@ async fn record(args: &RecordArgs, nodes: &[Target]) -> Result<String, String> {
 }
 
 /// The events and statistics collected from the watched servers.
-pub(super) struct Taken {
+pub(super) struct Capture {
     pub(super) recordings: Vec<Recording>,
     /// Each server's statistics before and after the recording.
     pub(super) stats: Vec<(Stats, Stats)>,
@@ -128,7 +128,7 @@ pub(super) async fn take(
     length: Duration,
     rows: usize,
     keep: f64,
-) -> Result<Taken, String> {
+) -> Result<Capture, String> {
     let before = try_join_all(nodes.iter().map(stats)).await?;
     let watched = try_join_all(nodes.iter().map(watch)).await?;
     let names = Names::keeping(keep);
@@ -152,7 +152,7 @@ pub(super) async fn take(
     if recordings.iter().all(Recording::is_empty) {
         return Err("no server told of a request; is there traffic?".to_owned());
     }
-    Ok(Taken {
+    Ok(Capture {
         recordings,
         stats: before.into_iter().zip(after).collect(),
         silent,

@@ -211,7 +211,7 @@ fn combinations(axes: &[(String, Vec<String>)]) -> Vec<Vec<String>> {
 /// Runs a scenario, writes its report and prints a summary. Errors are already printed when it returns.
 fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
     if args.dry_run {
-        let prepared = conduct::prepare(scenario).map_err(told)?;
+        let prepared = conduct::prepare(scenario).map_err(report_run_error)?;
         let mut outcome =
             conduct::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
         outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
@@ -228,7 +228,7 @@ fn carry_out(args: &RunArgs, scenario: &Scenario) -> Result<Outcome, Exit> {
     }
 }
 
-fn told(error: RunError) -> Exit {
+fn report_run_error(error: RunError) -> Exit {
     let exit = if matches!(error, RunError::Trace(_)) {
         Exit::BadInput
     } else {
@@ -308,7 +308,7 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
             listening.abort();
             Ok(outcome)
         };
-        let mut outcome = run.await.map_err(told)?;
+        let mut outcome = run.await.map_err(report_run_error)?;
         for label in &args.former.label {
             outcome.environment += &format!("; {label}");
         }

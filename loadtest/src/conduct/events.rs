@@ -22,7 +22,7 @@ const RAMP_STEP: Duration = Duration::from_millis(500);
 
 /// How routers are notified of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Tell {
+enum RouterUpdate {
     /// No notification is needed.
     Nothing,
     Pool,
@@ -71,13 +71,13 @@ impl<W: World> Run<'_, W> {
                     let number = self.start_node(&mut next, fired).await?;
                     next.nodes[number].member = true;
                 }
-                self.settle_on(next, Tell::Pool, fired).await
+                self.settle_on(next, RouterUpdate::Pool, fired).await
             }
             Action::RemoveNode { node, drain } => {
                 let number = self.resolve(node, fired)?;
                 next.nodes[number].member = false;
-                self.settle_on(next, Tell::Pool, fired).await?;
-                self.leave(drain.0, Step::End(number)).await
+                self.settle_on(next, RouterUpdate::Pool, fired).await?;
+                self.schedule_step(drain.0, Step::End(number)).await
             }
             Action::StopNode {
                 node,
@@ -95,7 +95,7 @@ impl<W: World> Run<'_, W> {
                 let number = self.resolve(node, fired)?;
                 self.world.replace_node(&next, number).await?;
                 self.world.with(|core, _| core.map_mut().lose(number));
-                self.settle_on(next, Tell::Nothing, fired).await
+                self.settle_on(next, RouterUpdate::Nothing, fired).await
             }
             Action::Flush { node } => {
                 let numbers = match node {
@@ -105,12 +105,12 @@ impl<W: World> Run<'_, W> {
                 self.world.flush(&numbers).await?;
                 self.world
                     .with(|core, _| numbers.iter().for_each(|number| core.map_mut().lose(*number)));
-                self.settle_on(next, Tell::Nothing, fired).await
+                self.settle_on(next, RouterUpdate::Nothing, fired).await
             }
             Action::SetHash { hash } => {
                 next.hash = *hash;
                 fired.summary.label = format!("hash {hash}");
-                self.settle_on(next, Tell::Pool, fired).await
+                self.settle_on(next, RouterUpdate::Pool, fired).await
             }
             Action::WarmupRoute { on: true } => {
                 let old = next.members();
@@ -120,11 +120,11 @@ impl<W: World> Run<'_, W> {
                     next.nodes[*number].member = false;
                 }
                 next.behind = old;
-                self.settle_on(next, Tell::Route, fired).await
+                self.settle_on(next, RouterUpdate::Route, fired).await
             }
             Action::WarmupRoute { on: false } => {
                 let old = std::mem::take(&mut next.behind);
-                self.settle_on(next, Tell::Route, fired).await?;
+                self.settle_on(next, RouterUpdate::Route, fired).await?;
                 for number in old {
                     self.end_for_good(number).await;
                 }
@@ -135,9 +135,9 @@ impl<W: World> Run<'_, W> {
                 let passage = delay.map_or(Passage::Held, |delay| Passage::Delayed(delay.0));
                 self.world.set_passage(number, passage)?;
                 next.nodes[number].reachable = delay.is_some();
-                self.settle_on(next, Tell::Nothing, fired).await?;
+                self.settle_on(next, RouterUpdate::Nothing, fired).await?;
                 match lasts {
-                    Some(lasts) => self.leave(lasts.0, Step::Open(number)).await,
+                    Some(lasts) => self.schedule_step(lasts.0, Step::Open(number)).await,
                     None => Ok(()),
                 }
             }
@@ -164,7 +164,8 @@ impl<W: World> Run<'_, W> {
                 for step in 1..=steps {
                     let share = f64::from(step) / f64::from(steps);
                     let rate = from + (rate - from) * share;
-                    self.leave(over.0.mul_f64(share), Step::Rate(rate)).await?;
+                    self.schedule_step(over.0.mul_f64(share), Step::Rate(rate))
+                        .await?;
                 }
                 Ok(())
             }
@@ -203,13 +204,17 @@ impl<W: World> Run<'_, W> {
         next.nodes[number].reachable = false;
         let ejected = next.on_node_down == OnNodeDown::Eject && next.members().len() > 1;
         next.nodes[number].member = !ejected;
-        let tell = if ejected { Tell::Pool } else { Tell::Nothing };
+        let tell = if ejected {
+            RouterUpdate::Pool
+        } else {
+            RouterUpdate::Nothing
+        };
         if memory == Memory::Cold {
             self.world.with(|core, _| core.map_mut().lose(number));
         }
         self.settle_on(next, tell, fired).await?;
         match down {
-            Some(down) => self.leave(down.0, Step::Return(number, memory)).await,
+            Some(down) => self.schedule_step(down.0, Step::Return(number, memory)).await,
             None => Ok(()),
         }
     }
@@ -232,7 +237,7 @@ impl<W: World> Run<'_, W> {
                 gap: Time::default(),
             };
             let pause = if open { (down.0 + gap.0) * turn } else { gap.0 };
-            self.leave(if turn == 0 { Duration::ZERO } else { pause }, Step::Event(stop))
+            self.schedule_step(if turn == 0 { Duration::ZERO } else { pause }, Step::Event(stop))
                 .await?;
         }
         Ok(())
@@ -333,14 +338,19 @@ impl<W: World> Run<'_, W> {
     }
 
     /// Makes `next` the current fleet, notifies the routers and starts a new measurement epoch.
-    async fn settle_on(&mut self, next: Fleet, tell: Tell, fired: &mut Fired) -> Result<(), RunError> {
+    async fn settle_on(
+        &mut self,
+        next: Fleet,
+        tell: RouterUpdate,
+        fired: &mut Fired,
+    ) -> Result<(), RunError> {
         let owners = self.world.owners(&next).await?;
         match tell {
-            Tell::Nothing => {}
-            Tell::Pool => self.world.set_pool(&next).await?,
-            Tell::Route => self.world.reload(&next).await?,
+            RouterUpdate::Nothing => {}
+            RouterUpdate::Pool => self.world.set_pool(&next).await?,
+            RouterUpdate::Route => self.world.reload(&next).await?,
         }
-        let copies = !next.behind.is_empty() || (tell == Tell::Pool && self.takes_values_along());
+        let copies = !next.behind.is_empty() || (tell == RouterUpdate::Pool && self.takes_values_along());
         let away: Vec<bool> = next.nodes.iter().map(|node| !node.reachable).collect();
         let replicas = next.replicated.then(|| next.members());
         self.fleet = next;
@@ -384,7 +394,7 @@ impl<W: World> Run<'_, W> {
 
     /// Runs `step` after a delay. In an open loop the step is queued and the load continues. A closed loop
     /// pauses during events, so this waits and then runs the step.
-    async fn leave(&mut self, after: Duration, step: Step) -> Result<(), RunError> {
+    async fn schedule_step(&mut self, after: Duration, step: Step) -> Result<(), RunError> {
         let at = self.world.now() + nanos(after);
         if self.world.core().is_open_loop() && !after.is_zero() {
             self.later.push(Later { at, step });

@@ -110,7 +110,7 @@ pub enum RunError {
 pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError> {
     let (began, started_unix) = (clock::now(), clock::unix_now().as_secs());
     let prepared = prepare(scenario)?;
-    let simulated = beside(scenario, &prepared, Vec::new()).await?;
+    let simulated = simulate_in_background(scenario, &prepared, Vec::new()).await?;
     let world = Real::begin(scenario, &prepared, stage).await?;
     let mut run = Run::new(scenario, &prepared, world);
     run.started_unix_seconds = clock::unix_now()
@@ -128,7 +128,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()
         && !returns.is_empty()
-        && let Ok((outcome, curves)) = beside(scenario, &prepared, returns).await?
+        && let Ok((outcome, curves)) = simulate_in_background(scenario, &prepared, returns).await?
     {
         run.predict(Arc::new(curves), outcome.measured);
     }
@@ -150,7 +150,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
 }
 
 /// Simulates the run on a separate blocking thread.
-async fn beside(
+async fn simulate_in_background(
     scenario: &Scenario,
     prepared: &Prepared,
     returns: Vec<Nanos>,

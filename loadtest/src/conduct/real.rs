@@ -261,16 +261,16 @@ impl World for Real<'_> {
         true
     }
 
-    fn tell(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome) {
+    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome) {
         self.stage.observer.progress(progress);
         if self.stage.observer.wants_outcome() {
             self.stage.observer.outcome(so_far());
         }
     }
 
-    async fn last_look(&mut self) {
+    async fn final_sample(&mut self) {
         self.tasks.shutdown().await;
-        watch::look(&self.watch, self.epoch, &mut HashMap::<SocketAddr, _>::new()).await;
+        watch::sample_all(&self.watch, self.epoch, &mut HashMap::<SocketAddr, _>::new()).await;
     }
 
     fn complete(&self, outcome: &mut Outcome) {

@@ -225,7 +225,7 @@ impl<'a, W: World> Run<'a, W> {
                 nodes: members.len(),
             }
         };
-        self.world.tell(&progress, || self.outcome());
+        self.world.report_progress(&progress, || self.outcome());
     }
 
     /// Whether the hit rate was stable over the last `STEADY_SECONDS` of the phase.
@@ -268,7 +268,7 @@ impl<'a, W: World> Run<'a, W> {
             self.world.wait(deadline).await;
         }
         self.world.with(|core, now| core.recorder.finish(now, 0));
-        self.world.last_look().await;
+        self.world.final_sample().await;
     }
 
     /// Builds the outcome from everything measured so far.

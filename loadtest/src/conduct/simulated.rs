@@ -184,7 +184,7 @@ impl Servers {
         if gate.missed(micros(now), request, || (ticket, 0)) == Decision::Miss {
             self.answers.push((ticket, Answer::Miss));
         }
-        self.hear(now);
+        self.reply_to_decided(now);
     }
 
     fn gate(&mut self, key: u64) -> Option<&mut Gate<Ticket>> {
@@ -193,7 +193,7 @@ impl Servers {
     }
 
     /// Replies to held gets that the routers' miss limiters have released or refused.
-    fn hear(&mut self, now: Nanos) {
+    fn reply_to_decided(&mut self, now: Nanos) {
         let decided: Vec<_> = self.gates.iter_mut().flat_map(Gate::decided).collect();
         let mut scratch = Vec::new();
         let keys = Arc::clone(&self.keys);
@@ -214,7 +214,7 @@ impl Servers {
         for gate in &mut self.gates {
             gate.on_time(micros(now));
         }
-        self.hear(now);
+        self.reply_to_decided(now);
         let next = self.gates.iter().filter_map(Gate::next_wakeup).min()?;
         Some((next * 1000).max(now + 1000))
     }
@@ -380,7 +380,7 @@ impl Lines<Ticket> for Servers {
         let key = mix(u64::from(ticket.key()));
         if let Some(gate) = self.gate(key) {
             gate.stored(micros(now), key);
-            self.hear(now);
+            self.reply_to_decided(now);
         }
     }
 
@@ -565,9 +565,9 @@ impl World for Simulated {
         false
     }
 
-    fn tell(&self, _progress: &Progress, _so_far: impl FnOnce() -> Outcome) {}
+    fn report_progress(&self, _progress: &Progress, _so_far: impl FnOnce() -> Outcome) {}
 
-    async fn last_look(&mut self) {}
+    async fn final_sample(&mut self) {}
 
     fn complete(&self, outcome: &mut Outcome) {
         let mut limits = self.servers.limits.clone();

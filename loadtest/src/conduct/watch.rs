@@ -51,12 +51,12 @@ pub(super) async fn watch(shared: SharedWatch, epoch: Instant) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        look(&shared, epoch, &mut clients).await;
+        sample_all(&shared, epoch, &mut clients).await;
     }
 }
 
 /// Samples every node and router once.
-pub(super) async fn look(
+pub(super) async fn sample_all(
     shared: &SharedWatch,
     epoch: Instant,
     clients: &mut HashMap<SocketAddr, Connection>,

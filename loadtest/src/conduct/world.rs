@@ -50,8 +50,8 @@ pub(super) trait World {
     fn is_interrupted(&self) -> bool;
     fn log(&self, text: &str);
     fn is_watched(&self) -> bool;
-    fn tell(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
-    async fn last_look(&mut self);
+    fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> Outcome);
+    async fn final_sample(&mut self);
     /// Adds results specific to the real or simulated cluster.
     fn complete(&self, outcome: &mut Outcome);
 }

@@ -111,7 +111,7 @@ impl<'a> Model<'a> {
         };
         // If the recording roughly covers the retention time, the reuse times are known, so fit the usable
         // memory instead.
-        let all_recorded = model.memory(fleet.items) < NEARLY * gaps.observed();
+        let all_recorded = model.retention_gets(fleet.items) < NEARLY * gaps.observed();
         let mut off = |lever: f64| {
             if all_recorded {
                 model.room = lever.exp2();
@@ -147,7 +147,7 @@ impl<'a> Model<'a> {
     }
 
     /// The retention time: the number of gets until `items` distinct keys have been requested.
-    fn memory(&self, items: f64) -> f64 {
+    fn retention_gets(&self, items: f64) -> f64 {
         let mut seen = 0.0;
         let curve = self.fleet.traffic.gaps.until(items * 1e3, self.bend);
         curve
@@ -176,7 +176,7 @@ impl<'a> Model<'a> {
         seed: u64,
     ) -> Result<Simulation<'_>, PlacementError> {
         let kept = self.kept(items);
-        let horizon = HORIZON * self.memory(2.0 * self.fleet.items);
+        let horizon = HORIZON * self.retention_gets(2.0 * self.fleet.items);
         let gaps = self.fleet.traffic.gaps.until(horizon, self.bend);
         let population = Population::fit(&gaps, kept);
         let scale = Scale {
@@ -191,7 +191,7 @@ impl<'a> Model<'a> {
             members,
             seed,
         )?;
-        simulation.run(SETTLED * self.memory(self.fleet.items));
+        simulation.run(SETTLED * self.retention_gets(self.fleet.items));
         Ok(simulation)
     }
 

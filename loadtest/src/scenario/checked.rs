@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::overrides::{Overrides, Result, said};
+use super::overrides::{Overrides, Result, flag_origin};
 use super::words::{Time, count};
 use super::{
     Action, Backend, ClusterSpec, Event, Length, Load, Loop, Mode, Need, NodeRef, Nodes, Offset, Phase,
@@ -363,7 +363,7 @@ fn thresholds(
     }
     for text in &overrides.threshold {
         let expr = former::metrics::expression(text);
-        let place = said("--threshold", text);
+        let place = flag_origin("--threshold", text);
         thresholds.push(one_threshold(expr, String::new(), &place, scenario)?);
     }
     if scenario.cluster.mode == Mode::Attach {

@@ -227,7 +227,7 @@ fn number(text: &str) -> Option<f64> {
 }
 
 impl<'de> Place<'de> {
-    fn told<T>(self, result: Result<T, Mistake>) -> Result<T, Mistake> {
+    fn with_location<T>(self, result: Result<T, Mistake>) -> Result<T, Mistake> {
         result.map_err(|mistake| mistake.at(&self.node.origin, self.key))
     }
 
@@ -244,9 +244,9 @@ impl<'de> Place<'de> {
         )]
         match read {
             Some(whole) if whole.fract() == 0.0 && whole.abs() < 9e15 => {
-                self.told(visitor.visit_i64(whole as i64))
+                self.with_location(visitor.visit_i64(whole as i64))
             }
-            Some(number) => self.told(visitor.visit_f64(number)),
+            Some(number) => self.with_location(visitor.visit_f64(number)),
             None => self.deserialize_any(visitor),
         }
     }
@@ -255,7 +255,7 @@ impl<'de> Place<'de> {
     fn visit_text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         match &self.node.value {
             Value::Integer(_) | Value::Float(_) | Value::Boolean(_) => {
-                self.told(visitor.visit_string(self.node.inline()))
+                self.with_location(visitor.visit_string(self.node.inline()))
             }
             _ => self.deserialize_any(visitor),
         }
@@ -274,7 +274,7 @@ impl<'de> Deserializer<'de> for Place<'de> {
     type Error = Mistake;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
-        self.told(match &self.node.value {
+        self.with_location(match &self.node.value {
             Value::String(text) => visitor.visit_borrowed_str(text),
             Value::Integer(number) => visitor.visit_i64(*number),
             Value::Float(number) => visitor.visit_f64(*number),
@@ -295,8 +295,8 @@ impl<'de> Deserializer<'de> for Place<'de> {
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         match self.node.text() {
-            Some("true") => self.told(visitor.visit_bool(true)),
-            Some("false") => self.told(visitor.visit_bool(false)),
+            Some("true") => self.with_location(visitor.visit_bool(true)),
+            Some("false") => self.with_location(visitor.visit_bool(false)),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -312,7 +312,7 @@ impl<'de> Deserializer<'de> for Place<'de> {
     /// Accepts a single string as a list with one item.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         match &self.node.value {
-            Value::String(_) => self.told(visitor.visit_seq(Items {
+            Value::String(_) => self.with_location(visitor.visit_seq(Items {
                 items: std::slice::from_ref(self.node).iter(),
                 key: self.key,
             })),
@@ -338,7 +338,7 @@ impl<'de> Deserializer<'de> for Place<'de> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Mistake> {
-        self.told(match &self.node.value {
+        self.with_location(match &self.node.value {
             Value::String(text) => {
                 // Match variant names case-insensitively.
                 let word = variants
@@ -425,7 +425,7 @@ impl<'de> MapAccess<'de> for Entries<'de> {
             key: &entry.key,
         };
         // Attach the location to validation errors raised after deserializing, too.
-        place.told(seed.deserialize(place))
+        place.with_location(seed.deserialize(place))
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) fn source(name: &str, text: &str, has_lines: bool) -> Arc<Source> {
 }
 
 /// The source location of a value given by a command-line flag.
-pub(super) fn said(flag: &str, text: &str) -> Origin {
+pub(super) fn flag_origin(flag: &str, text: &str) -> Origin {
     Origin {
         source: source(flag, text, false),
         span: 0..text.len(),
@@ -77,7 +77,7 @@ pub(super) fn put(root: &mut Node, path: &[&str], value: Value, origin: &Origin)
 /// Applies `--set` and its shorthand flags to the scenario's TOML tree.
 pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
     for text in &overrides.set {
-        let whole = said("--set", text);
+        let whole = flag_origin("--set", text);
         let Some((path, _)) = text
             .split_once('=')
             .filter(|(path, _)| !path.split('.').any(str::is_empty))
@@ -101,7 +101,7 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
             root,
             &["seed"],
             Value::Integer(i64::try_from(seed).unwrap_or(i64::MAX)),
-            &said("--seed", &seed.to_string()),
+            &flag_origin("--seed", &seed.to_string()),
         )?;
     }
     if let Some(factor) = overrides.time_scale {
@@ -109,7 +109,7 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
             root,
             &["time_scale"],
             Value::Float(factor),
-            &said("--time-scale", &factor.to_string()),
+            &flag_origin("--time-scale", &factor.to_string()),
         )?;
     }
     if overrides.no_thresholds {
@@ -121,11 +121,11 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
 /// Applies the old flags `--rate`, `--embedded` and `--duration` as the equivalent settings.
 fn change_by_former_flags(root: &mut Node, flags: &former::flags::ScenarioFlags) -> Result<()> {
     if let Some(rate) = flags.rate {
-        let origin = said("--rate", &rate.to_string());
+        let origin = flag_origin("--rate", &rate.to_string());
         put(root, &["load", "rate"], Value::Float(rate), &origin)?;
     }
     if flags.embedded {
-        let origin = said("--embedded", "--embedded");
+        let origin = flag_origin("--embedded", "--embedded");
         put(
             root,
             &["cluster", "mode"],
@@ -134,7 +134,7 @@ fn change_by_former_flags(root: &mut Node, flags: &former::flags::ScenarioFlags)
         )?;
     }
     if let Some(duration) = &flags.duration {
-        let origin = said("--duration", duration);
+        let origin = flag_origin("--duration", duration);
         let value = Value::String(duration.clone());
         let node = Node {
             origin: origin.clone(),

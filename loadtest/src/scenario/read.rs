@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::overrides::{Overrides, Result, change, put, said, source};
+use super::overrides::{Overrides, Result, change, flag_origin, put, source};
 use super::{Bucket, Scenario, builtin, checked};
 use crate::document::diagnostic::{Diagnostic, Origin, Source, one_of};
 use crate::document::tree::{self, Entry, Node, Value};
@@ -47,7 +47,7 @@ pub fn from_text(name: &str, text: &str, overrides: &Overrides) -> Result<Scenar
 
 /// Reads the scenario text for `builtin:NAME` or a file path.
 fn open(name: &str) -> Result<Arc<Source>> {
-    let refuse = |why: String, hint: String| Err(Diagnostic::new(&said("scenario", name), why, hint));
+    let refuse = |why: String, hint: String| Err(Diagnostic::new(&flag_origin("scenario", name), why, hint));
     if let Some(wanted) = name.strip_prefix("builtin:") {
         return match builtin::text(wanted) {
             Some(text) => Ok(source(name, text, true)),

@@ -130,10 +130,10 @@ impl ClusterLoop {
         if let Err(error) = self.act().await {
             if matches!(error, Obstacle::Store(StoreError::SessionEnded)) {
                 self.member.session_ended();
-                self.reading.hear(News::Anything);
+                self.reading.note_change(News::Anything);
                 return;
             }
-            self.reading.hear(News::Anything);
+            self.reading.note_change(News::Anything);
             self.trouble(Some(error.to_string()));
             sleep(STORE_REST).await;
         }
@@ -161,7 +161,7 @@ impl ClusterLoop {
             self.member.renewed(sent);
             // At once: this step may last until the next renewal.
             self.in_touch.send_replace(self.member.in_touch_until());
-            self.reading.hear(News::Leader);
+            self.reading.note_change(News::Leader);
         }
         let view = self.read().await?;
         self.cluster.see(&view);
@@ -236,7 +236,7 @@ impl ClusterLoop {
                 self.member.swapped(&swap);
                 self.reading.wrote(&swap, revision);
             }
-            Ok(Swapped::Refused) | Err(_) => self.reading.hear(News::Anything),
+            Ok(Swapped::Refused) | Err(_) => self.reading.note_change(News::Anything),
         }
         swapped.map(drop)
     }
@@ -300,7 +300,7 @@ impl ClusterLoop {
         let until = until.map_or(renewal, |until| until.min(renewal));
         tokio::select! {
             changed = self.store.watch(&watched, view.revision) => {
-                self.reading.hear(if is_driven { News::Rings } else { News::Anything });
+                self.reading.note_change(if is_driven { News::Rings } else { News::Anything });
                 changed?;
             }
             () = sleep_until(until.into()) => {}
@@ -321,7 +321,7 @@ impl ClusterLoop {
                 Err(error) => warn!(%error, "cluster"),
             },
             Some(event) = self.events.recv() => {
-                self.reading.hear(News::Anything);
+                self.reading.note_change(News::Anything);
                 match event {
                     Event::Has(pools) => self.member.has(pools),
                     Event::Wants(pool, want) => self.member.want(pool, want),

@@ -246,8 +246,8 @@ impl Source {
         let list = KeyList::begin(connection).await?;
         let list = Mutex::new(List { list, its_time });
         // Concurrent batches overlap reads from the old owner with writes to the new one.
-        let ready_reply = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
-        let copies = (0..ready_reply).map(|_| Box::pin(self.copy_batches(server, &list, ready_reply)));
+        let concurrency = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
+        let copies = (0..concurrency).map(|_| Box::pin(self.copy_batches(server, &list, concurrency)));
         let mut all = Copies::default();
         for copy in join_all(copies.collect()).await {
             let Copies { copied, left, taken } = copy?;
@@ -258,13 +258,13 @@ impl Source {
         Ok(all)
     }
 
-    /// Copies batches from `list` until it ends. `ready_reply` is the number of tasks that do this
+    /// Copies batches from `list` until it ends. `concurrency` is the number of tasks that do this
     /// concurrently.
     async fn copy_batches(
         &self,
         server: &Server,
         list: &Mutex<List>,
-        ready_reply: u32,
+        concurrency: u32,
     ) -> Result<Copies, InspectError> {
         let mut from = open(server, &self.tls).await?;
         let mut to: HashMap<usize, NewOwner> = HashMap::new();
@@ -293,7 +293,7 @@ impl Source {
             }
             let took = began.elapsed();
             let rest = match self.rate {
-                Some(rate) => (Duration::from_secs(1) * count * ready_reply / rate).saturating_sub(took),
+                Some(rate) => (Duration::from_secs(1) * count * concurrency / rate).saturating_sub(took),
                 None => took * RESTS / WORKS,
             };
             // Even a sleep of zero would take a millisecond.
@@ -321,11 +321,12 @@ impl Source {
                 && let Some(target) = self.target(&key)
                 && !self.invalidations.has(server, &key)
             {
-                bytes += said(line, b" size=").unwrap_or(0);
+                bytes += listed_number(line, b" size=").unwrap_or(0);
                 let item = Listed {
                     request: OwnedRequest::sample(Op::Get, &key),
-                    class: said(line, b" cls="),
-                    idle: said(line, b" la=").map(|last_used| list.its_time.saturating_sub(last_used)),
+                    class: listed_number(line, b" cls="),
+                    idle: listed_number(line, b" la=")
+                        .map(|last_used| list.its_time.saturating_sub(last_used)),
                 };
                 batch.push((target, item));
             }
@@ -553,7 +554,7 @@ async fn ask_all(
 }
 
 /// Parses the number after `name`, such as ` size=`, in a line of a key listing.
-fn said(line: &[u8], name: &[u8]) -> Option<u64> {
+fn listed_number(line: &[u8], name: &[u8]) -> Option<u64> {
     let from = memchr::memmem::find(line, name)? + name.len();
     let digits = line[from..]
         .iter()

@@ -162,7 +162,7 @@ impl Fleet {
         for at in 0..self.routers.len() {
             let router = &mut self.routers[at];
             if let Some(waits) = router.waits.take_if(|waits| key.starts_with(waits.as_str())) {
-                router.reading.hear(if waits.is_empty() {
+                router.reading.note_change(if waits.is_empty() {
                     News::Anything
                 } else {
                     News::Rings
@@ -187,7 +187,7 @@ impl Fleet {
             self.store.renew(session, now).unwrap();
             router.renewed = now;
             router.member.renewed(now);
-            router.reading.hear(News::Leader);
+            router.reading.note_change(News::Leader);
             self.answered(0);
         }
         let mut answered = now;
@@ -254,7 +254,7 @@ impl Fleet {
                 self.answered(0)
             }
             Ok(Swapped::Refused) => {
-                router.reading.hear(News::Anything);
+                router.reading.note_change(News::Anything);
                 self.answered(0)
             }
             Err(error) => panic!("{error}"),
@@ -281,7 +281,7 @@ impl Fleet {
         self.routers[7]
             .member
             .want("main".to_owned(), Want::nothing_but(servers(count), "test"));
-        self.routers[7].reading.hear(News::Anything);
+        self.routers[7].reading.note_change(News::Anything);
         self.look(7);
         self.until(|view| {
             let ring = &view.rings["main"].record;

@@ -276,7 +276,7 @@ impl World {
                 Ok(()) => router.member.renewed(self.now + router.ahead),
                 Err(_) => {
                     router.member.session_ended();
-                    router.reading.hear(News::Anything);
+                    router.reading.note_change(News::Anything);
                 }
             }
         }
@@ -307,7 +307,7 @@ impl World {
         };
         self.story.push(format!("router {at} is told: {want:?}"));
         self.routers[at].member.want(POOLS[pool].to_owned(), want);
-        self.routers[at].reading.hear(News::Anything);
+        self.routers[at].reading.note_change(News::Anything);
     }
 
     /// A router looks at the store, or does something about what it saw there last.
@@ -317,11 +317,11 @@ impl World {
             .unwrap();
         let router = &mut self.routers[at];
         if !router.linked {
-            router.reading.hear(News::Anything);
+            router.reading.note_change(News::Anything);
             return;
         }
         let Some(view) = router.view.take() else {
-            router.reading.hear(news);
+            router.reading.note_change(news);
             let is_enough = match router.reading.next(self.now) {
                 None => true,
                 Some((news, key)) => {
@@ -389,7 +389,7 @@ impl World {
         let lost = self.rng.random_range(0..40);
         let router = &mut self.routers[at];
         if lost == 0 {
-            router.reading.hear(News::Anything);
+            router.reading.note_change(News::Anything);
             return;
         }
         let mut written = swap.clone();
@@ -404,10 +404,10 @@ impl World {
                 router.member.swapped(swap);
                 router.reading.wrote(swap, revision);
             }
-            Ok(_) => router.reading.hear(News::Anything),
+            Ok(_) => router.reading.note_change(News::Anything),
             Err(_) => {
                 router.member.session_ended();
-                router.reading.hear(News::Anything);
+                router.reading.note_change(News::Anything);
             }
         }
         self.story

@@ -72,7 +72,7 @@ impl Workers {
     pub(super) fn are_left(&self) -> bool {
         let (tell, told) = mpsc::channel();
         for worker in &self.0 {
-            worker.send(Control::AreLeft(tell.clone()));
+            worker.send(Control::OldRequestsEnded(tell.clone()));
         }
         drop(tell);
         told.iter().all(|left| left)

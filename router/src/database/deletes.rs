@@ -17,7 +17,7 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::kept::Kept;
+use super::kept::SavedDeletes;
 use super::outbox::{Delete, Outbox, Outcome};
 use super::{Database, Durability};
 
@@ -82,14 +82,14 @@ fn outcome(reply: &[u8]) -> Option<Outcome> {
 pub(super) async fn run(
     database: Arc<Database>,
     open: Connect,
-    mut kept: Kept,
+    mut kept: SavedDeletes,
     mut outbox: Outbox,
     mut orders: mpsc::Receiver<(Delete, Durability)>,
 ) {
     loop {
         match connect(&open) {
             Ok(stream) => {
-                let ended = talk(&database, stream, &mut kept, &mut outbox, &mut orders).await;
+                let ended = send_deletes(&database, stream, &mut kept, &mut outbox, &mut orders).await;
                 outbox.disconnected();
                 if let Ok(()) = ended {
                     return;
@@ -105,10 +105,10 @@ pub(super) async fn run(
 
 /// Sends deletes over one connection. Returns `Ok` when the order channel closes, and an error when the
 /// connection ends.
-async fn talk(
+async fn send_deletes(
     database: &Database,
     mut stream: UnixStream,
-    kept: &mut Kept,
+    kept: &mut SavedDeletes,
     outbox: &mut Outbox,
     orders: &mut mpsc::Receiver<(Delete, Durability)>,
 ) -> io::Result<()> {

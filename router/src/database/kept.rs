@@ -14,12 +14,12 @@ const KEYS_MAX: usize = 1_000_000;
 
 /// The file of unfinished deletes, and their count per key. Without a state folder there is no file.
 #[derive(Default)]
-pub(super) struct Kept {
+pub(super) struct SavedDeletes {
     file: Option<KeySet>,
     keys: AHashMap<Box<[u8]>, u32>,
 }
 
-impl Kept {
+impl SavedDeletes {
     /// Opens the file of unfinished deletes, and returns the keys that the previous router process left in
     /// it.
     pub(super) fn open(folder: Option<&Path>, syncs: bool) -> io::Result<(Self, Vec<Box<[u8]>>)> {
@@ -48,7 +48,7 @@ impl Kept {
     }
 }
 
-impl KeptKeys for Kept {
+impl KeptKeys for SavedDeletes {
     fn keep(&mut self, key: &[u8]) -> bool {
         let Some(file) = &mut self.file else {
             return false;

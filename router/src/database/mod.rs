@@ -45,7 +45,7 @@ use database_log::sink::ChangeSink;
 use database_log::url::{DatabaseUrl, Kind};
 use database_log::{mysql, postgres};
 
-use kept::Kept;
+use kept::SavedDeletes;
 use missed::Missed;
 use outbox::{Delete, Outbox};
 
@@ -196,7 +196,7 @@ impl Database {
             return;
         };
         let mut outbox = Outbox::default();
-        let kept = match Kept::open(self.state.as_deref(), self.syncs) {
+        let kept = match SavedDeletes::open(self.state.as_deref(), self.syncs) {
             Ok((kept, keys)) => {
                 let batch = Batch::new();
                 batch.expect(keys.len());
@@ -208,7 +208,7 @@ impl Database {
             }
             Err(error) => {
                 error!(%error, "cannot keep deletes for changes of the database in the --state folder");
-                Kept::default()
+                SavedDeletes::default()
             }
         };
         *self.open.lock() = Some(Arc::clone(&open));

@@ -103,7 +103,7 @@ impl ServerLists {
                 }
             }
         }
-        self.differences.lock().hear(&own, &others, clock::now());
+        self.differences.lock().record(&own, &others, clock::now());
         let told = BTreeSet::from_iter(self.differing(config));
         let reported = std::mem::replace(&mut *self.reported.lock(), told.clone());
         for why in told.difference(&reported) {

@@ -187,7 +187,7 @@ pub(crate) struct Differences(BTreeMap<(String, u64), Difference>);
 
 impl Differences {
     /// Compares other routers' lines with ours and records the differences.
-    pub(crate) fn hear(&mut self, own: &Line, others: &[Line], now: Instant) {
+    pub(crate) fn record(&mut self, own: &Line, others: &[Line], now: Instant) {
         for other in others {
             for (pool, servers) in &own.pools {
                 let place = (other.router.clone(), *pool);
@@ -293,19 +293,19 @@ mod tests {
         let (own, rollout) = (line("own", 1, 10), Duration::from_secs(300));
         let mut differences = Differences::default();
         let began = clock::now();
-        let mut hear = |other: &[Line], seconds: u64| {
+        let mut record = |other: &[Line], seconds: u64| {
             let now = began + Duration::from_secs(seconds);
-            differences.hear(&own, other, now);
+            differences.record(&own, other, now);
             differences.routers(rollout, now)
         };
         let same = line("a", 1, 10);
         let differs = line("b", 1, 11);
-        assert_eq!(hear(&[same.clone(), differs.clone()], 0), 0, "a rollout");
-        assert_eq!(hear(from_ref(&differs), 150), 0);
-        assert_eq!(hear(from_ref(&differs), 300), 1, "it takes too long");
-        assert_eq!(hear(&[line("b", 1, 10)], 310), 0, "it has caught up");
-        assert_eq!(hear(from_ref(&differs), 320), 0, "it counts anew");
-        assert_eq!(hear(&[], 320 + FORGET_AFTER.as_secs()), 0, "the router is gone");
-        assert_eq!(hear(&[differs], 700), 0);
+        assert_eq!(record(&[same.clone(), differs.clone()], 0), 0, "a rollout");
+        assert_eq!(record(from_ref(&differs), 150), 0);
+        assert_eq!(record(from_ref(&differs), 300), 1, "it takes too long");
+        assert_eq!(record(&[line("b", 1, 10)], 310), 0, "it has caught up");
+        assert_eq!(record(from_ref(&differs), 320), 0, "it counts anew");
+        assert_eq!(record(&[], 320 + FORGET_AFTER.as_secs()), 0, "the router is gone");
+        assert_eq!(record(&[differs], 700), 0);
     }
 }

@@ -250,7 +250,7 @@ async fn watch_health(control: Arc<ControlPlane>, shared: Arc<Shared>) {
                 seen => seen,
             };
             let seen: Vec<_> = names.map(|name| (name, seen(name))).collect();
-            ejector.look(&pool.name, terms, &seen, clock::now());
+            ejector.update(&pool.name, terms, &seen, clock::now());
         }
         ejector.keep(&pools);
         let (before, out) = (shared.ejected.load_full(), ejector.ejected());

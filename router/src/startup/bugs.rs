@@ -113,9 +113,9 @@ impl Router {
     }
 
     /// Whether all requests from earlier configurations have ended.
-    fn has_left(&self) -> bool {
+    fn old_requests_ended(&self) -> bool {
         let (tell, told) = mpsc::channel();
-        self.0.stop.workers[0].send(Control::AreLeft(tell));
+        self.0.stop.workers[0].send(Control::OldRequestsEnded(tell));
         told.recv().expect("the worker runs")
     }
 }
@@ -203,7 +203,7 @@ fn a_panic_affects_only_the_client_whose_request_caused_it() {
     // Check that no request is stuck in the route tree that panicked.
     router.configure(|good| good);
     let began = clock::now();
-    while !router.has_left() {
+    while !router.old_requests_ended() {
         assert!(
             began.elapsed() < Duration::from_secs(20),
             "requests are left over"

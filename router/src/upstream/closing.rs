@@ -30,7 +30,7 @@ const QUIT: &[u8] = b"quit\r\n";
 
 /// Sends `quit` on a connection whose writes timed out. The writes count as in flight until the server closes
 /// it. `begun` is the unsent rest of the last request.
-pub(super) fn see_out(socket: Socket, begun: Option<BytesMut>, counters: &Arc<ServerCounters>) {
+pub(super) fn close_with_quit(socket: Socket, begun: Option<BytesMut>, counters: &Arc<ServerCounters>) {
     let (Some(mut last), Ok(runtime)) = (begun, Handle::try_current()) else {
         return socket.abort();
     };
@@ -120,7 +120,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::see_out;
+    use super::close_with_quit;
     use crate::counters::ServerCounters;
     use crate::net::socket::Socket;
 
@@ -135,7 +135,7 @@ mod tests {
             let (mut server, _) = server.accept().await.expect("a connection");
             let counters = Arc::new(ServerCounters::default());
             let under_way = || counters.closing.load(Ordering::Acquire);
-            see_out(socket, Some(BytesMut::from("x\r\n")), &counters);
+            close_with_quit(socket, Some(BytesMut::from("x\r\n")), &counters);
             assert_eq!(under_way(), 1);
             let mut read = [0; 9];
             let last = server.read_exact(&mut read);

@@ -451,7 +451,7 @@ impl ServerConnection {
         });
         if let Some(socket) = self.parting.take() {
             match error {
-                UpstreamError::Timeout if loses_writes => closing::see_out(socket, begun, counters),
+                UpstreamError::Timeout if loses_writes => closing::close_with_quit(socket, begun, counters),
                 // Reset the connection, so that buffered requests cannot reach the server after newer writes.
                 _ => socket.abort(),
             }
@@ -492,7 +492,7 @@ impl ServerConnection {
                 // A TKO server has no in-flight request except its probe, so it is safe to reset.
                 self.reset(ConnectionState::Idle);
                 self.abandon(UpstreamError::Closed);
-                self.health.discard();
+                self.health.reset();
                 self.connect(now);
             }
         }

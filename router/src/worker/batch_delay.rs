@@ -72,13 +72,13 @@ impl BatchDelay {
     }
 
     /// Counts a turn and returns whether this turn should be timed.
-    pub(super) fn looks_at_the_clock(&mut self) -> bool {
+    pub(super) fn should_time_turn(&mut self) -> bool {
         self.turns += 1;
         self.turns.is_multiple_of(TIMED)
     }
 
     /// Returns the delay, if any, after a turn that handled `sockets` sockets. `ended` is the turn's end
-    /// time, given only if [`Self::looks_at_the_clock`] returned true.
+    /// time, given only if [`Self::should_time_turn`] returned true.
     pub(super) fn after_turn(
         &mut self,
         sockets: usize,
@@ -145,7 +145,7 @@ mod tests {
                 let client = turn % clients.len();
                 self.batch_delay.sent(&mut clients[client]);
                 self.batch_delay.answered(round_trip_us);
-                let ended = self.batch_delay.looks_at_the_clock().then_some(self.now);
+                let ended = self.batch_delay.should_time_turn().then_some(self.now);
                 self.batch_delay.after_turn(2, began, ended);
             }
             self

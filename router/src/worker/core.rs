@@ -186,7 +186,7 @@ impl Core {
             .iter()
             .filter_map(|(_, upstream)| upstream.oldest())
             .min();
-        self.trees.are_left(self.now, oldest)
+        self.trees.old_requests_ended(self.now, oldest)
     }
 
     /// Applies an operator's command to the server called `name`.

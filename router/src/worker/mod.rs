@@ -63,7 +63,7 @@ pub(crate) enum Control {
     /// switched.
     Configure(Arc<Config>, BarrierSlot, mpsc::Sender<bool>),
     /// Report whether all requests that started under earlier configurations have ended.
-    AreLeft(mpsc::Sender<bool>),
+    OldRequestsEnded(mpsc::Sender<bool>),
     /// Apply an operator's command to the named server.
     Server(String, AdminState),
     /// Asks the worker for the names of the servers that a request may reach, in order of preference.
@@ -246,7 +246,7 @@ impl Worker {
         reason = "the thread has nothing else to do, and no runtime's timer is as fine"
     )]
     fn batch_delay(&mut self, sockets: usize) {
-        let ended = self.core.batch_delay.looks_at_the_clock().then(|| self.time());
+        let ended = self.core.batch_delay.should_time_turn().then(|| self.time());
         let core = &mut self.core;
         if let Some(wait) = core.batch_delay.after_turn(sockets, core.now, ended)
             && core.ready.is_empty()
@@ -266,7 +266,7 @@ impl Worker {
                     }
                     let _ = tell.send(have_met);
                 }
-                Control::AreLeft(tell) => {
+                Control::OldRequestsEnded(tell) => {
                     let _ = tell.send(self.core.retired_routes_are_idle());
                 }
                 Control::Client(stream) if !self.draining => self.core.accept_own(stream),
@@ -324,7 +324,7 @@ impl Worker {
                     return;
                 }
                 Poll::Ready(Ok((socket, peer))) => core.accept_client(socket, peer),
-                Poll::Ready(Err(error)) if is_the_clients(&error) => {}
+                Poll::Ready(Err(error)) if is_per_connection_error(&error) => {}
                 Poll::Ready(Err(error)) => {
                     // Log only once, because the accept is retried ten times per second.
                     if !std::mem::replace(accept_fails, true) {
@@ -416,7 +416,7 @@ fn next_client(
 }
 
 /// Whether an `accept` error affects only one connection and can be ignored.
-fn is_the_clients(error: &io::Error) -> bool {
+fn is_per_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted

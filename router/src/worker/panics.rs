@@ -24,7 +24,7 @@ impl Core {
             Ok(done) => Ok(done),
             // The panic hook has already logged the panic's message.
             Err(_) => {
-                self.put_in_order();
+                self.clean_up_after_panic();
                 Err(Panicked)
             }
         }
@@ -32,7 +32,7 @@ impl Core {
 
     /// Cleans up the work that a panic interrupted.
     #[cold]
-    pub(super) fn put_in_order(&mut self) {
+    pub(super) fn clean_up_after_panic(&mut self) {
         self.serving = None;
         self.calls().forget_walk();
         if let Some(batch) = self.batch.take() {
@@ -47,7 +47,7 @@ impl Core {
     /// flush, which may have been lost.
     #[cold]
     pub(super) fn recover(&mut self) {
-        self.put_in_order();
+        self.clean_up_after_panic();
         let servers = self.servers.iter();
         self.dirty_servers = servers
             .filter_map(|(id, upstream)| upstream.dirty.then_some(id))

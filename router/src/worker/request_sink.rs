@@ -98,7 +98,7 @@ impl RequestSink for Core {
             ReplyTo::Client { id, seq } => self.sessions.answer_client((id, seq), target, reply),
             ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
-            ReplyTo::Nobody => self.sessions.unheard(target, reply),
+            ReplyTo::Nobody => self.sessions.count_discarded_reply(target, reply),
             ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
         }
     }
@@ -225,7 +225,7 @@ impl Core {
                 Received::Nothing => false,
                 Received::Connected => true,
                 Received::Scratch(length, more) => {
-                    let dealt = self.deal_out(id, &scratch[..length]);
+                    let dealt = self.deliver_replies(id, &scratch[..length]);
                     if let Some((used, additional)) = dealt
                         && used < length
                         && let Some(upstream) = self.servers.get_mut(id)
@@ -235,7 +235,7 @@ impl Core {
                     more && dealt.is_some()
                 }
                 Received::Own(partial, more) => {
-                    let dealt = self.deal_out(id, &partial);
+                    let dealt = self.deliver_replies(id, &partial);
                     if let (Some((used, additional)), Some(upstream)) = (dealt, self.servers.get_mut(id)) {
                         upstream.keep_own(partial, used, additional);
                     }
@@ -254,7 +254,7 @@ impl Core {
 
     /// Delivers the replies in `input`. Returns the bytes consumed and the bytes still needed for the next
     /// reply, or `None` if the connection was closed. A panic affects only the recipient of that reply.
-    fn deal_out(&mut self, id: ServerId, input: &[u8]) -> Option<(usize, usize)> {
+    fn deliver_replies(&mut self, id: ServerId, input: &[u8]) -> Option<(usize, usize)> {
         let (mut used, mut to) = (0, ReplyTo::Nobody);
         loop {
             let before = used;

@@ -28,7 +28,7 @@ impl RetiredRoutes {
 
     /// Whether all requests that started in an earlier tree have ended. `oldest` is the send time of the
     /// oldest request that awaits a server's reply.
-    pub(super) fn are_left(&mut self, now: Micros, oldest: Option<Micros>) -> bool {
+    pub(super) fn old_requests_ended(&mut self, now: Micros, oldest: Option<Micros>) -> bool {
         self.earlier.retain(|handle| handle.strong_count() > 0);
         if !self.earlier.is_empty() {
             return false;
@@ -53,17 +53,20 @@ mod tests {
         let waits = Rc::clone(&first);
         trees.replaced([&second].into_iter());
         drop(first);
-        assert!(!trees.are_left(Micros(1), None), "a handle waits for a child");
+        assert!(
+            !trees.old_requests_ended(Micros(1), None),
+            "a handle waits for a child"
+        );
         drop(waits);
         assert!(
-            !trees.are_left(Micros(2), Some(Micros(2))),
+            !trees.old_requests_ended(Micros(2), Some(Micros(2))),
             "it may have sent that"
         );
-        assert!(!trees.are_left(Micros(3), Some(Micros(1))));
+        assert!(!trees.old_requests_ended(Micros(3), Some(Micros(1))));
         assert!(
-            trees.are_left(Micros(4), Some(Micros(3))),
+            trees.old_requests_ended(Micros(4), Some(Micros(3))),
             "sent by the tree in use"
         );
-        assert!(trees.are_left(Micros(5), None));
+        assert!(trees.old_requests_ended(Micros(5), None));
     }
 }

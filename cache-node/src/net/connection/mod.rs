@@ -16,7 +16,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use super::socket::Socket;
-use crate::clients::{Client, CloseReason, ConnectionMemory, Input, Kept, State};
+use crate::clients::{Client, CloseReason, ConnectionMemory, Input, ParkedBuffers, State};
 use crate::clock::Stopwatch;
 use crate::counters::Counters;
 use crate::execute::Context;
@@ -319,7 +319,7 @@ impl<S: Socket> Connection<'_, S> {
         let Buffers {
             input,
             output,
-            kept: Kept { rest, .. },
+            kept: ParkedBuffers { rest, .. },
             rng,
             ..
         } = scratch;
@@ -368,7 +368,11 @@ impl<S: Socket> Connection<'_, S> {
         Ok(())
     }
 
-    fn send_unsent(&mut self, task: &mut task::Context<'_>, kept: &mut Kept) -> Poll<io::Result<()>> {
+    fn send_unsent(
+        &mut self,
+        task: &mut task::Context<'_>,
+        kept: &mut ParkedBuffers,
+    ) -> Poll<io::Result<()>> {
         while !kept.unsent.is_empty() {
             let written = self.stream.poll_send(task, &kept.unsent);
             if written.is_pending() {
@@ -482,7 +486,7 @@ struct Buffers {
     input: Input,
     output: BytesMut,
     /// The connection's own partial request and unsent replies.
-    kept: Kept,
+    kept: ParkedBuffers,
     rng: SmallRng,
     /// Batches until the next latency sample.
     until_sample: u16,
@@ -503,7 +507,7 @@ impl Buffers {
             Box::new(Self {
                 input: Input::with_room(READ_BYTES),
                 output: BytesMut::with_capacity(READ_BYTES),
-                kept: Kept::default(),
+                kept: ParkedBuffers::default(),
                 rng: SmallRng::from_rng(&mut rand::rng()),
                 until_sample: 1,
                 last_sample: (1, Stopwatch::start()),

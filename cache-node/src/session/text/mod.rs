@@ -20,7 +20,7 @@ use crate::store::Read;
 
 /// The state of a text protocol connection.
 #[derive(Debug)]
-pub(super) struct Talk {
+pub(super) struct TextSession {
     decoder: RequestDecoder,
     /// How many keys of the get at the front of the input have already been answered.
     keys_answered: usize,
@@ -28,7 +28,7 @@ pub(super) struct Talk {
     must_log_in: bool,
 }
 
-impl Talk {
+impl TextSession {
     pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
         Self {
             decoder: RequestDecoder::new(limits),

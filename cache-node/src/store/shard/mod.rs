@@ -203,7 +203,7 @@ impl Shard {
         let mut header = found.header;
         if matches!(read, Read::WithCas | Read::PeekWithCas) {
             header.set(item::OBSERVED, true);
-            self.log.tell(self.cas_of(found));
+            self.log.note_cas_sent(self.cas_of(found));
         }
         if matches!(read, Read::Plain | Read::WithCas) {
             Index::bump(&mut self.arena, found.slot, found.freq);
@@ -330,7 +330,7 @@ impl Shard {
             (Change::Keep, Some(_)) | (Change::Keep | Change::Patch(_), None) => 0,
         };
         if told {
-            self.log.tell(cas);
+            self.log.note_cas_sent(cas);
         }
         Ok(Updated { result, cas })
     }
@@ -418,7 +418,7 @@ impl Shard {
                 tier.flash.remove_all();
             }
             self.log.flush(&mut self.arena);
-            self.reclaim.look_again();
+            self.reclaim.restart_expiry_scan();
         }
     }
 

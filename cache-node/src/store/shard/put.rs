@@ -276,7 +276,7 @@ impl Shard {
             self.log.lose(&mut self.arena, pos, gap);
             self.counters.item_bytes -= gap as u64;
         }
-        self.log.expects(&self.arena, pos, front.header.expires());
+        self.log.note_expiry(&self.arena, pos, front.header.expires());
         self.told_cas(front, pos)
     }
 
@@ -393,7 +393,7 @@ impl Shard {
         if let Some(expires) = patch.expires {
             let expires = expires.map_or(0, |at| at.0.max(1));
             header.set_expires(expires);
-            self.log.expects(&self.arena, pos, expires);
+            self.log.note_expiry(&self.arena, pos, expires);
         }
         found.header.write(self.arena.tail_mut(pos));
         match patch.cas {

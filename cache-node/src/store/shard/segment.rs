@@ -272,7 +272,7 @@ impl Log {
     }
 
     /// Raises the latest expiry of the segment that contains `pos` to `expires`, where zero means never.
-    pub(super) fn expects(&mut self, arena: &Arena, pos: usize, expires: u32) {
+    pub(super) fn note_expiry(&mut self, arena: &Arena, pos: usize, expires: u32) {
         let row = &mut self.rows[arena.frame_of(pos) as usize];
         row.last_expiry = row.last_expiry.max(if expires == 0 { u32::MAX } else { expires });
     }
@@ -303,14 +303,14 @@ impl Log {
 
     /// Records that this cas unique is sent to a client.
     #[inline]
-    pub(super) fn tell(&mut self, cas: u64) {
+    pub(super) fn note_cas_sent(&mut self, cas: u64) {
         if cas > self.told && cas < CHOSEN_MIN {
             self.told = cas;
         }
     }
 
     /// After a restart, assumes that every cas unique below the next segment was sent to a client.
-    pub(super) fn tell_all(&mut self, arena: &Arena) {
+    pub(super) fn assume_all_cas_sent(&mut self, arena: &Arena) {
         self.told = self.cas_of(arena, self.next_seq, 0).wrapping_sub(1);
     }
 

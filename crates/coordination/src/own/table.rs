@@ -11,7 +11,7 @@ use crate::store::{Record, Revision, SessionId, Snapshot, StoreError, Swap, Swap
 const TTL_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Kept {
+struct Entry {
     value: String,
     revision: Revision,
     session: Option<SessionId>,
@@ -20,7 +20,7 @@ struct Kept {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Table {
     revision: Revision,
-    records: BTreeMap<String, Kept>,
+    records: BTreeMap<String, Entry>,
     /// How long each session lasts after it was renewed.
     sessions: BTreeMap<SessionId, Duration>,
     /// When each session expires unless it is renewed. After a restart, saved sessions get a full TTL.
@@ -90,7 +90,7 @@ impl Table {
         self.revision += 1;
         match swap.value {
             Some(value) => {
-                let kept = Kept {
+                let kept = Entry {
                     value,
                     revision: self.revision,
                     session: swap.session,

@@ -225,7 +225,7 @@ impl Follower {
             }
             if looked.elapsed() > LOOK_TICK {
                 looked = clock::now();
-                look(&*self.database, &mut self.parts, slot, queries).await?;
+                check_tables_and_backlog(&*self.database, &mut self.parts, slot, queries).await?;
             }
             sleep(STANDBY_TICK).await;
         }
@@ -272,7 +272,7 @@ fn extend(seen: &watch::Sender<Option<Seen>>, end: Option<Lsn>) {
 }
 
 /// Checks the tables against the invalidation rules, and reads the size of the replication backlog.
-async fn look(
+async fn check_tables_and_backlog(
     database: &dyn ChangeSink,
     parts: &mut Parts,
     slot: &str,
@@ -390,7 +390,7 @@ async fn carry_out(
                     None => return Ok(()),
                 },
                 _ = tick.tick() => {
-                    look(database, parts, slot, queries).await?;
+                    check_tables_and_backlog(database, parts, slot, queries).await?;
                     continue;
                 }
                 _ = parts_tick.tick() => {

@@ -61,7 +61,7 @@ pub struct Ejector {
 
 impl Ejector {
     /// Ejects and restores a pool's servers according to their current statistics.
-    pub fn look(&mut self, pool: &str, terms: Ejecting, servers: &[(&str, Seen)], now: Instant) {
+    pub fn update(&mut self, pool: &str, terms: Ejecting, servers: &[(&str, Seen)], now: Instant) {
         let watched = self.watched.entry(pool.to_owned()).or_default();
         watched.retain(|name, _| servers.iter().any(|(known, _)| known == name));
         for (name, seen) in servers {
@@ -142,7 +142,7 @@ mod tests {
         let mut ejector = Ejector::default();
         let after = steps.iter().map(|(second, a, b)| {
             let now = start + Duration::from_secs(*second);
-            ejector.look("pool", TERMS, &[("a", *a), ("b", *b)], now);
+            ejector.update("pool", TERMS, &[("a", *a), ("b", *b)], now);
             let out = ejector.ejected().remove("pool").unwrap_or_default();
             out.into_iter().collect::<Vec<_>>().join(" ")
         });

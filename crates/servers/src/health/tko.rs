@@ -156,7 +156,7 @@ impl Health {
     }
 
     /// Marks the server up and clears its failures, on an operator's request.
-    pub const fn discard(&mut self) {
+    pub const fn reset(&mut self) {
         self.state = State::UP;
     }
 

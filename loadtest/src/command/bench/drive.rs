@@ -61,7 +61,7 @@ pub(super) struct Crew {
 }
 
 /// The configuration of one load thread.
-struct Seat {
+struct ThreadConfig {
     number: u64,
     threads: u64,
     connections: usize,
@@ -85,7 +85,7 @@ impl Crew {
         };
         for number in 0..bench.threads as u64 {
             let (order, mut orders) = tokio_mpsc::unbounded_channel();
-            let seat = Seat {
+            let seat = ThreadConfig {
                 number,
                 threads: bench.threads as u64,
                 connections: bench.connections,
@@ -104,7 +104,7 @@ impl Crew {
                         .enable_all()
                         .build()
                         .and_then(|runtime| {
-                            LocalSet::new().block_on(&runtime, sit(seat, &mut orders, &answer))
+                            LocalSet::new().block_on(&runtime, run_thread(seat, &mut orders, &answer))
                         });
                     if let Err(error) = ended {
                         // The send fails only if the `Crew` was already dropped.
@@ -152,8 +152,8 @@ impl Drop for Crew {
 }
 
 /// The main loop of a load thread.
-async fn sit(
-    seat: Seat,
+async fn run_thread(
+    seat: ThreadConfig,
     orders: &mut tokio_mpsc::UnboundedReceiver<Order>,
     answer: &mpsc::Sender<Answer>,
 ) -> std::io::Result<()> {
@@ -184,7 +184,7 @@ async fn sit(
 }
 
 /// Returns one load thread's share of the benchmark job.
-fn task(seat: &Seat, work: Work, now: u64, slice: u64) -> Task {
+fn task(seat: &ThreadConfig, work: Work, now: u64, slice: u64) -> Task {
     match work {
         Work::Connect => Task::Idle,
         Work::Fill => Task::Fill {

@@ -100,7 +100,7 @@ pub(super) fn run(router: &Target, nodes: &[Target], keys: u32, timeout: Duratio
     };
     let wrong = |found: &[Option<String>]| found.iter().flatten().count() - right(found);
     for (node, client) in &mut connected {
-        look(node, client, &sampled, &items, &was_stored);
+        read_keys_at_node(node, client, &sampled, &items, &was_stored);
     }
     // Check that a delete through the router also removes the keys from the nodes.
     let deleted = through.delete(&sampled).is_ok();
@@ -175,7 +175,7 @@ fn find_twins(nodes: &mut [(NodeSeen, Option<Client>)], nonce: &str) {
 
 /// Reads the test keys from a node. Retries if some are missing, because a replica may be written slightly
 /// later.
-fn look(
+fn read_keys_at_node(
     node: &mut NodeSeen,
     client: &mut Option<Client>,
     keys: &[String],

@@ -3,7 +3,7 @@
 
 use super::send::Store;
 use super::ttl::earliest_expiry;
-use super::{Asker, BACKOFF, EXAMPLES_MAX, Kind, Lookaside, Ticket, Waiting, Why};
+use super::{BACKOFF, BackendRead, EXAMPLES_MAX, Kind, Lookaside, Ticket, Waiting, Why};
 use crate::drive::backing_store::Answer;
 use crate::drive::shell::Lines;
 use crate::measure::miss_reason::{LastStore, Reason, classify};
@@ -69,7 +69,7 @@ impl Lookaside {
     }
 
     pub(super) fn ask(&mut self, now: Nanos, ticket: Ticket, why: Why) {
-        let asker = Asker {
+        let asker = BackendRead {
             key: ticket.key,
             value_len: self.states[ticket.key as usize].value_len,
             why,
@@ -81,7 +81,7 @@ impl Lookaside {
     }
 
     /// Sends due retries to the backing store and processes its completed reads.
-    pub(super) fn hear_backing(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
+    pub(super) fn poll_backing_store(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
         while let Some((_, asker)) = self.later.pop_front_if(|(at, _)| *at <= now) {
             self.recorder.backend_read();
             self.backing.ask(now, Waiting(asker));
@@ -91,7 +91,8 @@ impl Lookaside {
                 self.recorder.count(|totals| totals.backend_failed += 1);
                 if asker.tries < self.retries {
                     let tries = asker.tries + 1;
-                    self.later.push_back((now + BACKOFF, Asker { tries, ..asker }));
+                    self.later
+                        .push_back((now + BACKOFF, BackendRead { tries, ..asker }));
                     continue;
                 }
                 self.recorder.failed(answer == Answer::GaveUp);

@@ -115,7 +115,7 @@ enum Kind {
 
 /// A pending backing store read.
 #[derive(Debug, Clone, Copy)]
-struct Asker {
+struct BackendRead {
     key: u32,
     value_len: u32,
     why: Why,
@@ -227,7 +227,7 @@ pub struct Setup {
 
 /// An opaque handle for a pending backing store read.
 #[derive(Debug, Clone, Copy)]
-pub struct Waiting(Asker);
+pub struct Waiting(BackendRead);
 
 /// The look-aside client that generates the load of `loadtest run`.
 pub struct Lookaside {
@@ -246,7 +246,7 @@ pub struct Lookaside {
     backing: BackingStore<Waiting>,
     retries: u64,
     /// Backing store retries, ordered by due time.
-    later: VecDeque<(Nanos, Asker)>,
+    later: VecDeque<(Nanos, BackendRead)>,
     pub recorder: Recorder,
     random: Random,
     codec: Codec,
@@ -444,7 +444,7 @@ impl Core for Lookaside {
         let queue = self.backing.queue(now);
         self.recorder.tick(now, queue);
         loop {
-            self.hear_backing(now, lines);
+            self.poll_backing_store(now, lines);
             self.resend(now, lines);
             if !self.running {
                 break;

@@ -7,7 +7,7 @@ use service::history::Tone;
 
 /// A snapshot of the router state that matters to operators.
 #[derive(Debug, Default, Clone, PartialEq)]
-pub(super) struct Look {
+pub(super) struct Snapshot {
     /// The version number of the configuration in use.
     pub(super) epoch: u64,
     /// Addresses of servers by pool and name.
@@ -48,7 +48,7 @@ fn listed(names: &[&str]) -> String {
 }
 
 /// The events between two snapshots.
-pub(super) fn between(before: &Look, now: &Look) -> Vec<(Tone, String)> {
+pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Vec<(Tone, String)> {
     let mut events = Vec::new();
     let has_new_servers = servers_changed(before, now, &mut events);
     if now.config != before.config {
@@ -95,7 +95,7 @@ pub(super) fn between(before: &Look, now: &Look) -> Vec<(Tone, String)> {
     events
 }
 
-fn servers_changed(before: &Look, now: &Look, events: &mut Vec<(Tone, String)>) -> bool {
+fn servers_changed(before: &Snapshot, now: &Snapshot, events: &mut Vec<(Tone, String)>) -> bool {
     let several = now.pools.len() > 1;
     let first = events.len();
     for (pool, servers) in &*now.pools {
@@ -139,23 +139,23 @@ fn servers_changed(before: &Look, now: &Look, events: &mut Vec<(Tone, String)>) 
 mod tests {
     use std::sync::Arc;
 
-    use super::{Look, ServerLook, between};
+    use super::{ServerLook, Snapshot, between};
 
-    fn look(servers: &[&str]) -> Look {
+    fn look(servers: &[&str]) -> Snapshot {
         let named = servers.iter().map(|server| server.split_once('=').unwrap());
         let named = named.map(|(name, address)| (name.to_owned(), address.to_owned()));
-        Look {
+        Snapshot {
             servers: named
                 .clone()
                 .map(|(name, _)| (name, ServerLook::default()))
                 .collect(),
             pools: Arc::new([("main".to_owned(), named.collect())].into()),
-            ..Look::default()
+            ..Snapshot::default()
         }
     }
 
     #[track_caller]
-    fn check(before: &Look, now: &Look, expected: &[&str]) {
+    fn check(before: &Snapshot, now: &Snapshot, expected: &[&str]) {
         let told: Vec<String> = between(before, now).into_iter().map(|(_, text)| text).collect();
         assert_eq!(told, expected);
     }
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_server_that_fails_even_for_a_moment_is_named() {
         let before = look(&["a=1"]);
-        let with = |server| Look {
+        let with = |server| Snapshot {
             servers: [("a".to_owned(), server)].into(),
             ..before.clone()
         };
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn changes_and_configurations_are_told_once() {
         let before = look(&["a=1"]);
-        let changing = Look {
+        let changing = Snapshot {
             is_changing: true,
             config: 1,
             refused_configs: 1,
@@ -222,7 +222,7 @@ mod tests {
         let refused = "A new configuration has an error: the old one stays in use";
         check(&before, &changing, &["New configuration", refused, began]);
         check(&changing, &changing, &[]);
-        let done = Look {
+        let done = Snapshot {
             is_changing: false,
             ..changing.clone()
         };

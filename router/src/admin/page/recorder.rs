@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 
-use super::events::{Look, ServerLook, between};
+use super::events::{ServerLook, Snapshot, between};
 use super::forecast;
 use crate::counters::ConnectionCounters;
 use crate::route::tree::Config;
@@ -188,7 +188,7 @@ fn addresses(config: &Config) -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 impl Recorder {
-    fn look(&self, shared: &Shared, before: Option<&Look>) -> Look {
+    fn look(&self, shared: &Shared, before: Option<&Snapshot>) -> Snapshot {
         let config = shared.config.load();
         let status = shared.status.lock().clone();
         let memory = self.memory.lock();
@@ -219,7 +219,7 @@ impl Recorder {
                 server.failures = counted.iter().map(|counted| counted.counters.tkos.get()).sum();
             }
         }
-        Look {
+        Snapshot {
             epoch: config.epoch,
             pools,
             servers,

@@ -53,7 +53,7 @@ pub(super) fn translate(args: impl IntoIterator<Item = String>) -> Result<Mcrout
             into.args.push(arg);
         }
     }
-    into.tell_certificates_apart();
+    into.split_certificate_options();
     Ok(into)
 }
 
@@ -224,7 +224,7 @@ impl McrouterArgs {
 
     /// If `--server-pem-…` sets the certificate for clients, `--pem-…` applies only to connections to
     /// servers. Otherwise it applies to both.
-    fn tell_certificates_apart(&mut self) {
+    fn split_certificate_options(&mut self) {
         for (theirs, both, servers) in [
             ("--pem-cert-path", "--tls-cert", "--tls-upstream-cert"),
             ("--pem-key-path", "--tls-key", "--tls-upstream-key"),

@@ -252,7 +252,7 @@ impl<'v> Checker<'v> {
 
     /// Adds a warning, for the log and `--check-config`, about a setting that may not work as its author
     /// expects.
-    pub(crate) fn tell(&mut self, key: &str, what: impl Into<String>) {
+    pub(crate) fn add_warning(&mut self, key: &str, what: impl Into<String>) {
         self.ignored.push(self.error_in(key, what).to_string());
     }
 

@@ -122,15 +122,15 @@ struct Frame {
 pub(crate) struct SuspendedRequest {
     to: ReplyTo,
     quiet: bool,
-    request: Kept,
+    request: StoredRequest,
     /// Whether the key was rewritten, so that the reply must be changed back to the original key.
     renames: bool,
-    room: Room,
+    room: SpareBuffers,
 }
 
 /// How a suspended request is stored.
-enum Kept {
-    /// Encoded in wire format in the [`Room`]'s buffer.
+enum StoredRequest {
+    /// Encoded in wire format in the [`SpareBuffers`]'s buffer.
     There {
         from: u64,
     },
@@ -139,7 +139,7 @@ enum Kept {
 
 /// The reusable buffers of a [`SuspendedRequest`].
 #[derive(Default)]
-struct Room {
+struct SpareBuffers {
     /// The waiting handles, innermost last.
     frames: Vec<Frame>,
     wire: BytesMut,
@@ -152,7 +152,7 @@ pub(crate) struct RequestTable {
     tasks: Arena<Task, TaskTag>,
     /// The waiting handles of the current walk.
     frames: Vec<Frame>,
-    spares: Vec<Room>,
+    spares: Vec<SpareBuffers>,
     /// The tasks that have received a reply and must be polled.
     woken: Vec<TaskId>,
 }
@@ -223,9 +223,9 @@ impl RequestTable {
         room.frames.extend(self.frames.drain(base..));
         let kept = if request.is_borrowed() && !renames {
             request.encode(&mut room.wire);
-            Kept::There { from: request.from }
+            StoredRequest::There { from: request.from }
         } else {
-            Kept::Whole(request.owned())
+            StoredRequest::Whole(request.owned())
         };
         let (to, quiet) = call;
         ReplyTo::Call(self.calls.insert_with(|_| SuspendedRequest {
@@ -254,7 +254,7 @@ impl RequestTable {
     }
 
     /// Keeps the buffers of a finished request for reuse.
-    fn recycle(&mut self, mut room: Room) {
+    fn recycle(&mut self, mut room: SpareBuffers) {
         if self.spares.len() < SPARES_MAX {
             room.wire.clear();
             if room.wire.capacity() > WIRE_KEPT_BYTES {
@@ -454,7 +454,7 @@ fn go_on<C: RequestSink>(sink: &mut C, mut call: SuspendedRequest, reply: ReplyR
     let frame = calls.pop(base);
     let (single, mut scratch);
     let request = match &call.request {
-        Kept::There { from } => {
+        StoredRequest::There { from } => {
             let read = protocol::request(&call.room.wire);
             single = read
                 .as_ref()
@@ -463,10 +463,10 @@ fn go_on<C: RequestSink>(sink: &mut C, mut call: SuspendedRequest, reply: ReplyR
             scratch = KeyScratch::new();
             RequestRef::new(&single, single.key(&mut scratch), *from)
         }
-        Kept::Whole(request) => RequestRef::from(request),
+        StoredRequest::Whole(request) => RequestRef::from(request),
     };
     let last = match &call.request {
-        Kept::Whole(request) if call.renames => Last::Here(reply.to_reply().naming(request)),
+        StoredRequest::Whole(request) if call.renames => Last::Here(reply.to_reply().naming(request)),
         _ => Last::There(reply),
     };
     let whom = (call.to, call.quiet);

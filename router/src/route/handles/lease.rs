@@ -36,7 +36,7 @@ use crate::route::engine::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
     WorkerContext,
 };
-use crate::route::pool::copy::{Claim, Place, claim, claim_missing, look, past_claims};
+use crate::route::pool::copy::{Claim, Place, claim, claim_missing, past_claims, read_key_state};
 use crate::route::state::last_values::{LastValues, Now};
 use crate::route::state::lease_settings::{Lease, MissLimit, OldValues};
 use crate::route::state::miss_guard::{Guard, Lacking, Wait};
@@ -368,7 +368,7 @@ impl LeaseRoute {
             let place = match (first.take(), client) {
                 (Some(place), _) => place,
                 (None, Some(_)) => claim(&self.target, &request, LEASE, &cx).await,
-                (None, None) => match look(&self.target, &request, &cx).await {
+                (None, None) => match read_key_state(&self.target, &request, &cx).await {
                     Ok(place) => place.unwrap_or(Place::Unclaimable),
                     Err(failed) => Place::Failed(failed),
                 },

@@ -19,7 +19,7 @@ use crate::counters::hot_keys;
 use crate::route::config::check::Checker;
 use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, WorkerContext};
 use crate::route::pool::amounts::{Share, Timeout};
-use crate::route::state::near_caches::{Kept, Store};
+use crate::route::state::near_caches::{CachedReply, Store};
 use crate::route::state::write_versions::{WriteVersion, WriteVersions};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, ReplyFormat, RequestRef};
@@ -59,7 +59,7 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
     let max_bytes = settings.max_bytes.unwrap_or(MAX_BYTES);
     let cache = Cache::builder()
         .max_capacity(max_bytes)
-        .weigher(|key: &Arc<[u8]>, kept: &Kept| {
+        .weigher(|key: &Arc<[u8]>, kept: &CachedReply| {
             u32::try_from(key.len() + kept.reply.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX)
         })
         // Use plain LRU. This route already selects the keys, and moka's admission policy would reject newly
@@ -113,7 +113,7 @@ impl NearCacheRoute {
         if bytes.len() > REPLY_MAX_BYTES || stamp != self.store.stamps.of(key, &self.flushes) {
             return;
         }
-        let kept = Kept {
+        let kept = CachedReply {
             reply: Bytes::copy_from_slice(bytes),
             stamp,
             until: clock::now() + self.store.ttl,

@@ -51,7 +51,7 @@ pub(crate) fn build(settings: OperationSelector, checker: &mut Checker<'_>) -> B
                 "no route for {}: answered with an error; add one, or a \"default_policy\"",
                 none.join(", ")
             );
-            checker.tell("operation_policies", why);
+            checker.add_warning("operation_policies", why);
         }
     }
     Ok(blueprint(

@@ -46,7 +46,7 @@ pub(crate) enum Place {
 /// Reads the key, and claims it for `span` if it is missing.
 pub(crate) async fn claim(at: &Handle, request: &OwnedRequest, span: Duration, cx: &TaskContext) -> Place {
     for _ in 0..TRIES {
-        match look(at, request, cx).await {
+        match read_key_state(at, request, cx).await {
             Ok(None) => {}
             Ok(Some(place)) => return place,
             Err(failed) => return Place::Failed(failed),
@@ -77,7 +77,7 @@ pub(crate) async fn claim_missing(
 }
 
 /// Reads the state of a key. Returns `Ok(None)` on a miss.
-pub(crate) async fn look(
+pub(crate) async fn read_key_state(
     at: &Handle,
     request: &OwnedRequest,
     cx: &TaskContext,

@@ -30,7 +30,7 @@ const COUNTERS: usize = 4096;
 
 /// A saved reply to a `get` or `gets`, which `serve_stale` may return later.
 #[derive(Debug)]
-struct Kept {
+struct LastValue {
     op: Op,
     reply: Bytes,
     /// The router's flush count when the value was read.
@@ -49,7 +49,7 @@ pub(crate) struct Now {
 
 #[derive(Debug)]
 pub(crate) struct LastValues {
-    values: Cache<Arc<[u8]>, Arc<Kept>, RandomState>,
+    values: Cache<Arc<[u8]>, Arc<LastValue>, RandomState>,
     /// Counters of write starts and ends. A value is inserted and removed under the lock of its key's
     /// counter.
     writes: Box<[Mutex<u64>]>,
@@ -62,7 +62,7 @@ pub(crate) struct LastValues {
 
 impl LastValues {
     pub(crate) fn new() -> Self {
-        let weight = |key: &Arc<[u8]>, kept: &Arc<Kept>| {
+        let weight = |key: &Arc<[u8]>, kept: &Arc<LastValue>| {
             u32::try_from(key.len() + kept.reply.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX)
         };
         let values = Cache::builder().max_capacity(MEMORY_BYTES).weigher(weight);
@@ -114,7 +114,7 @@ impl LastValues {
             Some(_) if reply.len() > REPLY_MAX_BYTES => self.values.invalidate(key),
             None if reply.len() > REPLY_MAX_BYTES => {}
             _ => {
-                let kept = Kept {
+                let kept = LastValue {
                     op,
                     reply: Bytes::copy_from_slice(reply),
                     flushes: now.flushes,

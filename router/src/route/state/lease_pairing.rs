@@ -30,12 +30,12 @@ const MARK_BITS: u64 = 0xffff_ffff_0000_0000;
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     next: AtomicU64,
-    kept: Mutex<Kept>,
+    kept: Mutex<TokenTable>,
     redirected: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct TokenTable {
     tokens: AHashMap<u64, Lease>,
     /// The tokens in order of creation, oldest first.
     ages: VecDeque<(Instant, u64)>,

@@ -151,7 +151,7 @@ impl Guard {
     pub(crate) fn is_taken(&self, now: Micros, key: &[u8], client: Option<u64>) -> bool {
         let mut gate = self.gate.lock();
         let is_taken = gate.is_taken(now, self.hash(key), client);
-        tell(gate);
+        wake_decided(gate);
         is_taken
     }
 
@@ -185,7 +185,7 @@ impl Guard {
             Lacking::Unanswered(key) => gate.unanswered(now, key, client, ticket),
         };
         self.is_full.store(gate.is_full(), Ordering::Relaxed);
-        tell(gate);
+        wake_decided(gate);
         if decision == Decision::Miss && !self.has_fills.load(Ordering::Relaxed) {
             self.has_fills.store(true, Ordering::Relaxed);
         }
@@ -203,7 +203,7 @@ impl Guard {
         let is_awaited = gate.is_awaited(hash);
         if !is_awaited {
             gate.stored(now, hash);
-            tell(gate);
+            wake_decided(gate);
         }
         is_awaited
     }
@@ -211,7 +211,7 @@ impl Guard {
     pub(crate) fn stored(&self, now: Micros, key: &[u8]) {
         let mut gate = self.gate.lock();
         gate.stored(now, self.hash(key));
-        tell(gate);
+        wake_decided(gate);
     }
 
     pub(crate) fn deleted(&self, key: &[u8]) {
@@ -225,13 +225,13 @@ impl Guard {
         let mut gate = self.gate.lock();
         gate.on_time(now);
         let next = gate.next_wakeup();
-        tell(gate);
+        wake_decided(gate);
         next.map(|next| next.saturating_sub(now))
     }
 }
 
 /// Releases the lock, then wakes the requests whose wait has been decided.
-fn tell(mut gate: MutexGuard<'_, Gate<Arc<Wait>>>) {
+fn wake_decided(mut gate: MutexGuard<'_, Gate<Arc<Wait>>>) {
     if gate.has_decided() {
         let decided: Vec<_> = gate.decided().collect();
         drop(gate);

@@ -11,7 +11,7 @@ use super::write_versions::{WriteVersion, WriteVersions};
 
 /// A cached reply to a plain get.
 #[derive(Debug, Clone)]
-pub(crate) struct Kept {
+pub(crate) struct CachedReply {
     pub(crate) reply: Bytes,
     pub(crate) stamp: WriteVersion,
     pub(crate) until: Instant,
@@ -19,7 +19,7 @@ pub(crate) struct Kept {
 
 /// The cache and settings of one NearCacheRoute, shared by all workers.
 pub(crate) struct Store {
-    pub(crate) cache: Cache<Arc<[u8]>, Kept>,
+    pub(crate) cache: Cache<Arc<[u8]>, CachedReply>,
     pub(crate) stamps: WriteVersions,
     pub(crate) ttl: Duration,
     pub(crate) least_share: f64,

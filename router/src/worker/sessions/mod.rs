@@ -327,7 +327,7 @@ impl Sessions {
     }
 
     /// Counts a reply that has no recipient.
-    pub(crate) fn unheard(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
+    pub(crate) fn count_discarded_reply(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match reply {
             ReplyRef::Said { kind, .. } => count(&self.counters, target.op, kind),
             ReplyRef::Failed { error, .. } => self.counters.failures.count(error),

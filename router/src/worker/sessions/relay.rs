@@ -127,7 +127,7 @@ async fn dump(
 ) {
     let mut failed = None;
     for server in &servers {
-        match while_heard(&tell, relay(server, &tls, &line, Some(end), &tell)).await {
+        match until_client_leaves(&tell, relay(server, &tls, &line, Some(end), &tell)).await {
             None => return,
             Some(Ok(())) => {}
             Some(Err(error)) => failed = Some(format!("SERVER_ERROR {}: {error}\r\n", server.name)),
@@ -139,7 +139,7 @@ async fn dump(
 }
 
 async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, tell: mpsc::Sender<Bytes>) {
-    if let Some(Err(error)) = while_heard(&tell, relay(&server, &tls, &line, None, &tell)).await {
+    if let Some(Err(error)) = until_client_leaves(&tell, relay(&server, &tls, &line, None, &tell)).await {
         let end = format!("SERVER_ERROR {}: {error}\r\n", server.name);
         let _ = tell.send(end.into()).await;
     }
@@ -147,7 +147,10 @@ async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, tell: mpsc::Sender<By
 
 /// Runs `conversation` until it ends or the client disconnects. Otherwise a silent server could keep its
 /// connection open for hours.
-async fn while_heard<T>(tell: &mpsc::Sender<Bytes>, conversation: impl Future<Output = T>) -> Option<T> {
+async fn until_client_leaves<T>(
+    tell: &mpsc::Sender<Bytes>,
+    conversation: impl Future<Output = T>,
+) -> Option<T> {
     tokio::select! {
         biased;
         () = tell.closed() => None,

@@ -84,7 +84,7 @@ impl Reclaim {
     }
 
     /// Restarts the scan for expired segments after a flush.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn restart_expiry_scan(&mut self) {
         self.expiry_row = 0;
     }
 }

@@ -211,6 +211,6 @@ fn read_log(words: &mut Reader<'_>, arena: &Arena) -> Result<Log, Malformed> {
     }
     let wanted = log.rows.iter().filter(|row| row.state == State::Sealed).count();
     words.demand(sealed == wanted)?;
-    log.tell_all(arena);
+    log.assume_all_cas_sent(arena);
     Ok(log)
 }

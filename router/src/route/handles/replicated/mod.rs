@@ -175,7 +175,7 @@ impl ReplicaServer {
             && let Some(peek) = request.peek()
         {
             // Probe first, because a server without `ms` would execute its data block as commands.
-            match self.ask(&regardless(peek), cx).await {
+            match self.ask(&as_unconditional(peek), cx).await {
                 failed if failed.failed() => return Err(failed),
                 reply if reply.kind() == Kind::UnknownCommand => {}
                 _ => self.knows_meta.set(Some(cx.connections_ended())),
@@ -203,7 +203,7 @@ impl ReplicaServer {
         cx: &TaskContext,
     ) -> Result<(), Reply> {
         if let Some(end) = claim.end(request, value, cx) {
-            let reply = self.ask(&regardless(end), cx).await;
+            let reply = self.ask(&as_unconditional(end), cx).await;
             match reply.kind() {
                 Kind::Stored | Kind::Deleted | Kind::NotFound => return Ok(()),
                 _ if matches!(reply, Reply::Failed { .. }) => return Err(reply),
@@ -250,7 +250,7 @@ impl ReplicaServer {
 
 /// Marks a request as independent of the existing item, so that it also goes to a server with pending
 /// deletes. Skipping that server would only add another pending delete.
-fn regardless(mut request: OwnedRequest) -> Rc<OwnedRequest> {
+fn as_unconditional(mut request: OwnedRequest) -> Rc<OwnedRequest> {
     request.op = Op::Set;
     Rc::new(request)
 }

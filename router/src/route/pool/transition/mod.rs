@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use cluster::transition::{LEASE, Phase};
 
-use super::copy::{Found, Place, claim, fetch, look};
+use super::copy::{Found, Place, claim, fetch, read_key_state};
 use super::hash::ring::KeyRing;
 use super::server;
 use crate::route::engine::{
@@ -138,7 +138,7 @@ impl TransitionRoute {
     async fn look(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Place {
         let place = match self.phase {
             Phase::Pull => claim(&self.new, request, LEASE, cx).await,
-            _ => match look(&self.new, request, cx).await {
+            _ => match read_key_state(&self.new, request, cx).await {
                 Ok(place) => place.unwrap_or(Place::Unclaimable),
                 Err(failed) => Place::Failed(failed),
             },
