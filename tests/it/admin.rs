@@ -1,4 +1,5 @@
-//! The admin port takes orders from operators, and from nobody's web page.
+//! Access control of the admin port: it accepts requests from operators and rejects those from foreign web
+//! pages.
 
 use std::{fs, time::Duration};
 
@@ -11,14 +12,14 @@ use tests::{
 const PATIENCE: Duration = Duration::from_secs(10);
 const SECRET: &str = "a-secret-of-some-length";
 
-/// A router with these arguments of its admin port, before a server that is not there.
+/// Starts a router with these admin flags. Its only cache server does not exist.
 fn router(admin: &[&str]) -> Process {
     let mut args = vec!["-p", "0", "-l", "127.0.0.1", "--sharded", "n0=127.0.0.1:1"];
     args.extend(admin);
     Process::try_start(Program::Router, &args).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// To a server that does not run either.
+/// A `POST /topology` body that moves the pool to another server that does not exist.
 const MOVE: &str = r#"{"servers": ["n0=127.0.0.1:2"], "force": true}"#;
 
 #[test]
@@ -52,7 +53,7 @@ fn no_web_page_can_change_a_router_or_read_its_configuration() {
     let (_, topology) = scrape::get(admin, "/topology");
     assert!(topology.contains("127.0.0.1:1\""), "{topology}");
     Client::connect(router.addr()).exchange("mn\r\n", "MN\r\n");
-    // Its own page, a scraper that knows it by name, and an operator go on.
+    // The router's own status page, a scraper that uses a host name, and an operator are still served.
     let own = format!("Origin: http://{admin}\r\n");
     let (status, _) = scrape::request(admin, "POST", "/topology", &own, MOVE);
     assert_eq!(status, 200);

@@ -1,11 +1,12 @@
-//! Everything that a memcached client may find at the other end, and that must answer it alike.
+//! The targets that protocol tests run against: cache-node, memcached and routers. All must give clients the
+//! same replies.
 
 use tests::{
     cluster::{Cluster, Layout},
     process::Program,
 };
 
-/// What answers.
+/// The kind of server or cluster that a test's client connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Against {
     CacheNode,
@@ -18,8 +19,8 @@ pub(crate) enum Against {
 }
 
 impl Against {
-    /// Says that this machine has it not. Only the current memcached may be missing where everything else is installed:
-    /// no package holds it.
+    /// Reports that a test is skipped because this target is not installed. The current memcached is always
+    /// optional, because no package provides it.
     #[track_caller]
     pub(crate) fn skip(self, what: &str, reason: &str) {
         let what = format!("{what} against {self:?}");
@@ -29,7 +30,7 @@ impl Against {
         }
     }
 
-    /// Starts it, or says why this machine cannot.
+    /// Starts the target, or returns why it is not available on this machine.
     pub(crate) fn start(self) -> Result<Cluster, String> {
         let memory: &[&str] = &["-m", "64", "-t", "1"];
         let stock = match self {
@@ -55,7 +56,7 @@ impl Against {
     }
 }
 
-/// The newest stock memcached there is.
+/// The newest stock memcached that is installed.
 pub(crate) fn stock_memcached() -> Result<Program, String> {
     let newest_first = [Program::CurrentMemcached, Program::Memcached];
     let found = newest_first.into_iter().find(|program| program.locate().is_ok());

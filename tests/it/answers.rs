@@ -1,4 +1,5 @@
-//! Every request is answered, and what a client sent before it closed is carried out, however the router is asked.
+//! The router replies to every request, and executes the requests that a client sent before closing its
+//! connection.
 
 use std::{process::Command, time::Duration};
 
@@ -11,7 +12,7 @@ use tests::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Gets of the binary protocol that are answered only if there is a value, and a `noop` behind them.
+/// Builds `keys` quiet binary gets, which get a reply only on a hit, followed by a `noop`.
 fn binary_quiet_gets(keys: usize) -> Vec<u8> {
     let mut frames = Vec::new();
     for number in 0..keys {
@@ -32,7 +33,7 @@ fn retrieval(verb: &str, keys: usize) -> String {
 }
 
 #[test]
-fn a_long_retrieval_is_answered_when_no_server_has_to_be_asked() {
+fn a_long_multiget_is_answered_when_no_server_is_contacted() {
     let router = Process::start(
         Program::Router,
         &["-t", "1", "--config", r#"{"pools": {}, "route": "NullRoute"}"#],
@@ -41,7 +42,7 @@ fn a_long_retrieval_is_answered_when_no_server_has_to_be_asked() {
         for verb in ["get", "gets", "gat 100", "gats 100"] {
             let mut client = Client::connect(router.addr());
             client.exchange(retrieval(verb, keys), "END\r\n");
-            // The next is answered, too, whether it came before or after that.
+            // Requests that are pipelined after a long retrieval also get their replies.
             let twice = retrieval(verb, keys).repeat(2) + "mn\r\n";
             client.exchange(twice, "END\r\nEND\r\nMN\r\n");
         }
@@ -64,7 +65,7 @@ fn a_long_retrieval_is_answered_when_a_near_cache_has_the_rest() {
     for number in 0..600 {
         client.set(&format!("key{number}"), "v");
     }
-    // One by one, so that the near cache has them; a first retrieval may find servers to ask.
+    // Read each key twice, so that the near cache holds all of them before the multiget.
     for number in (0..600).rev() {
         client.get(&format!("key{number}"));
         client.get(&format!("key{number}"));
@@ -77,7 +78,7 @@ fn a_long_retrieval_is_answered_when_a_near_cache_has_the_rest() {
     }
 }
 
-/// Sends requests, leaves without reading a reply, and waits until `done` holds.
+/// Sends requests, disconnects without reading any reply, and waits until `done` returns true.
 fn ask_and_leave(
     cluster: &Cluster,
     requests: impl AsRef<[u8]>,
@@ -95,7 +96,7 @@ fn ask_and_leave(
 }
 
 #[test]
-fn what_a_client_sent_before_it_closed_is_carried_out() {
+fn requests_sent_before_a_close_are_executed() {
     for layout in [Layout::Sharded, Layout::Replicated] {
         let cluster = Cluster::routed(layout, Program::CacheNode, 2, &["-t", "1"]);
         let mut client = cluster.client();
@@ -128,7 +129,7 @@ fn what_a_client_sent_before_it_closed_is_carried_out() {
 }
 
 #[test]
-fn requests_behind_the_first_read_are_carried_out_after_a_close() {
+fn requests_beyond_the_first_read_are_executed_after_a_close() {
     let cluster = Cluster::routed(
         Layout::Sharded,
         Program::CacheNode,
@@ -140,7 +141,8 @@ fn requests_behind_the_first_read_are_carried_out_after_a_close() {
         .map(|number| format!("set key{number} 0 0 1000\r\n{value}\r\n"))
         .collect();
     let mut hasty = cluster.client();
-    // No reply can come before the client has left: so none of what it sent is lost on the way.
+    // Freeze the server so that no reply is sent before the client closes. A reply would cause a TCP reset,
+    // which could discard unread requests.
     cluster.servers[0].freeze();
     hasty.send(sets);
     drop(hasty);
@@ -156,7 +158,7 @@ fn requests_behind_the_first_read_are_carried_out_after_a_close() {
 }
 
 #[test]
-fn watching_costs_no_connections_when_the_watcher_has_left() {
+fn watch_connections_are_closed_when_the_watcher_disconnects() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &["-t", "1"]);
     cluster.client().set("k", "v");
     let before = cluster.router().fds();
@@ -170,7 +172,7 @@ fn watching_costs_no_connections_when_the_watcher_has_left() {
     drop(watchers);
     eventually(PATIENCE, "the connections are closed", || {
         let now = cluster.router().fds();
-        // The runtimes may have opened one more of their own.
+        // Allow for a few file descriptors that the async runtimes open for themselves.
         if now <= before + 2 {
             Ok(())
         } else {
@@ -180,7 +182,7 @@ fn watching_costs_no_connections_when_the_watcher_has_left() {
 }
 
 #[test]
-fn a_list_of_keys_is_complete_for_a_client_that_sends_nothing_more() {
+fn a_key_listing_is_complete_after_the_client_half_closes() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &["-t", "1"]);
     let mut client = cluster.client();
     for number in 0..100 {
@@ -206,7 +208,7 @@ fn a_list_of_keys_is_complete_for_a_client_that_sends_nothing_more() {
 #[test]
 fn a_router_raises_its_limit_of_open_files() {
     let router = Program::Router.locate().expect("a router");
-    // As shells and containers start it: with a soft limit far below the hard one.
+    // Start the router as shells and containers do, with a soft limit on open files far below the hard limit.
     let script = r#"ulimit -Sn 64 && exec "$0" -p 0 -t 1 --config '{"pools": {}, "route": "NullRoute"}'"#;
     let mut child = Command::new("sh")
         .args(["-c", script])

@@ -1,5 +1,5 @@
-//! What mcrouter's larger users rely on, before real servers: keys in buckets, failure domains, and variables that are
-//! changed apart from the configuration.
+//! Tests mcrouter features for large deployments against real servers: key buckets, failure domains, and
+//! runtime variables that change without a configuration reload.
 
 use std::{collections::BTreeMap, fs, net::SocketAddr, time::Duration};
 
@@ -10,7 +10,7 @@ use tests::{
     process::{Process, Program},
 };
 
-/// A router with a configuration of its own over three nodes, and a file of variables beside it.
+/// A router with a custom configuration and a runtime variables file, in front of three nodes.
 struct House {
     router: Process,
     nodes: Vec<Process>,
@@ -53,7 +53,7 @@ impl House {
         (0..self.nodes.len()).filter(holds).collect()
     }
 
-    /// Changes the variables as an editor does: all at once.
+    /// Replaces the runtime variables file atomically, as an editor does.
     fn set_vars(&self, vars: &str) {
         let (new, path) = (
             self.folder.path().join("new"),
@@ -105,7 +105,7 @@ fn a_bucket_of_keys_lies_on_one_server() {
 }
 
 #[test]
-fn a_failed_server_is_not_stood_in_for_by_one_of_its_failure_domain() {
+fn failover_skips_servers_in_the_same_failure_domain() {
     let mut house = House::with(
         |[a, b, c]| {
             let failover = |domains: bool| {
@@ -186,7 +186,7 @@ fn variables_move_keys_while_the_configuration_stays() {
             }
         },
     );
-    // What cannot be taken changes nothing.
+    // An invalid variables file leaves the previous values in effect.
     house.set_vars(r#"{"hash_route_weights": {"shop": 7}}"#);
     eventually(
         Duration::from_secs(10),

@@ -1,5 +1,5 @@
-//! The binary protocol, exchange by exchange as memcached 1.6.45 has it (`vectors/binary-1.6.45.txt`), on every kind of
-//! socket, and logins.
+//! Tests the binary protocol and SASL logins by replaying exchanges recorded from memcached 1.6.45
+//! (`vectors/binary-1.6.45.txt`).
 
 use std::{collections::HashMap, fs, io, net::SocketAddr, path::Path, time::Duration};
 
@@ -11,22 +11,23 @@ use tests::{
 
 use crate::against::Against;
 
-/// Vectors that show what is better not copied begin with this word.
+/// The title prefix of test vectors that record memcached quirks. Hearth does not copy these, so they are
+/// skipped.
 const QUIRK: &str = "quirk";
 
-/// How long nothing has to come for "nothing came".
+/// How long to wait before concluding that no reply is coming.
 const SILENCE: Duration = Duration::from_millis(80);
 
-/// A piece of a frame as the file spells it.
+/// One element of a frame in the test vector file.
 enum Piece {
     Byte(u8),
     /// `??`: any byte.
     Any,
     /// `[c1]`: a cas unique, remembered by its name.
     Cas(String),
-    /// `[fill N]`: so many `x`.
+    /// `[fill N]`: N bytes of `x`.
     Fill(usize),
-    /// `[stats]`: frames with a key, then one without.
+    /// `[stats]`: any number of STAT frames with a key, ended by one without a key.
     Stats,
 }
 
@@ -57,10 +58,11 @@ fn pieces(text: &str) -> Vec<Piece> {
     pieces
 }
 
-/// What a vector has heard.
+/// The state of replaying one test vector: its connections and the cas uniques seen so far.
 struct Replay {
     addr: SocketAddr,
-    /// By the digit before the mark: the first connection has none.
+    /// The connections, keyed by the digit that starts a line in the vector. The first connection has no
+    /// digit.
     clients: HashMap<String, Client>,
     cas: HashMap<String, Vec<u8>>,
 }
@@ -89,7 +91,7 @@ impl Replay {
                         Piece::Any | Piece::Stats => return Err("only a reply may have this".into()),
                     }
                 }
-                // Whoever is hung up on may still be speaking.
+                // Ignore send errors, because the server may close the connection in the middle of a request.
                 let _hung_up = client.try_send(&bytes);
                 Ok(())
             }
@@ -141,7 +143,7 @@ impl Replay {
     }
 }
 
-/// Whether the other side has closed; an error if it says anything.
+/// Returns whether the server has closed the connection. Fails if the server sends any data.
 fn quiet(client: &mut Client) -> Result<bool, String> {
     let set = |client: &Client, timeout| {
         client
@@ -198,7 +200,7 @@ fn replay(addr: SocketAddr, section: &str) {
 }
 
 #[test]
-fn every_exchange_is_memcacheds() {
+fn every_exchange_matches_memcached() {
     let node = Process::start(Program::CacheNode, &["-m", "64", "-I", "1m"]);
     replay(node.addr(), "base");
 }
@@ -226,7 +228,7 @@ fn a_router_translates_every_exchange_for_memcached() {
 }
 
 #[test]
-fn logins_are_memcacheds() {
+fn sasl_logins_match_memcached() {
     let folder = tempfile::tempdir().expect("a folder");
     let users = folder.path().join("users");
     fs::write(&users, "user@vm:pass\n").expect("a file of users");

@@ -1,4 +1,5 @@
-//! Connections that end in the middle of a reply: the server is asked again, and nobody reads what was for another.
+//! Server connections that break in the middle of a reply. The router must reconnect, and no client may
+//! receive another request's reply.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tests::{
     process::{Process, Program},
 };
 
-/// Each kind of reply: what is asked, and the longest that is answered.
+/// A request for each kind of reply, with the longest reply that it can get.
 const EXCHANGES: [(&str, &str); 12] = [
     ("get mine\r\n", "VALUE mine 5 8\r\nmy value\r\nEND\r\n"),
     (
@@ -64,7 +65,8 @@ fn a_connection_that_ends_at_any_byte_of_a_reply_costs_that_reply_only() {
                     other => Err(format!("{other:?} after {length} bytes for {request:?}")),
                 },
             );
-            // One request behind the other, of every kind: a reply that was taken for the wrong one would be read here.
+            // Pipeline different kinds of requests. If replies were out of sync with requests, this exchange
+            // would fail.
             client.exchange(
                 "mg other v\r\nget mine\r\nmg mine v k\r\nget other\r\n",
                 "VA 5\r\nother\r\nVALUE mine 5 8\r\nmy value\r\nEND\r\nVA 8 kmine\r\nmy value\r\nVALUE other 0 5\r\nother\r\nEND\r\n",
@@ -73,13 +75,13 @@ fn a_connection_that_ends_at_any_byte_of_a_reply_costs_that_reply_only() {
     }
 }
 
-/// A server that can be reached again is to answer again within this.
+/// The time limit for the router to use a server again once it is reachable.
 const BACK_WITHIN: Duration = Duration::from_secs(1);
 
-/// Breaks connections at bytes drawn from a seed while several clients do everything at once: `HEARTH_BROKEN_LINKS` of them,
-/// 300 by default.
+/// Breaks server connections at random byte offsets while several clients run a mixed load.
+/// `HEARTH_BROKEN_LINKS` sets the number of breaks (default 300).
 #[test]
-fn links_that_break_at_random_bytes_give_nobody_a_value_of_another_key() {
+fn connections_that_break_at_random_bytes_never_return_another_keys_value() {
     let breaks = std::env::var("HEARTH_BROKEN_LINKS").map_or(300, |count| count.parse().expect("a number"));
     let nodes: Vec<_> = (0..3)
         .map(|_| Process::start(Program::CacheNode, &["-t", "1"]))
@@ -122,7 +124,7 @@ fn links_that_break_at_random_bytes_give_nobody_a_value_of_another_key() {
     assert!(slowest < BACK_WITHIN, "a server was back after {slowest:?} only");
 }
 
-/// Waits until keys of every server can be written; how long that took.
+/// Waits until sets succeed on every server. Returns how long that took.
 fn until_all_answer(client: &mut Client) -> Duration {
     const KEYS: usize = 20;
     let sets: String = (0..KEYS)

@@ -1,4 +1,4 @@
-//! A planned change of servers costs no hits.
+//! Adding or removing servers in a planned resize does not lower the hit rate.
 
 use std::{
     sync::{
@@ -22,31 +22,32 @@ use tests::{
     scrape,
 };
 
-/// Copying goes at its own pace.
+/// A long timeout, because the router limits the rate at which it copies items.
 const PATIENCE: Duration = Duration::from_secs(90);
 const WORKERS: usize = 3;
 const KEYS: usize = 1500;
-/// The worst part of a run that is looked at, and what it may lose there: half a point.
+/// In any window of `WINDOW` consecutive requests, at most 0.5 % may be unexpected misses.
 const WINDOW: usize = 5000;
 const LOST_MAX: usize = WINDOW / 200;
 
-/// What clients see. Each key has one client that writes it and knows what it has to find; all read all keys.
+/// Client load that records unexpected misses. Each key has a single writer, which knows whether it should
+/// exist. All clients read all keys.
 struct Clients {
     router: std::net::SocketAddr,
     history: History,
     ended: AtomicBool,
     requests: AtomicU64,
-    /// Requests that missed what was there before, by number.
+    /// The sequence numbers of requests that missed a key that should have existed.
     lost: Mutex<Vec<u64>>,
     seed: u64,
 }
 
-/// What its writer knows of a key.
+/// The state of a key according to the client that writes it.
 #[derive(Clone, Copy, PartialEq)]
 enum Known {
     There,
     Gone,
-    /// A write failed.
+    /// The key's state is unknown, because a write failed.
     Nothing,
 }
 
@@ -131,11 +132,11 @@ impl Clients {
         }
         self.requests.fetch_add(KEYS as u64, SeqCst);
         while !self.ended.load(SeqCst) {
-            // One connection after the other, so that all threads of the router have some.
+            // Reconnect regularly, so that connections reach all of the router's threads.
             let mut client = Client::connect(self.router);
             for _ in 0..200 {
                 self.requests.fetch_add(1, SeqCst);
-                // Some keys are asked for much more often than others.
+                // Skew the distribution, so that some keys are much more popular than others.
                 let most = rng.random_range(0..KEYS);
                 let place = rng.random_range(0..=most);
                 let (key, known) = (worker * KEYS + place, &mut known[place]);
@@ -159,7 +160,7 @@ impl Clients {
         }
     }
 
-    /// Does `change` while clients work, from when all keys are there.
+    /// Runs `change` under client load, after the clients have stored all keys.
     fn during(&self, change: impl FnOnce()) {
         struct Ends<'a>(&'a AtomicBool);
         impl Drop for Ends<'_> {
@@ -186,7 +187,7 @@ impl Clients {
         });
     }
 
-    /// The most that was lost in a row of requests.
+    /// The highest number of unexpected misses in any window of `WINDOW` requests.
     fn worst(&self) -> usize {
         let lost = self.lost.lock().expect("no holder panics");
         let within = |at: &u64| {
@@ -269,9 +270,10 @@ fn a_change_costs_no_hits_with_memcacheds() {
     costs_no_hits(Program::Memcached);
 }
 
-/// A key that is being copied is claimed at its new owner, where a plain `get` would find an empty value.
+/// While a key is being copied, its new owner holds a claim (a placeholder item). The next router must not
+/// return that as an empty value.
 #[test]
-fn what_a_killed_router_was_copying_is_a_miss_to_the_next() {
+fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
     let folder = TempDir::new().expect("a scratch folder");
     let state = folder.path().display().to_string();
     let args = ["--state", &state, "--migration-rate", "1"];
@@ -305,7 +307,7 @@ fn what_a_killed_router_was_copying_is_a_miss_to_the_next() {
 }
 
 #[test]
-fn a_full_server_is_given_nothing_that_it_would_not_keep() {
+fn idle_items_are_not_copied_to_a_full_server() {
     const ITEMS: usize = 12_000;
     let node = || Process::start(Program::CacheNode, &["-m", "4", "-t", "1"]);
     let nodes: Vec<Process> = (0..3).map(|_| node()).collect();
@@ -321,7 +323,7 @@ fn a_full_server_is_given_nothing_that_it_would_not_keep() {
     for some in (0..ITEMS).step_by(500) {
         fill(&mut client, some..some + 500);
     }
-    // The two that stay evict what was used a moment ago, and go on with it. Nobody uses the items of the third one.
+    // Keep the two remaining nodes evicting recently used items, while the items on the third node sit idle.
     let filled = now();
     let mut stay: Vec<Client> = nodes[..2]
         .iter()

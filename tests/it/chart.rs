@@ -1,5 +1,5 @@
-//! A new version of what the Helm chart installs, on processes of this machine and with the chart's own settings: one node after
-//! the other hands its data over, ends, and comes back empty. Of Kubernetes only the API that names the nodes takes part.
+//! Simulates a rolling upgrade of the Helm chart with local processes and the chart's own settings. Each node
+//! in turn hands over its items, exits and comes back empty. A fake Kubernetes API lists the nodes.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -19,7 +19,7 @@ use crate::returning::{read, write};
 
 const NODES: usize = 3;
 
-/// The chart as `helm template` shows it.
+/// The output of `helm template` for the chart. `None` if helm is not installed.
 fn render() -> Option<String> {
     let mut helm = Command::new("helm");
     helm.args(["template", "try"]).arg(ops().join("helm/hearth"));
@@ -28,7 +28,7 @@ fn render() -> Option<String> {
     Some(String::from_utf8(rendered.stdout).expect("text"))
 }
 
-/// The lists behind `args:` and `command:`, in their order.
+/// Extracts every `args:` and `command:` list from the rendered chart, in order.
 pub(crate) fn lists(rendered: &str) -> Vec<Vec<String>> {
     let mut lists: Vec<Vec<String>> = Vec::new();
     let mut is_open = false;
@@ -52,7 +52,7 @@ struct Chart {
 }
 
 impl Chart {
-    /// The list that begins with `program` and has this word.
+    /// The chart's command line that starts with `program` and has an argument beginning with `word`.
     fn list(&self, program: &str, word: &str) -> &[String] {
         let mut lists = self.lists.iter();
         let found = lists.find(|list| list[0] == program && list.iter().any(|known| known.starts_with(word)));
@@ -63,7 +63,7 @@ impl Chart {
         self.folder.path().join(name).display().to_string()
     }
 
-    /// Words of a list as they are on this machine.
+    /// Rewrites the addresses and paths in a command line of the chart for running locally.
     fn here(&self, list: &[String], state: &str, coordinator: Option<&Process>) -> Vec<String> {
         let at = coordinator.map_or(String::new(), |coordinator| coordinator.admin().to_string());
         let here = |word: &String| {
@@ -112,7 +112,7 @@ fn pod(number: usize, node: &Process, is_terminating: bool) -> Pod {
 }
 
 #[test]
-fn a_new_version_costs_no_hits_and_brings_nothing_old() {
+fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
     let Some(rendered) = render() else {
         return crate::skipped("the chart", "no helm on PATH");
     };
@@ -144,7 +144,8 @@ fn a_new_version_costs_no_hits_and_brings_nothing_old() {
     }
     write(&mut clients[0], "first");
     let all = read(&mut clients[1], "first", "at first");
-    // In the order of a StatefulSet. The first node would be like the others, and takes half a minute, too.
+    // Restart the nodes from last to first, like a StatefulSet. Node 0 is skipped, because it would add half
+    // a minute and test nothing new.
     for number in (1..NODES).rev() {
         let value = format!("without node {number}");
         write(&mut clients[0], &value);

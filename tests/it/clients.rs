@@ -1,4 +1,4 @@
-//! Real client libraries against everything they may find at the other end. Their scripts are in `clients/`.
+//! Runs real client libraries against memcached, cache-node and the router. Their scripts are in `clients/`.
 
 use std::{
     fs,
@@ -28,10 +28,10 @@ fn holds(client: &str, against: Against) {
     check(client, cluster.addr(), &[], &format!("{against:?}"));
 }
 
-/// Runs one client's script with arguments of its own, such as user and password.
+/// Runs one client's script with extra arguments, such as a user and password.
 pub(crate) fn check(client: &str, addr: SocketAddr, more: &[&str], against: &str) {
     let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/run");
-    // A client that hangs fails, and says so.
+    // Run under `timeout`, so that a hanging client fails the test.
     let mut command = Command::new("timeout");
     command
         .arg("120")
@@ -48,7 +48,8 @@ pub(crate) fn check(client: &str, addr: SocketAddr, more: &[&str], against: &str
     let said = String::from_utf8_lossy(&said);
     match output.status.code() {
         Some(0) => {}
-        // No package of Debian's holds these, and not every machine reaches rubygems.org.
+        // These Dalli versions are optional, because Debian does not package them and not every machine can
+        // reach rubygems.org.
         Some(NOT_INSTALLED) if client.starts_with("dalli-") => crate::say_skipped(client, said.trim()),
         Some(NOT_INSTALLED) => crate::skipped(client, said.trim()),
         code => panic!("{client} against {against}: exit {code:?}\n{said}"),
@@ -120,7 +121,8 @@ clients!(
     rust_memcache "rust-memcache",
 );
 
-/// pylibmc is not among them: its wheel brings a SASL library without mechanisms.
+/// The clients whose SASL login is tested. pylibmc is missing because its wheel bundles a SASL library
+/// without any mechanisms.
 const LOGGING_IN: [&str; 7] = [
     "php-memcached-binary",
     "python-binary-memcached",
@@ -162,8 +164,8 @@ fn clients_with_a_login_work_where_none_is_needed() {
 }
 
 #[test]
-fn a_client_that_logs_in_for_nothing_is_named_in_the_log_with_what_to_change() {
-    // SASL AUTH: a key of 5 bytes, 14 in all behind the header.
+fn an_unneeded_login_is_logged_with_the_client_address_and_advice() {
+    // A SASL AUTH header with a 5-byte key and a 14-byte body.
     let login = [
         &b"\x80\x21\0\x05\0\0\0\0\0\0\0\x0e"[..],
         &[0; 12],

@@ -1,4 +1,5 @@
-//! A cold cache does not take the database down: routers limit the misses that ordinary clients fill at a time.
+//! The router protects the database from a cold cache by limiting how many misses clients may be filling at
+//! once.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ impl Cluster {
         scrape::sum(&scrape::metrics(self.router.admin()), name, &[])
     }
 
-    /// Clients that store what they miss.
+    /// Misses and then stores some keys, so that the router learns that clients fill their misses and enables
+    /// the limit.
     fn teach(&self) {
         let mut client = self.client();
         for key in 0..40 {
@@ -47,12 +49,13 @@ impl Cluster {
         assert!(self.metric("router_misses_in_flight_limit") > 0.0);
     }
 
-    /// Clients that take misses and disappear, until the limit is reached. The keys they took.
+    /// Uses up the limit on misses in flight with gets that are never followed by a set.
     fn take_all(&self, round: usize) {
         let mut client = self.client();
         let limit = self.metric("router_misses_in_flight_limit");
         let keys = (0..1000).take_while(|key| f64::from(*key) < limit);
-        // In one piece: a client that asks again after a reply has read what it missed.
+        // Send all gets in one write. If a client sends a request after a miss, the router assumes that it
+        // has finished with that miss.
         client.send(
             keys.map(|key| format!("get taken{round}.{key}\r\n"))
                 .collect::<String>(),
@@ -71,7 +74,8 @@ fn one_client_fills_a_key_and_the_others_get_its_value() {
         ("get KEY other", "get KEY", "END", "VALUE KEY 0 1\r\nx\r\nEND"),
     ] {
         let mut round = 0;
-        // The others wait for some response times of the database. On a busy machine, this client may be slower.
+        // The other clients wait only a few database response times. On a busy machine the first client may
+        // take longer, so retry.
         eventually(PATIENCE, ask, || {
             round += 1;
             let key = format!("{}{round}", ask.replace(' ', ""));
@@ -108,7 +112,8 @@ fn the_limit_outlives_a_long_outage_of_the_database() {
     let cluster = Cluster::start("miss");
     cluster.teach();
     Client::connect(cluster.server.addr()).exchange("flush_all\r\n", "OK\r\n");
-    // Clients have nothing to store. What they did before is forgotten after 30 s.
+    // Simulate a database outage, in which clients miss but never store. Run longer than the 30 s for which
+    // the router remembers earlier fills.
     let (began, mut client) = (now(), cluster.client());
     while began.elapsed() < Duration::from_secs(35) {
         for key in 0..8 {
@@ -125,7 +130,7 @@ fn the_limit_outlives_a_long_outage_of_the_database() {
 }
 
 #[test]
-fn beyond_the_limit_clients_get_what_the_operator_chose() {
+fn misses_beyond_the_limit_get_the_configured_reply() {
     for (reply, refuses, ask, miss) in [
         ("error", true, "get KEY", "END"),
         ("error", true, "gat 100 KEY", "END"),
@@ -134,7 +139,8 @@ fn beyond_the_limit_clients_get_what_the_operator_chose() {
     ] {
         let cluster = Cluster::start(reply);
         cluster.teach();
-        // They store nothing, and the router gives out a few misses per response time: far fewer than these in 200 ms.
+        // The client stores nothing, so the router allows only a few misses per database response time. That
+        // is far fewer than 2,000 in the 200 ms wait.
         let mut client = cluster.client();
         let all: String = (0..2000)
             .map(|key| ask.replace("KEY", &format!("missing{key}")) + "\r\n")
@@ -188,7 +194,7 @@ fn a_client_of_the_binary_protocol_gets_the_value_that_another_fills() {
         let (mut first, mut other) = (cluster.client(), cluster.client());
         assert_eq!(first.get(&key), None);
         let before = cluster.metric("router_misses_waited_total");
-        // Magic, opcode, length of the key; length of the body.
+        // Build a binary GET header by setting the magic byte, the key length and the body length.
         let mut get = [0; HEADER_BYTES];
         (get[0], get[3], get[11]) = (0x80, 4, 4);
         other.send([&get[..], key.as_bytes()].concat());
@@ -226,7 +232,7 @@ fn a_request_for_many_missing_keys_waits_once() {
 }
 
 #[test]
-fn the_claim_of_another_router_is_no_empty_value() {
+fn another_routers_claim_reads_as_a_miss() {
     let cluster = Cluster::start("miss");
     let mut client = cluster.client();
     client.set("there", "x");
@@ -237,7 +243,7 @@ fn the_claim_of_another_router_is_no_empty_value() {
 }
 
 #[test]
-fn nobody_waits_for_clients_that_never_store() {
+fn misses_are_not_delayed_when_clients_never_store() {
     let cluster = Cluster::start("error");
     let mut clients = [(); 4].map(|()| cluster.client());
     for key in 0..500 {

@@ -1,5 +1,5 @@
-//! Many clients at once, and clients that send or ask for more than servers and they themselves take: nothing that was sent is
-//! lost, others are served, and memory has a limit.
+//! Tests backpressure with many clients and with more traffic than servers or clients can absorb. No request
+//! is lost, other clients are still served, and memory stays bounded.
 
 use std::{thread, time::Duration};
 
@@ -66,7 +66,7 @@ fn large_sets_of_many_clients_wait_for_the_server_and_none_is_refused() {
             })
         })
         .collect();
-    // All have sent as much as the router takes.
+    // Wait until all clients have connected and sent as much as the router accepts.
     let read = || scrape::metrics(cluster.router().admin())["mcrouter_clients"];
     eventually(Duration::from_secs(20), "all have connected", || match read() {
         81.0.. => Ok(()),
@@ -134,7 +134,7 @@ fn a_node_of_a_gigabyte_answers_150_clients_that_get_its_largest_values_at_once(
     let node = Process::start(Program::CacheNode, &["-t", "2", "-m", "1024"]);
     let mut clients: Vec<Client> = (0..150).map(|_| Client::connect(node.addr())).collect();
     clients[0].set("big", vec![b'x'; VALUE]);
-    // All of them ask before the first reads.
+    // Send all requests before any client reads its reply.
     for client in &mut clients {
         client.send("get big\r\n");
     }

@@ -1,5 +1,5 @@
-//! What operators look at: every query of every dashboard, recording rule and alert has something to show, asked of a
-//! real Prometheus that scrapes a real cluster under load. No panel is empty, no alert names a metric that nobody tells.
+//! Runs every query of every dashboard, recording rule and alert against a real Prometheus that scrapes a
+//! real cluster under load. No panel may be empty, and no alert may use a metric that is not exported.
 
 use std::{
     collections::BTreeSet,
@@ -22,16 +22,17 @@ use tests::{
     prometheus::{Prometheus, ops},
 };
 
-/// Enough for a counter to have moved twice under a scrape every half second, on a busy machine.
+/// Long enough for a counter to change twice on a busy machine, with a scrape every half second.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Told by those who show a certificate, which nobody does here: `router_tls` looks for it.
+/// Metrics that are exported only with a TLS certificate, which these tests do not configure. The
+/// `router_tls` tests cover them.
 const WITH_TLS_ONLY: [&str; 2] = [
     "cache_node_tls_certificate_expiry_timestamp_seconds",
     "router_tls_certificate_expiry_timestamp_seconds",
 ];
 
-/// Load on the cluster, with figures of its own to scrape.
+/// A running `loadtest` process and the address of its own metrics.
 struct Load {
     child: Child,
     metrics: SocketAddr,
@@ -45,7 +46,8 @@ impl Drop for Load {
     }
 }
 
-/// A load test of the running cluster: a baseline, then a note on the chart, then more of the same.
+/// Starts a load test against the cluster: a baseline phase, then an event marker, then more of the same
+/// load.
 fn load(cluster: &Cluster) -> Load {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
     let nodes = cluster.servers.iter().enumerate();
@@ -132,7 +134,7 @@ text = "look here"
     }
 }
 
-/// A node estimates what other memory would change only when it has seen many gets.
+/// Sends many gets, because a node needs them before it exports hit rate estimates for other memory sizes.
 fn reread_many_keys(node: &Process) {
     let mut client = Client::connect(node.addr());
     for batch in 0..400 {
@@ -146,13 +148,13 @@ fn reread_many_keys(node: &Process) {
     }
 }
 
-/// A question and where it stands.
+/// A PromQL query, and the dashboard element that it comes from.
 struct Asked {
     place: String,
     text: String,
 }
 
-/// Grafana's variables filled in: everything there is, over a short while.
+/// Substitutes Grafana's variables with match-all patterns and short intervals.
 fn filled(text: &str) -> String {
     text.replace("$__rate_interval", "10s")
         .replace("$compare", "2s")
@@ -184,7 +186,7 @@ fn list<'a>(value: &'a Value, what: &str) -> &'a [Value] {
     value[what].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The questions of a dashboard: its panels, annotations and variables.
+/// All queries in a dashboard's panels, annotations and variables.
 fn questions(name: &str, dashboard: &Value) -> Vec<Asked> {
     let mut asked = Vec::new();
     let panels = list(dashboard, "panels").iter();
@@ -215,7 +217,8 @@ fn questions(name: &str, dashboard: &Value) -> Vec<Asked> {
     asked
 }
 
-/// How many answers there are: series of a query, or values of Grafana's `label_values(series, label)`.
+/// Runs a query and counts its results: series for PromQL, or values for Grafana's
+/// `label_values(series, label)`.
 fn answers(prometheus: &Prometheus, question: &str) -> Result<usize, String> {
     let question = filled(question);
     match question
@@ -232,7 +235,7 @@ fn answers(prometheus: &Prometheus, question: &str) -> Result<usize, String> {
     }
 }
 
-/// Waits until every question has an answer; says which have none.
+/// Waits until every query returns data. On timeout, lists the empty queries.
 #[track_caller]
 fn all_answered(prometheus: &Prometheus, mut asked: Vec<Asked>) {
     assert!(!asked.is_empty());
@@ -260,7 +263,7 @@ fn all_answered(prometheus: &Prometheus, mut asked: Vec<Asked>) {
 /// The metrics that an expression names: words with an underscore or a colon that are no function, label or keyword.
 fn named(expression: &str) -> BTreeSet<String> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
-    // What is quoted or in braces or in by(…) names labels.
+    // First remove quoted text and everything in braces, because those contain labels, not metric names.
     let mut plain = String::new();
     let (mut quoted, mut depth) = (false, 0);
     for c in expression.chars() {
@@ -287,7 +290,7 @@ fn named(expression: &str) -> BTreeSet<String> {
     names
 }
 
-/// Every rule's expression is told by Prometheus itself: health, and metrics that are there.
+/// Checks that Prometheus reports every rule as healthy, and that every metric used by a rule exists.
 #[track_caller]
 fn rules_are_healthy(prometheus: &Prometheus) {
     let names: BTreeSet<String> = prometheus.names().into_iter().collect();
@@ -304,13 +307,14 @@ fn rules_are_healthy(prometheus: &Prometheus) {
 }
 
 #[test]
-fn no_panel_is_empty_and_no_alert_names_a_metric_that_nobody_tells() {
+fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return crate::skipped("the dashboards", "no prometheus on PATH");
     }
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &[]);
     let load = load(&cluster);
-    // Its router tells what only replicas have: debts and the spool.
+    // Add a replicated cluster, because only its router exports the metrics of pending deletes and the state
+    // folder.
     let replicas = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &[]);
     let nodes = cluster.servers.iter().map(Process::admin).collect();
     let targets = [
@@ -343,7 +347,7 @@ fn no_panel_is_empty_and_no_alert_names_a_metric_that_nobody_tells() {
 }
 
 #[test]
-fn dashboards_have_the_charts_of_the_pages_in_their_order_and_marks() {
+fn dashboards_have_the_status_page_charts_in_order_and_annotations() {
     let page = include_str!("../../crates/charts/src/dashboard.html");
     let titles = page
         .split("</h2>")

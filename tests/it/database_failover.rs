@@ -1,4 +1,5 @@
-//! Another database server takes over. The router deletes the keys of rows that changed meanwhile, or all keys if it cannot know them.
+//! After a database failover, the router deletes the keys of rows that changed in the meantime. If it cannot
+//! identify those rows, it deletes all keys that the rules cover.
 
 use std::{fs, os::unix::fs::symlink, path::Path};
 
@@ -16,7 +17,7 @@ use crate::database_log::{PATIENCE, router, wait_for_a_reader};
 
 const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
 
-/// The address of the primary server, as a DNS name would be.
+/// Points the `primary` symlink at a database, like updating a DNS name after a failover.
 fn lead_to(primary: &Path, database: &Database) {
     let _ = fs::remove_file(primary);
     symlink(database.folder(), primary).expect("a link");
@@ -30,7 +31,7 @@ fn url(kind: Kind, primary: &Path) -> String {
     }
 }
 
-/// Waits until the router has deleted these keys, and compares what is left.
+/// Waits until the router has deleted the keys in `deleted`, then checks that the keys in `left` still exist.
 #[track_caller]
 fn expect_left(router: &Process, deleted: &[&str], left: &[&str]) {
     let mut client = Client::connect(router.addr());
@@ -61,7 +62,7 @@ fn fill(router: &Process) {
 }
 
 #[test]
-fn the_log_of_another_mariadb_continues_by_the_numbers_of_transactions() {
+fn log_reading_resumes_by_gtid_after_a_mariadb_failover() {
     let started = ["--server-id=1", "--server-id=2", "--server-id=3"]
         .map(|id| Database::start_with(Kind::MariaDb, &[id]));
     let [Ok(first), Ok(second), Ok(without_changes)] = started else {
@@ -88,7 +89,7 @@ fn the_log_of_another_mariadb_continues_by_the_numbers_of_transactions() {
     sql.query("UPDATE users SET mail = 'x' WHERE id = 1");
     expect_left(&running, &["user:1"], &["user:2", "user:3", "other:1"]);
 
-    // One change reaches the replica before the router has seen it, and one happens there.
+    // While the router is stopped, make one change on the old primary and one on the replica that takes over.
     running.signal(Signal::TERM);
     running.wait(PATIENCE);
     sql.query("UPDATE users SET mail = 'x' WHERE id = 2");
@@ -101,7 +102,8 @@ fn the_log_of_another_mariadb_continues_by_the_numbers_of_transactions() {
     expect_left(&running, &["user:1", "user:2"], &["user:3", "other:1"]);
     assert_eq!(gaps(&running), 0.0, "{}", running.stderr());
 
-    // A server that lacks what the router has read: any value may be old.
+    // Fail over to a server that lacks transactions the router has already read. Any cached row may now be
+    // stale.
     running.signal(Signal::TERM);
     running.wait(PATIENCE);
     lead_to(&primary, &without_changes);
@@ -139,7 +141,7 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
     expect_left(&running, &["user:2", "user:3"], &["other:1"]);
     assert_eq!(gaps(&running), 1.0, "{}", running.stderr());
 
-    // From now on, changes are read there.
+    // The router now reads changes from the promoted replica.
     wait_for_a_reader(std::slice::from_ref(&running));
     fill(&running);
     second.client().query("UPDATE users SET mail = 'y' WHERE id = 3");

@@ -1,4 +1,5 @@
-//! The router reads the log of a real database. An application that never deletes a key leaves no old values.
+//! The router reads the change log of a real database and invalidates keys. No stale values remain, even
+//! though the application never deletes a key.
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +42,8 @@ impl Cache {
         }
     }
 
-    /// Sends a request and reads its lines up to one that is `last`.
+    /// Sends a request and reads reply lines until `last` returns true. After an error, the next request uses
+    /// the next router.
     fn ask(&mut self, request: &str, last: fn(&str) -> bool) -> io::Result<Vec<String>> {
         let asked = self.try_ask(request, last);
         if asked.is_err() {
@@ -109,7 +111,7 @@ fn read(cache: &mut Cache, sql: &mut Sql, id: u32) -> Option<()> {
     Some(())
 }
 
-/// What is in the cache and differs from the database.
+/// Lists the cached values that differ from the database.
 fn old_values(cache: &mut Cache, sql: &mut Sql, former_mails: &[String]) -> Result<Vec<String>, String> {
     let rows = sql
         .try_query("SELECT id, mail FROM users ORDER BY id")
@@ -184,7 +186,7 @@ pub(crate) fn wait_for_a_reader(routers: &[Process]) {
     });
 }
 
-/// Updates rows at random while applications read them. Then no old value may be left.
+/// Updates random rows while clients read them through the cache, then checks that no stale value remains.
 fn no_old_values(kind: Kind, seed: u64) {
     let database = match Database::start(kind) {
         Ok(database) => database,

@@ -1,4 +1,5 @@
-//! The commands of the manual's pages about databases run as they stand, one page after the other, each in a network of its own.
+//! Runs the shell commands from the manual's database pages unchanged. Each page runs in its own network
+//! namespace.
 
 use std::{
     fs,
@@ -11,7 +12,8 @@ use tempfile::TempDir;
 
 use crate::runbook::programs;
 
-/// Starts PostgreSQL as the page expects it. The page turns on logical decoding, and restarts it by this function.
+/// A script that starts PostgreSQL as the manual page expects. It defines `start`, which the test uses to
+/// restart the server after the page enables logical decoding.
 const POSTGRES: &str = r#"
 bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
 as() { setpriv --reuid postgres --regid postgres --clear-groups -- "$@"; }
@@ -41,7 +43,8 @@ until mariadb -e "SELECT 1" >/dev/null 2>&1; do kill -0 $server; sleep 0.1; done
 mariadb -e "CREATE DATABASE shop; CREATE TABLE shop.users (id int PRIMARY KEY, mail varchar(99)); INSERT INTO shop.users VALUES (7, 'old@x')"
 "#;
 
-/// A key disappears when its row changes. The page has started the router.
+/// A script that checks that a key is deleted when its row changes. The manual page has already started the
+/// router.
 const CHECK: &str = r#"
 until curl -fsS http://127.0.0.1:9311/changes | grep -q '"role": "reader"'; do sleep 0.1; done
 printf 'set user:7 0 0 3\r\nold\r\nset mail:old@x 0 0 3\r\nold\r\nquit\r\n' | nc -N 127.0.0.1 11311
@@ -49,10 +52,10 @@ change "UPDATE users SET mail = 'new@x' WHERE id = 7"
 until printf 'get user:7 mail:old@x\r\nquit\r\n' | nc -N 127.0.0.1 11311 | head -n 1 | grep -q END; do sleep 0.1; done
 "#;
 
-/// A reader sees that the router is ready, and goes on.
+/// A script that waits until the router is ready, as a person following the page would.
 const READY: &str = "until curl -fsS http://127.0.0.1:9311/readyz >/dev/null 2>&1; do sleep 0.1; done\n";
 
-/// The blocks of a page that are marked with `bash`.
+/// The `bash` code blocks of a manual page.
 fn blocks(page: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs/operate")
@@ -101,7 +104,7 @@ fn run(page: &str, needed: &[&str], prepare: &str, after_first: &str, change: &s
     let blocks = blocks(page);
     assert!(blocks.len() >= 4, "{blocks:?}");
     for (number, block) in blocks.iter().enumerate() {
-        // The page tells the reader to restart the database, and to stop the router at the end.
+        // Insert the invalidation check before the block in which the page stops the router.
         if block.contains("kill %router") {
             script += &format!("change() {{ {change}; }}\n{CHECK}\n");
         }

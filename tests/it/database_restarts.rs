@@ -1,5 +1,5 @@
-//! Routers, cache servers and the database end and start again at random moments, while applications that never delete a key read
-//! and write. After that, no server has a value that differs from the database.
+//! Restarts routers, cache servers and the database at random, while applications read and write without ever
+//! deleting a key. Afterwards, no cached value may differ from the database.
 //!
 //! `HEARTH_RESTARTS` sets the number of restarts, and `HEARTH_RESTARTS_SEED` the seed that chooses them.
 
@@ -28,25 +28,26 @@ use tests::{
 
 use crate::database_log::{Cache, PATIENCE, router, wait_for_a_reader};
 
-/// Restarts of each test, if the environment does not say otherwise.
+/// The default number of restarts per test.
 const RESTARTS: u64 = 5;
 const ROWS: u32 = 400;
 const READERS: u64 = 3;
-/// Updates between two restarts, at most.
+/// The maximum number of row updates between two restarts.
 const UPDATES_MAX: u64 = 150;
 
-/// The rules file lets the router repeat its deletes after this time. A value that takes longer to reach the cache may stay there.
+/// The delay after which the router repeats each delete, as set in the rules file. A stale value that is
+/// stored later than this may stay in the cache.
 const REPEAT_AFTER: Duration = Duration::from_secs(3);
 const RULES: &str = "repeat_after = '3s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}', 'mail:{mail}']\n";
 
 #[derive(Clone, Copy, Debug)]
 enum Restart {
-    /// It crashes.
+    /// Crash and restart the database.
     Database,
     Router(usize, Signal),
-    /// `TERM`: it comes back with its items. `KILL`: it comes back empty.
+    /// Restart a cache server. It keeps its items after `TERM` and comes back empty after `KILL`.
     Server(usize, Signal),
-    /// It stands still, and goes on with the items that it had.
+    /// Pause a cache server and resume it with its items intact.
     Freeze(usize),
 }
 
@@ -63,13 +64,13 @@ impl Restart {
     }
 }
 
-/// What applications have done so far.
+/// The shared state and counters of the simulated applications.
 #[derive(Default)]
 struct Applications {
     are_over: AtomicBool,
     updates: AtomicU64,
     hits: AtomicU64,
-    /// All addresses that a row may have had.
+    /// Every mail address that any row may have had.
     mails: Mutex<BTreeSet<String>>,
 }
 
@@ -125,7 +126,7 @@ impl Applications {
     }
 }
 
-/// Ends the applications, also if the test fails: their threads are waited for.
+/// Stops the application threads on drop, so that a failing test does not hang while joining them.
 struct End<'a>(&'a Applications);
 
 impl Drop for End<'_> {
@@ -144,7 +145,8 @@ fn fill(cache: &mut Cache, sql: &mut Sql, id: u32) -> Option<()> {
         (format!("mail:{mail}"), id.to_string()),
     ] {
         let _ = cache.set(&key, &value);
-        // On a busy machine, an application may break its promise to be quick. It knows that, and takes the value back.
+        // On a busy machine, this fill may arrive after the router's repeated delete. In that case the
+        // application deletes the value itself.
         if began.elapsed() > REPEAT_AFTER / 2 {
             eventually(PATIENCE, "a late value is taken back", || {
                 let deleted = cache.delete(&key).map_err(|error| error.to_string())?;
@@ -241,7 +243,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Ends a part of the cluster, lets the applications go on for some `updates`, and starts it again.
+    /// Stops one component, lets the applications make `updates` more updates, and starts the component
+    /// again.
     fn restart(&mut self, restart: Restart, applications: &Applications, updates: u64) {
         let end = |process: &mut Process, signal: Signal| {
             process.signal(signal);
@@ -268,7 +271,7 @@ impl Cluster {
         }
     }
 
-    /// A value at a server that is not the database's.
+    /// Finds a value on any cache server that differs from the database.
     fn old_value(&self, rows: &[(String, String)], former_mails: &[&String]) -> Option<String> {
         let addresses: Vec<SocketAddr> = self.servers.iter().map(Process::addr).collect();
         addresses.iter().find_map(|address| {

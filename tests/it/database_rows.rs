@@ -1,4 +1,4 @@
-//! Rows that a log contains in a special form, and reads that name a position of the log.
+//! Tests partitioned tables and compressed database logs, and gets that name a log position (`|after=`).
 
 use tempfile::TempDir;
 use tests::{
@@ -44,8 +44,8 @@ impl Setting {
         })
     }
 
-    /// Each statement concerns the row 1 and leaves the row 2 alone. The rules repeat no delete, which the next statement could take for
-    /// its own.
+    /// Checks that each statement invalidates row 1 and leaves row 2 cached. The rules must disable repeated
+    /// deletes, because a repeat could be mistaken for the next statement's delete.
     #[track_caller]
     fn expect_deletes(&mut self, statements: &[&str]) {
         for statement in statements {

@@ -1,4 +1,5 @@
-//! Managed databases demand TLS. The router verifies them by a CA file, as it verifies cache servers.
+//! Tests TLS connections to databases, which managed databases require. The router verifies them with a CA
+//! file, as it does cache servers.
 
 use std::{
     fs::{self, Permissions},
@@ -25,13 +26,13 @@ use crate::{
 
 const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
 
-/// The number of a user of this machine.
+/// The numeric user ID of a local user.
 fn number_of(user: &str) -> Option<u32> {
     let output = Command::new("id").args(["-u", user]).output().ok()?;
     String::from_utf8(output.stdout).ok()?.trim().parse().ok()
 }
 
-/// A server that only takes encrypted connections, from `cache` with the password `secret`.
+/// Starts a database that requires TLS for the user `cache`, whose password is `secret`.
 fn start(kind: Kind, files: &Path) -> Result<Database, String> {
     let user = number_of(match kind {
         Kind::Postgres => "postgres",
@@ -85,7 +86,7 @@ fn start(kind: Kind, files: &Path) -> Result<Database, String> {
     Ok(database)
 }
 
-/// Why a router does not read the log.
+/// The error that keeps a router from reading the database log, from `GET /changes`.
 fn error(router: &Process) -> Result<String, String> {
     let (_, told) = scrape::get(router.admin(), "/changes");
     let told: serde_json::Value = serde_json::from_str(&told).map_err(|error| error.to_string())?;

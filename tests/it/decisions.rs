@@ -1,4 +1,5 @@
-//! A request is decided once, and a server's own error is a failure like any other.
+//! The router makes the routing decisions for a request only once, and treats a server's error reply like any
+//! other failure.
 
 use std::{io::Write as _, time::Duration};
 
@@ -30,7 +31,7 @@ fn failover_from(first: &FakeServer, around: &str, args: &[&str]) -> (Process, P
 }
 
 #[test]
-fn an_error_that_a_server_says_fails_over_for_one_key_and_for_many() {
+fn a_server_error_reply_fails_over_for_one_key_and_for_many() {
     let broken = FakeServer::start(|_, stream| stream.write_all(b"SERVER_ERROR out of order\r\n"));
     let (router, _node, _folder) = failover_from(&broken, "FAILOVER", &[]);
     let mut client = Client::connect(router.addr());
@@ -45,7 +46,7 @@ fn an_error_that_a_server_says_fails_over_for_one_key_and_for_many() {
 }
 
 #[test]
-fn a_server_that_hangs_is_asked_once_and_waited_for_once() {
+fn a_hanging_server_gets_one_request_and_costs_one_timeout() {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let hung = FakeServer::start(|_, _| Ok(()));
     let args = ["--server-timeout", "2s", "--timeouts-until-tko", "1000"];
@@ -59,7 +60,7 @@ fn a_server_that_hangs_is_asked_once_and_waited_for_once() {
 }
 
 #[test]
-fn a_request_takes_one_token_though_its_first_server_fails_it() {
+fn a_failed_over_request_uses_one_rate_limit_token() {
     let broken = FakeServer::start(|_, stream| stream.write_all(b"SERVER_ERROR out of order\r\n"));
     let limited = r#"{"type": "RateLimitRoute", "target": FAILOVER,
                       "rates": {"gets_rate": 0.0001, "gets_burst": 5}}"#;

@@ -1,5 +1,4 @@
-//! The files that start a cluster for somebody: units and compose files say what our programs understand, and what they
-//! say together works.
+//! Checks that the systemd units and Docker Compose files use valid flags and start a working cluster.
 
 use std::{
     fs,
@@ -12,7 +11,7 @@ use tests::{
     prometheus::ops,
 };
 
-/// Each with the variable that has its program's flags.
+/// Each systemd unit, with the environment variable that holds its flags and the program that it starts.
 const UNITS: [(&str, &str, Program); 2] = [
     (
         "hearth-cache-node.service",
@@ -25,7 +24,7 @@ const UNITS: [(&str, &str, Program); 2] = [
 #[test]
 fn systemd_accepts_the_units() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
-    // The units start one program, under the name it is installed by.
+    // All units start the single `hearth` binary. Replace its install path with the test build.
     let binary = Program::Loadtest
         .locate()
         .unwrap_or_else(|error| panic!("{error}"));
@@ -47,7 +46,7 @@ fn systemd_accepts_the_units() {
 }
 
 #[test]
-fn the_installed_program_is_what_a_link_to_it_is_called() {
+fn the_installed_binary_picks_its_program_by_the_link_name() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
     let hearth = Program::Loadtest.locate().expect("a program");
     let hearth = hearth.canonicalize().expect("a path");
@@ -81,12 +80,12 @@ fn the_units_flags_start_the_programs() {
     }
 }
 
-/// A command of a compose file, run on this machine.
+/// Rewrites an argument so that the program listens on loopback only.
 fn here(word: impl AsRef<str>) -> String {
     word.as_ref().replace("0.0.0.0", "127.0.0.1")
 }
 
-/// Any free port instead of the ones in the file.
+/// Replaces the ports in a command line with 0, so that the program picks free ones.
 fn without_ports(words: &[String]) -> Vec<String> {
     let mut out: Vec<String> = Vec::new();
     for word in words {
@@ -108,7 +107,7 @@ fn commands(text: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// The health check of the image, asked about a port of this machine.
+/// Runs the container image's health check against a local port.
 fn ready(port: u16) -> bool {
     let check = Command::new(Program::Loadtest.locate().expect("a program"))
         .args(["ask", &format!("127.0.0.1:{port}/readyz")])
@@ -119,7 +118,7 @@ fn ready(port: u16) -> bool {
 }
 
 #[test]
-fn who_does_not_listen_is_not_ready() {
+fn the_health_check_fails_on_a_closed_port() {
     assert!(!ready(1));
 }
 
@@ -161,7 +160,8 @@ fn a_composed_cluster_serves() {
             client.set(key, "v");
             assert_eq!(client.get(key).as_deref(), Some(b"v".as_slice()), "{file}: {key}");
         }
-        // Not by what the nodes count: a router with a spool keeps a mark of its own on them.
+        // Count these keys directly instead of using the nodes' item counts, because a router with a state
+        // folder stores its own marker item on them.
         let held: usize = nodes
             .iter()
             .map(|node| {

@@ -1,5 +1,5 @@
-//! Lists of servers that nobody writes by hand: a rolling restart costs nothing old, and a list that is wrong for a moment costs
-//! nothing at all.
+//! Tests server discovery through DNS, Kubernetes and etcd. A rolling restart causes no stale reads, and a
+//! briefly wrong list causes no misses.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn change(router: &Process) -> Value {
     serde_json::from_str(&told).expect("an answer in JSON")
 }
 
-/// What `GET /names` says that a source named last.
+/// Waits until `GET /names` shows that the discovery source last returned `count` servers.
 #[track_caller]
 fn finds(router: &Process, count: usize) {
     eventually(PATIENCE, "what the source names", || {
@@ -43,7 +43,7 @@ fn finds(router: &Process, count: usize) {
 }
 
 #[test]
-fn two_routers_agree_on_what_dns_names_and_nothing_old_survives_rolling_restarts() {
+fn two_routers_agree_on_dns_results_and_rolling_restarts_leave_no_stale_values() {
     let ips = ["127.0.15.1", "127.0.15.2", "127.0.15.3"];
     let (pods, port) = pods(&ips);
     let hosts = (1..=3).map(|number| format!("host-record=cache-{number}.svc.test,127.0.15.{number}"));
@@ -75,7 +75,7 @@ fn two_routers_agree_on_what_dns_names_and_nothing_old_survives_rolling_restarts
     let all_there = read(&mut clients[1], "first", "at first");
     dns.tell(&[&all(&records(&[1, 2, 3]))]);
     both(&[1, 2, 3]);
-    // One after the other is told to leave, as a rolling restart does it.
+    // Ask the servers to leave one at a time, as a rolling restart does.
     for (member, value, left) in [(3, "second", &[1, 2][..]), (2, "third", &[1])] {
         write(&mut clients[0], value);
         let leaves = format!(r#"{{"server": "{}"}}"#, named(&[member])[0]);
@@ -83,19 +83,19 @@ fn two_routers_agree_on_what_dns_names_and_nothing_old_survives_rolling_restarts
         assert_eq!(status, 200, "{answer}");
         both(left);
         let found = read(&mut clients[1], value, "after a server has left");
-        // What is set in the first milliseconds of a change is not kept.
+        // Allow some misses, because sets during the first milliseconds of a resize are not stored.
         assert!(
             found > all_there * 9 / 10,
             "{found} of {all_there}: what it had has moved"
         );
     }
     write(&mut clients[1], "fourth");
-    // DNS has never stopped naming them: they are asked again once they had time to restart.
+    // DNS still lists the servers that left, so the routers add them back after giving them time to restart.
     both(&[1, 2, 3]);
     clients.iter_mut().for_each(|client| {
         read(client, "fourth", "after the servers have returned");
     });
-    // Still there, and nobody names it any more.
+    // Servers that are still running stay in the pool at first when DNS stops listing them.
     dns.tell(&[&all(&records(&[1]))]);
     finds(&first, 1);
     both(&[1, 2, 3]);
@@ -103,7 +103,7 @@ fn two_routers_agree_on_what_dns_names_and_nothing_old_survives_rolling_restarts
 }
 
 #[test]
-fn pods_of_a_kubernetes_service_come_and_go_with_what_they_have() {
+fn kubernetes_pods_join_and_leave_without_losing_items() {
     let nodes: Vec<Process> = (0..3).map(|_| node()).collect();
     let pod = |number: usize, is_terminating| Pod {
         name: format!("cache-{number}"),
@@ -128,7 +128,7 @@ fn pods_of_a_kubernetes_service_come_and_go_with_what_they_have() {
     api.tell(&[pod(0, false), pod(1, false), pod(2, false)]);
     has_servers(&router, names(&[0, 1, 2]));
     assert_eq!(read(&mut client, "v", "with a third pod"), all);
-    // It serves on until its data has moved.
+    // A terminating pod keeps serving until its items have been copied.
     api.tell(&[pod(0, true), pod(1, false), pod(2, false)]);
     has_servers(&router, names(&[1, 2]));
     eventually(PATIENCE, "the change is over", || match change(&router) {

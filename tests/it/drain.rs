@@ -1,4 +1,5 @@
-//! SIGTERM: what was asked is answered, nothing new is taken, the exit code is 0.
+//! On SIGTERM, a program replies to the requests it has received, accepts no new connections and exits with
+//! code 0.
 
 use std::{net::TcpStream, time::Duration};
 
@@ -62,12 +63,12 @@ fn what_was_asked_is_answered(process: &mut Process) {
 }
 
 #[test]
-fn a_cache_node_answers_what_was_asked_before_the_signal() {
+fn a_cache_node_answers_requests_sent_before_the_signal() {
     what_was_asked_is_answered(&mut Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]));
 }
 
 #[test]
-fn a_router_answers_what_was_asked_before_the_signal() {
+fn a_router_answers_requests_sent_before_the_signal() {
     let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
     what_was_asked_is_answered(cluster.router.as_mut().expect("a router"));
 }
@@ -104,7 +105,7 @@ fn idle_connections_and_half_requests_do_not_hold_an_exit_up() {
     }
 }
 
-/// What a program of its own needs to start.
+/// The minimal arguments that a program needs to start on its own.
 fn alone(program: Program) -> &'static [&'static str] {
     match program {
         Program::Router => &["--sharded", "127.0.0.1:1"],
@@ -113,11 +114,12 @@ fn alone(program: Program) -> &'static [&'static str] {
 }
 
 #[test]
-fn a_signal_right_behind_the_ready_line_is_heard() {
+fn a_signal_right_after_the_ready_line_is_handled() {
     for program in [Program::CacheNode, Program::Router] {
         let args = alone(program);
         for _ in 0..10 {
-            // Together, so that none of them has a processor to itself when it is ready.
+            // Start several processes at once, so that they compete for the CPU and a startup race becomes
+            // likely.
             let mut started: Vec<_> = (0..4).map(|_| Process::start(program, args)).collect();
             for process in &mut started {
                 process.signal(Signal::TERM);

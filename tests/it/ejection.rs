@@ -1,4 +1,4 @@
-//! Ejection, where a pool asks for it: a dead server's keys are the others' until it is back.
+//! Tests `auto_eject_hosts`: a dead server's keys move to the other servers until it is back.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -44,7 +44,7 @@ fn router(nodes: &[Process]) -> Process {
 }
 
 #[test]
-fn the_keys_of_a_dead_server_are_the_others_until_it_is_back() {
+fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
     let mut nodes: Vec<Process> = (0..3).map(|_| node(0).expect("a node")).collect();
     let router = router(&nodes);
     let mut client = Client::connect(router.addr());
@@ -75,7 +75,7 @@ fn the_keys_of_a_dead_server_are_the_others_until_it_is_back() {
     for key in &staying {
         assert_eq!(client.get(key), Some(b"v".to_vec()), "{key} has not moved");
     }
-    // Back, and empty: its keys are its own again.
+    // Restart the server empty. Its keys move back to it.
     nodes[0] = eventually(PATIENCE, "the server starts on its old port", || node(port));
     eventually(PATIENCE, "the server is back in the ring", || {
         if ejected(router.admin()) == 0.0 {
@@ -104,7 +104,7 @@ fn the_keys_of_a_dead_server_are_the_others_until_it_is_back() {
 }
 
 #[test]
-fn an_ejected_server_brings_nothing_old_back() {
+fn an_ejected_server_returns_no_stale_values_when_it_is_back() {
     let nodes: Vec<Process> = (0..3).map(|_| node(0).expect("a node")).collect();
     let router = router(&nodes);
     let mut client = Client::connect(router.addr());

@@ -1,8 +1,8 @@
-//! Memory stays under its limit, and what is lost for space is what is worth least.
+//! A node's memory stays under its limit, and it evicts the least valuable items first.
 
 use tests::{client::Client, cluster::Cluster, process::Program};
 
-/// Memory limit of these nodes, and what the process may use beyond it.
+/// The nodes' memory limit, and the allowed process overhead on top of it.
 const LIMIT_MIB: u64 = 16;
 const BEYOND_MIB: u64 = 24;
 const MIB: u64 = 1 << 20;
@@ -16,7 +16,7 @@ fn node(args: &[&str]) -> Cluster {
     Cluster::single(Program::CacheNode, &args)
 }
 
-/// Stores keys `from..to` with values of `len` bytes, a thousand to a write.
+/// Stores keys `from..to` with values of `len` bytes, in batches of a thousand.
 #[track_caller]
 fn fill(client: &mut Client, from: usize, to: usize, len: usize) {
     let value = "v".repeat(len);
@@ -54,7 +54,7 @@ fn a_full_node_stays_under_its_limit_plus_a_constant() {
 }
 
 #[test]
-fn what_is_read_again_and_again_outlives_what_is_never_read() {
+fn hot_items_outlive_items_that_are_never_read() {
     let cluster = node(&[]);
     let mut client = cluster.client();
     let hot: Vec<String> = (0..100).map(|index| format!("hot{index}")).collect();
@@ -91,7 +91,7 @@ fn a_node_that_may_not_evict_says_that_memory_is_out() {
     );
     assert_eq!(client.get("first"), Some(b"1".to_vec()));
     assert_eq!(client.stat("evictions"), 0);
-    // What is deleted makes room again.
+    // Deleting items frees memory for new ones.
     for index in 0..500 {
         client.ask(&format!("delete k{index}"));
     }

@@ -1,4 +1,4 @@
-//! What a TTL means on a cache node: jitter, the numbers that are left alone, and that the end comes.
+//! Tests TTLs on a cache node: jitter, the TTLs that jitter must not change, and actual expiry.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use tests::{
     process::{Process, Program},
 };
 
-/// Seconds that are long enough to be seen moving and too long to run out in a test.
+/// A TTL in seconds that is long enough to show jitter and never runs out during a test.
 const TTL: i64 = 1000;
 
 fn node(args: &[&str]) -> Cluster {
     Cluster::single(Program::CacheNode, args)
 }
 
-/// What `mg KEY t` says: the seconds left, `-1` for never, `None` for a miss.
+/// The remaining TTL from `mg KEY t`, in seconds. It is `-1` if the item never expires, and `None` on a miss.
 #[track_caller]
 fn ttl(client: &mut Client, key: &str) -> Option<i64> {
     let reply = client.ask(&format!("mg {key} t"));
@@ -47,12 +47,12 @@ fn ttls(client: &mut Client, count: usize) -> Vec<i64> {
 #[track_caller]
 fn assert_spread(ttls: &[i64], low: i64, high: i64) {
     let (min, max) = (ttls.iter().min().copied(), ttls.iter().max().copied());
-    // A second may pass between the store and the look.
+    // Allow for time passing between the set and the TTL query.
     assert!(
         min >= Some(low - 2) && max <= Some(high),
         "{min:?}..{max:?} is not within {low}..{high}"
     );
-    // With hundreds of draws both outer fifths of the range are met.
+    // With hundreds of samples, some fall in both the lowest and the highest fifth of the range.
     let fifth = (high - low) / 5;
     assert!(
         min < Some(low + fifth) && max > Some(high - fifth),
@@ -97,7 +97,7 @@ fn early_jitter_only_shortens() {
 }
 
 #[test]
-fn jitter_is_drawn_by_what_fills_a_cache_and_not_by_locks() {
+fn jitter_applies_to_sets_but_not_to_add_or_touch() {
     let cluster = node(&[]);
     let mut client = cluster.client();
     let mut meta = Vec::new();
@@ -116,7 +116,7 @@ fn jitter_is_drawn_by_what_fills_a_cache_and_not_by_locks() {
 }
 
 #[test]
-fn never_and_now_are_left_alone_by_jitter() {
+fn jitter_does_not_change_zero_or_negative_exptimes() {
     let cluster = node(&["--ttl-jitter", "50%"]);
     let mut client = cluster.client();
     for index in 0..100 {
@@ -167,7 +167,7 @@ fn a_touch_keeps_an_item_alive() {
 }
 
 #[test]
-fn a_flush_in_the_future_takes_what_was_stored_before_it() {
+fn a_delayed_flush_removes_items_stored_before_it() {
     let cluster = node(&[]);
     let mut client = cluster.client();
     store(&mut client, "before", 0);

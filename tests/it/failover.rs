@@ -1,4 +1,5 @@
-//! One dead server is one dead server: no wrong value, no hang, errors bounded and counted, back when it is back.
+//! A dead server causes no wrong values and no hangs. Errors are bounded and counted, and the server is used
+//! again once it is back.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use tests::{
     scrape,
 };
 
-/// How soon after a server answers again the router asks it again.
+/// The time limit for the router to use a server again after it recovers.
 const BACK_WITHIN: Duration = Duration::from_secs(1);
 
-/// Starts a cache node on a port that was ours a moment ago.
+/// Starts a cache node on the port of one that was just stopped, retrying until the port is free.
 fn restart(addr: std::net::SocketAddr) -> Process {
     let port = addr.port().to_string();
     eventually(Duration::from_secs(10), "the node starts on its old port", || {
@@ -164,7 +165,7 @@ fn a_frozen_server_costs_a_timeout_and_then_nothing() {
     let (on_frozen, on_healthy): (Vec<&String>, Vec<&String>) =
         keys.iter().partition(|key| frozen.get(key).is_some());
     assert!(!on_frozen.is_empty() && !on_healthy.is_empty());
-    // Timeouts in a row take it out; from then on its keys are answered at once.
+    // Consecutive timeouts mark the server as TKO. After that, gets for its keys miss immediately.
     for key in on_frozen.iter().take(10) {
         assert_eq!(client.get(key), None);
     }
@@ -194,7 +195,7 @@ fn a_frozen_server_costs_a_timeout_and_then_nothing() {
             }
         },
     );
-    // Replies that came late belong to nobody: every key still has its own value.
+    // The late replies must have been discarded, so every key still returns its own value.
     for key in &keys {
         assert_eq!(client.get(key), Some(key.as_bytes().to_vec()));
     }

@@ -1,4 +1,5 @@
-//! `cache-node --flash`: many more items than memory holds, over orderly restarts, and no old value whatever happens.
+//! Tests `cache-node --flash`. It holds far more items than fit in memory, keeps them across clean restarts,
+//! and never returns a stale value.
 
 use std::{
     path::Path,
@@ -29,7 +30,7 @@ fn stop(process: &mut Process) {
 }
 
 fn value_of(index: usize) -> Vec<u8> {
-    // One in a hundred is so large that it lies in pieces.
+    // One value in a hundred is large enough to be stored in several pieces.
     let len = if index.is_multiple_of(100) { 100_000 } else { 700 };
     let text = format!("{index}:").into_bytes();
     text.into_iter().cycle().take(len).collect()
@@ -44,7 +45,7 @@ fn fill(process: &Process) {
     }
 }
 
-/// How many of the items are there; each must have its value.
+/// Counts the test items that are still cached, and checks that each has the right value.
 fn held(process: &Process) -> usize {
     let mut client = Client::connect(process.addr());
     let is_held = |index: &usize| match client.get(&format!("key{index}")) {
@@ -62,7 +63,7 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = start(folder.path(), &[]);
     fill(&node);
-    // Clients do not wait for the drive: on a slow one, some items are lost while they are written.
+    // Sets do not wait for the drive, so a slow drive can lose some items while they are being written.
     let before = held(&node);
     assert!(before > ITEMS / 2, "{before} of {ITEMS}");
     let mut client = Client::connect(node.addr());
@@ -117,7 +118,7 @@ fn items_on_flash_are_counted_from_the_start() {
 }
 
 #[test]
-fn a_drive_that_cannot_be_used_leaves_a_node_with_memory() {
+fn an_unusable_drive_falls_back_to_memory_only() {
     let folder = tempfile::tempdir().unwrap();
     let missing = format!("ext_path={}/none/file:1G,ext_threads=4", folder.path().display());
     let (code, told, log) = run_to_end(Program::CacheNode, &["-o", &missing, "--check-config"]);
@@ -135,14 +136,14 @@ fn a_drive_that_cannot_be_used_leaves_a_node_with_memory() {
     );
 }
 
-/// Keys that each writer has for itself.
+/// The number of keys per writer. No two writers share a key.
 const KEYS: usize = 4_000;
 const WRITERS: usize = 3;
 
-/// Versions of keys that are stored or deleted for sure.
+/// For each key, the latest version whose set or delete has been acknowledged.
 struct Versions(Vec<AtomicU64>);
 
-/// Writes and deletes the keys of one writer until `ends`.
+/// Sets and deletes one writer's keys until `ends` is set.
 fn write(node: &Process, versions: &Versions, writer: usize, seed: u64, ends: &AtomicBool) {
     let mut rng = SmallRng::seed_from_u64(seed * 10 + writer as u64);
     let mut client = Client::connect(node.addr());
@@ -159,7 +160,7 @@ fn write(node: &Process, versions: &Versions, writer: usize, seed: u64, ends: &A
     }
 }
 
-/// Reads all keys until `ends`, and counts the hits.
+/// Reads random keys and checks their versions until `ends` is set. Returns the number of hits.
 fn read(node: &Process, versions: &Versions, seed: u64, ends: &AtomicBool) -> u64 {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut client = Client::connect(node.addr());

@@ -6,7 +6,7 @@ use tests::{
     scrape,
 };
 
-/// The rows of the manual whose former name begins so: that name, and the present one.
+/// The (former name, current name) pairs in the manual whose former name begins with `start`.
 fn renamed(start: &str) -> Vec<(&'static str, &'static str)> {
     let rows = include_str!("../../docs/reference/former-names.md").lines();
     let rows = rows.filter_map(|row| row.strip_prefix("| `")?.strip_suffix("` |")?.split_once("` | `"));
@@ -16,7 +16,7 @@ fn renamed(start: &str) -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn a_former_option_is_the_present_one_and_is_not_in_the_help() {
+fn a_former_option_is_a_hidden_alias_of_the_current_one() {
     let (_, help, _) = run_to_end(Program::Router, &["--help"]);
     let is_option = |name: &str| {
         help.lines()
@@ -24,7 +24,7 @@ fn a_former_option_is_the_present_one_and_is_not_in_the_help() {
     };
     for (former, present) in renamed("--") {
         assert!(is_option(present) && !is_option(former), "{former}, {present}");
-        // Without its value, the error names the option that was understood.
+        // Pass the old flag without a value. The error message shows which option it was mapped to.
         let (code, _, error) = run_to_end(Program::Router, &[former]);
         assert!(code == Some(2) && error.contains(present), "{former}: {error}");
     }

@@ -1,4 +1,5 @@
-//! No byte string on a socket crashes or wedges anything: seeded noise, half requests, lies about length, hang-ups.
+//! No input may crash or hang a node or router. These tests send seeded random bytes, partial requests and
+//! false lengths, and disconnect abruptly.
 
 use std::{io::Read as _, net::TcpStream, time::Duration};
 
@@ -10,7 +11,7 @@ use tests::{
     process::{Process, Program},
 };
 
-/// Rounds of each storm; `HEARTH_STORM_ROUNDS` for a longer one.
+/// The number of rounds of random input per test. Set `HEARTH_STORM_ROUNDS` for a longer run.
 fn rounds() -> u64 {
     let wanted = std::env::var("HEARTH_STORM_ROUNDS")
         .ok()
@@ -101,7 +102,7 @@ const WORDS: &[&str] = &[
     "HTTP/1.1",
 ];
 
-/// Frames of the binary protocol, of which every second one lies about something.
+/// Generates random binary protocol frames. About half of them have a corrupted header byte.
 fn frames(rng: &mut SmallRng) -> Vec<u8> {
     let mut bytes = Vec::new();
     for _ in 0..rng.random_range(1..60) {
@@ -120,7 +121,7 @@ fn frames(rng: &mut SmallRng) -> Vec<u8> {
     bytes
 }
 
-/// One stream of noise: words, raw bytes and lies, ended at any place.
+/// Generates one connection's random input: protocol keywords, raw bytes and commands with false lengths.
 fn noise(rng: &mut SmallRng) -> Vec<u8> {
     if rng.random_bool(0.3) {
         return frames(rng);
@@ -153,14 +154,14 @@ fn noise(rng: &mut SmallRng) -> Vec<u8> {
     bytes
 }
 
-/// Sends noise on many connections, reads whatever comes, hangs up without a word.
+/// Sends random input on ten connections, reads the replies on some of them, and disconnects abruptly.
 fn storm(addr: std::net::SocketAddr, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut clients: Vec<Client> = (0..10).map(|_| Client::connect(addr)).collect();
     for client in &mut clients {
         let bytes = noise(&mut rng);
         let cut = rng.random_range(0..=bytes.len());
-        // The other side may close whenever it likes.
+        // Ignore send errors, because the server may close the connection at any time.
         let _ = client.try_send(&bytes[..cut]);
         let _ = client.try_send(&bytes[cut..]);
     }
@@ -178,7 +179,7 @@ fn storm(addr: std::net::SocketAddr, seed: u64) {
 #[track_caller]
 fn still_serves(cluster: &Cluster) {
     let mut client = cluster.client();
-    // A `flush_all` of the noise may still be on its way and come between the two.
+    // Retry, because a `flush_all` from the random input may still arrive between the set and the get.
     eventually(Duration::from_secs(10), "a value is kept", || {
         client.exchange("set after-storm 0 0 1\r\nx\r\n", "STORED\r\n");
         match client.get("after-storm") {
@@ -208,7 +209,7 @@ fn survives_a_storm(mut cluster: Cluster) {
         }
     }
     still_serves(&cluster);
-    // The store may fill with what the noise stored; nothing else may grow.
+    // Only the items stored by the random input may add to memory use.
     let grown = front(&cluster).saturating_sub(warm) / 1024;
     assert!(grown < 8 * 1024, "{grown} KiB more after twice the noise");
     for process in cluster.servers.iter_mut().chain(cluster.router.as_mut()) {
@@ -217,7 +218,7 @@ fn survives_a_storm(mut cluster: Cluster) {
     nothing_is_left_open(&cluster);
 }
 
-/// Every connection of the storm is gone again.
+/// Waits until the process has closed all the connections that the test opened.
 #[track_caller]
 fn nothing_is_left_open(cluster: &Cluster) {
     let process = cluster.router.as_ref().unwrap_or(&cluster.servers[0]);
@@ -251,7 +252,7 @@ fn a_replicated_router_survives_a_storm_of_noise() {
     ));
 }
 
-/// Announced lengths are not believed before the bytes are there.
+/// Checks that a declared value length allocates no memory before the data arrives.
 fn announced_lengths_cost_nothing(cluster: &Cluster, process: &Process) {
     still_serves(cluster);
     let before = process.rss();
@@ -318,9 +319,9 @@ fn a_router_survives_a_thousand_hang_ups() {
     survives_a_thousand_hang_ups(&Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]));
 }
 
-/// A frame whose lengths cannot be is told so, and nothing behind it is read.
+/// A frame with impossible lengths gets an error reply, and then the connection is closed.
 #[test]
-fn a_frame_that_lies_ends_its_connection() {
+fn a_frame_with_impossible_lengths_closes_its_connection() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
     let mut client = cluster.client();
     // NOOP, and a GET whose header announces four gigabytes.
@@ -337,7 +338,7 @@ fn a_frame_that_lies_ends_its_connection() {
     still_serves(&cluster);
 }
 
-/// A server that talks nonsense must not take its router down.
+/// A server that sends garbage must not crash the router.
 #[test]
 fn a_server_that_answers_with_noise_is_an_error_and_no_more() {
     use std::{io::Write as _, net::TcpListener, thread};

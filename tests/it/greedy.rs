@@ -1,4 +1,4 @@
-//! Clients that ask for more than they read, and that send what they do not finish: they cost nobody else anything.
+//! Clients that do not read their replies, or never finish a request, must not affect other clients.
 
 use std::{fs, time::Duration};
 
@@ -13,7 +13,7 @@ use tests::{
 const MIB: usize = 1 << 20;
 
 #[test]
-fn a_retrieval_of_a_gigabyte_waits_for_its_reader_and_nobody_for_it() {
+fn a_gigabyte_multiget_is_paced_by_its_reader_and_blocks_no_other_client() {
     const VALUE: usize = 1_000_000;
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &["-t", "1"]);
     let mut bystander = cluster.client();
@@ -65,7 +65,8 @@ fn clients_that_do_not_finish_share_a_bounded_memory_and_others_are_served() {
     let unfinished: Vec<Client> = (0..100)
         .map(|number| {
             let mut client = Client::connect(router.addr());
-            // It may be among those that are let go.
+            // Ignore send errors, because the router may disconnect this client for exceeding the memory
+            // limit.
             let _ = client.try_send(&half);
             honest.set("mine", format!("{number}"));
             assert_eq!(honest.get("mine"), Some(format!("{number}").into_bytes()));
@@ -93,7 +94,7 @@ fn clients_that_do_not_finish_share_a_bounded_memory_and_others_are_served() {
 }
 
 #[test]
-fn what_a_client_of_a_node_does_not_read_is_not_left_to_the_kernel() {
+fn unread_replies_of_a_node_do_not_pile_up_in_the_kernel() {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let mut bystander = Client::connect(node.addr());
     bystander.set("big", vec![b'b'; 1_000_000]);
@@ -109,11 +110,12 @@ fn what_a_client_of_a_node_does_not_read_is_not_left_to_the_kernel() {
     );
     let peer = greedy.stream().local_addr().expect("an address");
     let queued = unsent_bytes(node.addr().port(), peer.port());
-    // The kernel's memory for TCP is one for the whole machine: 600 such clients would use up that of one with 24 GiB.
+    // Unread replies must not pile up in kernel socket buffers. TCP memory is shared by the whole machine,
+    // and 600 such clients would exhaust it on a 24 GiB machine.
     assert!((1..1 << 20).contains(&queued), "{queued} bytes");
 }
 
-/// What the kernel holds of what one port of this machine sent another.
+/// The number of bytes in the kernel's send queue of the local TCP connection from port `from` to port `to`.
 fn unsent_bytes(from: u16, to: u16) -> usize {
     let ends = [from, to].map(|port| format!(":{port:04X}"));
     let sockets = fs::read_to_string("/proc/net/tcp").expect("the sockets of this machine");
@@ -125,7 +127,8 @@ fn unsent_bytes(from: u16, to: u16) -> usize {
     usize::from_str_radix(row[4].split(':').next().unwrap_or_default(), 16).expect("a number of bytes")
 }
 
-/// What a client sends that makes a node hold a megabyte for it.
+/// A request that makes a node buffer at least a megabyte: an unfinished set, or a get whose reply is not
+/// read.
 fn greedy_requests(number: usize) -> Vec<u8> {
     const VALUE: usize = 1_000_000;
     match number % 3 {
@@ -157,7 +160,7 @@ fn clients_that_stop_halfway_or_do_not_read_share_a_bounded_memory_of_a_node() {
     let greedy: Vec<Client> = (0..150)
         .map(|number| {
             let mut client = Client::connect(node.addr());
-            // It may be among those that are let go.
+            // Ignore send errors, because the node may disconnect this client for exceeding the memory limit.
             let _ = client.try_send(&greedy_requests(number));
             honest.set("mine", format!("{number}"));
             assert_eq!(honest.get("mine"), Some(format!("{number}").into_bytes()));

@@ -1,4 +1,5 @@
-//! mcrouter's route handles, and ours, before real servers: what a user of each family relies on.
+//! Tests the main behaviour of each family of route handles, mcrouter's and Hearth's own, against real
+//! servers.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use tests::{
     scrape,
 };
 
-/// A router with a configuration of its own over three nodes: pool `A` is the first, `B` the second, `C` the third, `ABC`
-/// all of them.
+/// A router with a custom route in front of three nodes. Pools `A`, `B` and `C` have one node each, and `ABC`
+/// has all three.
 struct House {
     router: Process,
     nodes: Vec<Process>,
@@ -21,7 +22,7 @@ struct House {
 impl House {
     #[track_caller]
     fn with(route: &str) -> Self {
-        // A TTL that moves by itself would hide one that was lost.
+        // Disable TTL jitter, which would hide a TTL that a route handle changed.
         let args = ["-m", "64", "-t", "1", "--ttl-jitter", "0"];
         let nodes: Vec<Process> = (0..3)
             .map(|_| Process::start(Program::CacheNode, &args))
@@ -95,7 +96,7 @@ fn all_children_are_written_and_a_miss_does_not_beat_a_hit() {
 }
 
 #[test]
-fn a_dead_server_is_failed_over_and_the_gutter_forgets() {
+fn a_dead_server_is_failed_over_and_gutter_items_get_a_short_ttl() {
     let mut house = House::with(
         r#"{"type": "PrefixSelectorRoute", "policies": {
             "plain": {"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"],
@@ -129,7 +130,7 @@ fn a_cold_pool_is_filled_with_flags_and_ttl() {
             "l": {"type": "L1L2CacheRoute", "l1": "PoolRoute|A", "l2": "PoolRoute|B", "upgradingL1Exptime": 50}}}"#,
     );
     let (mut client, mut filled, mut source) = (house.client(), house.node(0), house.node(1));
-    // Each of the three counts whole seconds by its own clock: one more is none too many.
+    // Allow one extra second, because the router and both nodes each round to whole seconds.
     for (key, least, most) in [("w1", 95, 101), ("s1", 95, 101), ("l1", 45, 51)] {
         source.exchange(format!("set {key} 77 100 5\r\nvalue\r\n"), "STORED\r\n");
         client.exchange(
@@ -144,7 +145,7 @@ fn a_cold_pool_is_filled_with_flags_and_ttl() {
             .expect("flags and a TTL");
         assert!((least..=most).contains(&ttl), "{key}: {told}");
     }
-    // A cas unique is the cold pool's own.
+    // The cas unique that `gets` returns must be valid in the cold pool.
     source.set("w2", "old");
     client.send("gets w2\r\n");
     let head = client.read_line();
@@ -155,7 +156,7 @@ fn a_cold_pool_is_filled_with_flags_and_ttl() {
 }
 
 #[test]
-fn large_values_are_chunks_and_leave_none_behind() {
+fn large_values_are_split_into_chunks_that_are_cleaned_up() {
     let house =
         House::with(r#"{"type": "BigValueRoute", "target": "PoolRoute|ABC", "split_threshold": 1000}"#);
     let mut client = house.client();
@@ -229,7 +230,7 @@ fn keys_are_renamed_split_and_limited() {
 }
 
 #[test]
-fn shadows_and_rehearsals_do_not_change_answers() {
+fn shadow_and_wrapper_routes_give_the_expected_replies() {
     let house = House::with(
         r#"{"type": "PrefixSelectorRoute", "policies": {
             "s": {"type": "ShadowRoute", "target": "PoolRoute|A", "shadows": [{"target": "PoolRoute|B"}]},
@@ -272,7 +273,8 @@ fn shadows_and_rehearsals_do_not_change_answers() {
     );
 }
 
-/// A hot key: 6 % of the gets, the rest over a thousand others.
+/// Sends gets of which 6 % are for one hot key and the rest for a thousand other keys. Returns the hits on
+/// the node and the router's hit count.
 fn hot_load(house: &House, gets: usize) -> (u64, u64) {
     let before: u64 = house.node(0).stat("get_hits");
     let mut client = house.client();
@@ -296,7 +298,7 @@ fn hot_load(house: &House, gets: usize) -> (u64, u64) {
 }
 
 #[test]
-fn a_hot_key_costs_its_server_a_tenth_and_is_told() {
+fn the_near_cache_absorbs_nine_tenths_of_a_hot_key_and_reports_it() {
     const GETS: usize = 40_000;
     let near = r#"{"type": "NearCacheRoute", "target": {"type": "CoalesceRoute", "target": "PoolRoute|A"}}"#;
     let house = House::with(near);
@@ -311,7 +313,7 @@ fn a_hot_key_costs_its_server_a_tenth_and_is_told() {
     );
     let told = client.stats("hotkeys");
     assert!(told.keys().next().is_some_and(|key| key == "hot"), "{told:?}");
-    // Nobody who writes reads anything older.
+    // A client that writes the hot key always reads its own write, despite the near cache.
     for round in 0..200 {
         client.set("hot", format!("{round}"));
         assert_eq!(client.get("hot"), Some(format!("{round}").into_bytes()));
@@ -330,7 +332,7 @@ fn a_near_cache_holds_no_more_than_its_bytes() {
     let near = r#"{"type": "NearCacheRoute", "target": "PoolRoute|A", "admit": "all", "ttl_ms": 600000, "max_bytes": 2000000}"#;
     let house = House::with(near);
     let mut client = house.client();
-    // What a cache without bounds would keep is 120 MB.
+    // An unbounded near cache would keep 120 MB of these values.
     let before = client.stat("ps_rss");
     for key in 0..KEYS {
         client.set(&format!("k{key}"), &value);
@@ -348,7 +350,7 @@ fn a_near_cache_holds_no_more_than_its_bytes() {
         scrape::sum(&metrics, "router_near_cache_limit_bytes", &[]),
         2_000_000.0
     );
-    // The last are there, and not many of them: at most 33 fit.
+    // The most recent keys are still in the near cache, but only a few of them: at most 33 fit.
     let asked = house.node(0).stat("cmd_get");
     for key in (KEYS - 500..KEYS).rev() {
         client.get(&format!("k{key}"));
@@ -378,7 +380,7 @@ fn a_hot_shard_has_copies_and_a_delete_reaches_all() {
 }
 
 #[test]
-fn who_wins_a_lease_while_the_first_server_is_down_stores_where_it_was_won() {
+fn a_lease_won_during_failover_is_filled_on_the_same_server() {
     let mut house = House::with(
         r#"{"type": "FailoverRoute", "name": "f", "enable_lease_pairing": true, "children": ["PoolRoute|A", "PoolRoute|B"]}"#,
     );

@@ -1,5 +1,5 @@
-//! Every command of the first pages of the documentation is run as a reader would: one page after the other in a shell, on the ports
-//! that it names. Each page has a network of its own, so nothing on this machine is in its way.
+//! Runs every shell block of the manual, page by page, on the ports that the page names. Each page has its
+//! own network namespace, so there are no port conflicts.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
 
 use crate::runbook::{blocks, programs};
 
-/// What the shell says when it has done a block.
+/// The marker that the shell prints after it finishes a block.
 const DONE: &str = "=== done";
 
 #[test]
@@ -38,7 +38,8 @@ fn the_first_pages_do_what_they_say() {
     assert!(ran > 10, "{ran} blocks");
 }
 
-/// Runs the blocks of a page one by one; each has to succeed and to say something. How many there were.
+/// Runs a page's shell blocks in order. Each must succeed and print some output. Returns the number of
+/// blocks.
 fn run(page: &Path) -> usize {
     let text = fs::read_to_string(page).expect("a page");
     let blocks = blocks(&text);
@@ -66,7 +67,8 @@ fn run(page: &Path) -> usize {
     let mut commands = shell.stdin.take().expect("a pipe");
     let mut told = BufReader::new(shell.stdout.take().expect("a pipe"));
     writeln!(commands, "exec 2>&1; ip link set lo up").expect("written");
-    // Our programs tell when they take clients; a reader sees that and goes on.
+    // Count the servers started in the background, and wait for the `ready` line of each before running the
+    // next block.
     let mut starting = 0;
     for block in &blocks {
         writeln!(commands, "{block}\necho '{DONE}'").expect("written");

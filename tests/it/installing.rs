@@ -1,15 +1,17 @@
-//! `tests/install` on machines that cannot have everything: it ends, and names what is missing and why.
+//! Tests `tests/install` on machines where some dependencies cannot be installed. It must finish and report
+//! what is missing and why.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
 use tempfile::TempDir;
 
-/// A machine without any of the packages and tools. `programs`: what it has instead, as shell scripts.
+/// Runs the install script on a simulated machine without the test dependencies. `programs` are stub
+/// commands, as (name, shell script).
 fn install(programs: &[(&str, &str)]) -> (Option<i32>, String) {
     let folder = TempDir::new().expect("a scratch folder");
     let bin = folder.path().join("bin");
     fs::create_dir(&bin).expect("a folder");
-    // Everyday tools, and nothing else.
+    // Put only basic shell tools on the PATH.
     for tool in ["bash", "dirname", "mkdir", "grep", "tail", "timeout", "cat", "rm"] {
         let found = ["/usr/bin", "/bin"]
             .map(|at| Path::new(at).join(tool))

@@ -1,4 +1,5 @@
-//! Several connections to a server: order per key, bounds and health of the server as with one.
+//! With several connections per server, per-key ordering, in-flight limits and server health work as they do
+//! with one connection.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ fn start(args: &[&str]) -> (Process, Process) {
 }
 
 #[test]
-fn what_is_asked_about_a_key_is_answered_in_order_whatever_else_is_asked() {
+fn requests_for_a_key_stay_in_order_across_connections() {
     let (node, router) = start(&[]);
     let mut direct = Client::connect(node.addr());
     assert_eq!(direct.stat("curr_connections"), LANES + 1);
@@ -54,7 +55,7 @@ fn what_is_asked_about_a_key_is_answered_in_order_whatever_else_is_asked() {
             client.expect(format!("{round}\r\nVALUE {key} 0 {length}\r\n{round}\r\nEND\r\n"));
         }
     }
-    // All keys of the server at once come over all of its connections.
+    // A multiget of all keys is spread over all connections to the server.
     let mut expected = String::new();
     for key in &keys {
         expected.push_str(&format!("VALUE {key} 0 3\r\n100\r\n"));
@@ -65,7 +66,7 @@ fn what_is_asked_about_a_key_is_answered_in_order_whatever_else_is_asked() {
 }
 
 #[test]
-fn the_bound_of_what_waits_for_a_server_holds_for_its_connections_together() {
+fn the_inflight_limit_covers_all_connections_to_a_server() {
     let (node, router) = start(&[
         "--max-inflight",
         "8",
@@ -99,7 +100,7 @@ fn the_bound_of_what_waits_for_a_server_holds_for_its_connections_together() {
 }
 
 #[test]
-fn what_one_connection_learns_of_a_dead_server_all_know() {
+fn a_timeout_on_one_connection_marks_the_server_down_for_all() {
     let (node, router) = start(&["--server-timeout", "1s", "--timeouts-until-tko", "1"]);
     node.freeze();
     let mut client = Client::connect(router.addr());

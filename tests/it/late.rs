@@ -1,4 +1,4 @@
-//! What nobody waits for any more is not sent.
+//! A request that times out while it is still queued is never sent to the server.
 
 use std::{io::Write as _, net::TcpStream, time::Duration};
 
@@ -12,15 +12,15 @@ use tests::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// More than the system takes for a process that does not read.
+/// Enough large sets to overflow the kernel's socket buffers while the server is not reading.
 const SETS: usize = 40;
 const VALUE_LEN_BYTES: usize = 1024 * 1024 - 1024;
 
 #[test]
-fn a_server_that_was_stopped_does_not_see_what_timed_out_before_it_was_sent() {
+fn requests_that_time_out_in_the_queue_never_reach_the_server() {
     let node = Process::start(Program::CacheNode, &["-m", "256", "-t", "1"]);
     let server = format!("n0={}", node.addr());
-    // It is never given up, so that nothing but the deadline drops a request.
+    // The server is never marked TKO, so only the deadline can drop a request.
     let router = Process::start(
         Program::Router,
         &[
@@ -32,7 +32,7 @@ fn a_server_that_was_stopped_does_not_see_what_timed_out_before_it_was_sent() {
             "1s",
             "--timeouts-until-tko",
             "1000000",
-            // What was late is looked at before it is deleted.
+            // Delay pending deletes, so that the test can inspect the late sets before they are deleted.
             "--replay-quiet-period",
             "10m",
         ],
@@ -59,7 +59,8 @@ fn a_server_that_was_stopped_does_not_see_what_timed_out_before_it_was_sent() {
     let counted = scrape::sum(&metrics, "router_upstream_errors_total", &["error=\"late\""]);
     assert_eq!(counted, never_sent.len() as f64);
     node.signal(Signal::CONT);
-    // Behind everything that was sent: once it is answered, the server has seen all that it will see.
+    // This set is queued behind all earlier ones. Once it succeeds, the server has processed everything that
+    // was sent.
     eventually(PATIENCE, "the server answers again", || {
         match client.try_set("after", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
@@ -70,14 +71,15 @@ fn a_server_that_was_stopped_does_not_see_what_timed_out_before_it_was_sent() {
     let seen: Vec<usize> = (0..SETS)
         .filter(|set| direct.get(&format!("late-{set}")).is_some())
         .collect();
-    // The last one that was begun may have been cut off with its connection.
+    // Do not require every sent set, because the last one may have been cut off when its connection closed.
     assert!(!seen.is_empty(), "what was sent is stored");
     let late = seen.iter().find(|set| never_sent.contains(set));
     assert_eq!(late, None, "of {seen:?}");
     assert_eq!(client.get("before"), Some(b"v".to_vec()));
 }
 
-/// Answers a get of `slow` in pieces, for longer than anybody waits, and everything else at once.
+/// Replies to `get slow` in pieces, taking longer than the router's timeout. Replies to everything else
+/// immediately.
 fn serve_slowly(request: &str, stream: &mut TcpStream) -> std::io::Result<()> {
     const PIECES: usize = 9;
     if request != "get slow" {

@@ -1,4 +1,5 @@
-//! LeaseRoute: a value that was made of old data is not stored, through whichever router its client comes.
+//! `LeaseRoute` drops a set whose value was read before a delete, even if the delete went through another
+//! router.
 
 use tempfile::TempDir;
 use tests::{
@@ -19,7 +20,7 @@ fn what_was_read_before_a_delete_is_not_stored_after_it() {
         let [mut slow, mut quick] = routers.each_ref().map(|router| Client::connect(router.addr()));
 
         assert_eq!(slow.get("k"), None);
-        // Meanwhile the row is changed, and the key deleted.
+        // Meanwhile, another client changes the database row and deletes the key.
         quick.exchange("delete k\r\n", "DELETED\r\n");
         slow.exchange("set k 0 0 3\r\nold\r\n", "STORED\r\n");
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Every limit is kept, and said in memcached's words.
+//! Every limit is enforced, with the same error messages as in memcached.
 
 use std::{io::Write as _, time::Duration};
 
@@ -12,7 +12,7 @@ use tests::{
 const MIB: usize = 1 << 20;
 
 #[test]
-fn a_connection_too_many_is_told_and_closed_and_room_is_found_again() {
+fn an_excess_connection_gets_an_error_until_a_slot_is_free() {
     let node = Process::start(Program::CacheNode, &["-c", "10"]);
     let mut clients: Vec<Client> = (0..10).map(|_| Client::connect(node.addr())).collect();
     for client in &mut clients {
@@ -54,7 +54,7 @@ fn values_up_to_the_largest_item_are_kept_with_any_number_of_threads() {
         let node = Process::start(Program::CacheNode, &["-m", memory, "-I", &item, "-t", threads]);
         let mut client = Client::connect(node.addr());
         let value = vec![b'x'; largest * MIB - 300];
-        // More of them than there is room for.
+        // Store more large values than the smaller memory limits can hold.
         for number in 0..12 {
             let key = format!("k{number}");
             let context = format!("-m {memory} -I {item} -t {threads}, {key}");
@@ -82,7 +82,7 @@ fn a_line_of_five_megabytes_of_keys_is_answered() {
     );
 }
 
-/// A line that never ends must not be kept for ever: the connection is closed.
+/// Checks that a line without an end closes the connection instead of being buffered forever.
 fn an_endless_line_is_hung_up_on(cluster: &Cluster) {
     let mut client = cluster.client();
     client.send(vec![b'x'; 16 * 1024]);
@@ -90,7 +90,7 @@ fn an_endless_line_is_hung_up_on(cluster: &Cluster) {
         let _ = client.try_send(b"x");
         match client.try_expect_closed() {
             Ok(()) => Ok(()),
-            // An error line first is as good.
+            // The server may send an error line before closing.
             Err(_) => {
                 let _ = client.try_read_line();
                 Err("still open".into())
@@ -110,7 +110,7 @@ fn a_router_hangs_up_on_a_line_that_never_ends() {
     an_endless_line_is_hung_up_on(&Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]));
 }
 
-/// A client that asks for much and reads nothing is not answered from ever more memory.
+/// Checks that a client that sends many gets and reads no replies causes only bounded memory growth.
 fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process) {
     const STUCK: usize = 20;
     const VALUE: usize = 100_000;
@@ -123,7 +123,7 @@ fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process
             .stream()
             .set_write_timeout(Some(Duration::from_millis(200)))
             .expect("a timeout can be set");
-        // 10,000 replies, a gigabyte, none of it read.
+        // Request 10,000 replies, a gigabyte in total, and read none of them.
         for _ in 0..100 {
             if client
                 .stream()
@@ -134,7 +134,7 @@ fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process
             }
         }
     }
-    // The others are served meanwhile.
+    // Other clients are still served meanwhile.
     for _ in 0..50 {
         assert_eq!(reader.get("big").map(|value| value.len()), Some(VALUE));
     }
@@ -144,7 +144,7 @@ fn a_client_that_does_not_read_costs_little(cluster: &Cluster, process: &Process
         "{} KiB for each client that does not read",
         grown / 1024
     );
-    // What was held back is given to a client that reads at last.
+    // When a stalled client starts reading, it receives its pending replies.
     let client = &mut stuck[0];
     for _ in 0..200 {
         client.expect(format!("VALUE big 0 {VALUE}\r\n"));

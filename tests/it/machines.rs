@@ -1,4 +1,5 @@
-//! A cluster that forms by itself on several machines: what only shows when there is a network between them.
+//! Tests gossip-based cluster formation across simulated machines, for behaviour that needs a real network
+//! between them.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -12,13 +13,13 @@ use tests::{
 use crate::members::{has_state, told};
 use crate::names::has_servers;
 
-/// Shorter than a member's coordinates are remembered.
+/// The test timeout. It is shorter than the time for which a member's network coordinates are remembered.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What all are given to join by.
+/// The gossip seeds given to every member.
 const SEEDS: &str = "10.0.0.1,10.0.0.2";
 const KEYS: usize = 300;
 const NO_TIME: Duration = Duration::ZERO;
-/// A cable that a packet takes so long for: twice that there and back.
+/// The one-way delay of a slow link. The round trip takes twice as long.
 const LONG: Duration = Duration::from_millis(30);
 
 fn network() -> Option<Network> {
@@ -78,7 +79,7 @@ fn replicas_nearby_are_read() {
         let sets = keys.iter().map(|key| format!("set {key} 0 0 1\r\nv\r\n"));
         client.exchange(sets.collect::<String>(), "STORED\r\n".repeat(KEYS));
 
-        // Reads everything until that asks the servers for their parts of it.
+        // Reads all keys repeatedly, until exactly the servers marked in `parts` receive the gets.
         let mut are_asked = |when: &str, servers: &[usize], parts: [bool; 3]| {
             let mut ways: Vec<Client> = servers
                 .iter()
@@ -125,10 +126,10 @@ fn a_machine_may_get_its_address_late_and_another_one_later() {
 }
 
 #[test]
-fn who_was_cut_off_is_found_again() {
+fn a_member_that_was_cut_off_is_found_again() {
     let Some(mut network) = network() else { return };
     let [here, there] = [1, 2].map(|number| network.machine(number, NO_TIME));
-    // All of it by IPv6 this time.
+    // This test uses IPv6 throughout.
     let _nodes = [&here, &there].map(|machine| node(machine, "::", "fd00::1"));
     let router = here.on(|| Process::start(Program::Router, &["-t", "1", "--gossip-seed", "fd00::1"]));
     let is = |state| here.on(|| has_state(&router, "[fd00::2]:11211", &[state]));

@@ -1,4 +1,4 @@
-//! Promises to users, a file each. What they need to run is said in `tests/README.md`.
+//! Integration tests, with one file per user-visible guarantee. `tests/README.md` lists their dependencies.
 
 use std::io::{self, Write as _};
 
@@ -80,7 +80,8 @@ mod topology;
 mod transcripts;
 mod warm_up;
 
-/// Says that a check could not run here and why; with `HEARTH_REQUIRE_ALL` (as in CI) that is a failure.
+/// Reports that a check was skipped and why. With `HEARTH_REQUIRE_ALL`, which CI sets, the test fails
+/// instead.
 #[track_caller]
 fn skipped(what: &str, reason: &str) {
     assert!(
@@ -90,7 +91,8 @@ fn skipped(what: &str, reason: &str) {
     say_skipped(what, reason);
 }
 
-/// Past the capture of passing tests' output: whoever reads the log sees what was not checked.
+/// Writes directly to stderr, bypassing the test harness's output capture, so that skipped checks appear in
+/// the log.
 fn say_skipped(what: &str, reason: &str) {
     let _ = writeln!(io::stderr(), "skipped: {what}: {reason}");
 }

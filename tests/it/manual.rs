@@ -1,4 +1,5 @@
-//! The manual: every link leads somewhere, and every configuration is one that the router accepts.
+//! Checks that every link in the manual has a target, and that the router accepts every example
+//! configuration.
 
 use std::{
     fs,
@@ -24,7 +25,7 @@ fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The text without blocks of code, in which brackets mean something else.
+/// Removes code blocks from a page, because brackets in code are not links.
 fn prose(text: &str) -> String {
     let mut is_code = false;
     let lines = text.lines().filter(|line| {
@@ -95,7 +96,7 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
     assert!(seen > 100, "{seen} links");
 }
 
-/// Checks a configuration with the router, which opens no connection for it.
+/// Validates a configuration with `router --check-config`, which opens no connections.
 fn check(config: &str) -> Result<(), String> {
     let router = Program::Router.locate().expect("a router");
     let args = ["--check-config", "-c", config];

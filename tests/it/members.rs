@@ -1,4 +1,5 @@
-//! Nodes that announce themselves: a cluster forms without a list, grows and shrinks without a loss, and lets no stranger in.
+//! Tests gossip membership. A cluster forms without a server list, grows and shrinks without losing items,
+//! and rejects nodes with the wrong key or cluster name.
 
 use std::{net::UdpSocket, time::Duration};
 
@@ -15,16 +16,16 @@ use crate::names::has_servers;
 use crate::returning::{read, write};
 
 const PATIENCE: Duration = Duration::from_secs(90);
-/// A seed at which there is nobody.
+/// A gossip seed address on which nothing listens.
 const NOBODY: &str = "127.0.0.1:1";
 
-/// A cache node that looks for `seed`.
+/// Starts a cache node that joins through the gossip seed `seed`.
 fn node(seed: &str, args: &[&str]) -> Process {
     let joins = ["-m", "64", "-t", "1", "--gossip-seed", seed];
     Process::start(Program::CacheNode, &[&joins, args].concat())
 }
 
-/// Where to look for a node, by the address that its clients use.
+/// A node's address for use as a gossip seed, which is its client address.
 fn seed(node: &Process) -> String {
     node.addr().to_string()
 }
@@ -40,7 +41,7 @@ fn names(nodes: &[&Process]) -> Vec<String> {
     nodes.iter().map(|node| seed(node)).collect()
 }
 
-/// What the router tells of each member, and all that it answered.
+/// The members from the router's `GET /members`, and the raw response body.
 pub(crate) fn told(router: &Process) -> (Vec<Value>, String) {
     let (_, told) = scrape::get(router.admin(), "/members");
     let list: Value = serde_json::from_str(&told).expect("JSON");
@@ -49,7 +50,7 @@ pub(crate) fn told(router: &Process) -> (Vec<Value>, String) {
     (members.cloned().collect(), told)
 }
 
-/// Waits until the router says of a member that it is in one of these states.
+/// Waits until the router reports the member in one of these states.
 #[track_caller]
 pub(crate) fn has_state(router: &Process, member: &str, states: &[&str]) {
     eventually(PATIENCE, &format!("{member} is {states:?}"), || {
@@ -92,7 +93,7 @@ fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
     };
     let fourth = node(&seed(&third), &[]);
     all_found_until(&[&first, &second, &third, &fourth]);
-    // Whoever is told to end says so, and serves on until what it has has moved.
+    // On SIGTERM a node announces that it is leaving, and keeps serving until its items have been copied.
     third.signal(Signal::TERM);
     all_found_until(&[&first, &second, &fourth]);
     assert_eq!(third.wait(PATIENCE).code(), Some(0));
@@ -100,14 +101,14 @@ fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
 }
 
 #[test]
-fn whoever_dies_is_gone_from_the_list_and_keeps_its_place() {
+fn a_dead_member_is_reported_gone_but_stays_in_the_pool() {
     let first = node(NOBODY, &[]);
     let mut second = node(&seed(&first), &[]);
     let router = router(&seed(&first), &[]);
     has_servers(&router, names(&[&first, &second]));
     let gone = seed(&second);
     has_state(&router, &gone, &["alive"]);
-    // It sleeps, and is there when it wakes.
+    // A paused node is reported as gone, and as alive again once it resumes.
     second.freeze();
     has_state(&router, &gone, &["gone"]);
     second.signal(Signal::CONT);
@@ -118,7 +119,7 @@ fn whoever_dies_is_gone_from_the_list_and_keeps_its_place() {
 }
 
 #[test]
-fn strangers_change_nothing_and_are_told_apart() {
+fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
     let secret = |name: &str| {
         let path = scratch.path().join(name);
@@ -142,7 +143,7 @@ fn strangers_change_nothing_and_are_told_apart() {
             if log.contains(complaint) { Ok(()) } else { Err(log) }
         });
     }
-    // A member's own words, said again by somebody else.
+    // Capture a valid gossip packet and replay it from another address. It must be rejected.
     let listener = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let port = listener.local_addr().expect("an address").port();
     let asks = format!("127.0.0.1:{}", gossip_port_of(port));
@@ -186,12 +187,12 @@ fn strangers_change_nothing_and_are_told_apart() {
     });
 }
 
-/// Gossip has a port of its own, so far above that of clients, or below.
+/// The gossip port for a client port: 10,000 higher, or 10,000 lower if that would overflow.
 fn gossip_port(port: u16) -> u16 {
     port.checked_add(10_000).unwrap_or_else(|| port - 10_000)
 }
 
-/// The port of clients whose gossip is at `port`.
+/// The client port whose gossip port is `port`.
 fn gossip_port_of(port: u16) -> u16 {
     let above = port
         .checked_sub(10_000)

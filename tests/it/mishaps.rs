@@ -1,4 +1,5 @@
-//! Wrong lists, wrong names and lost coordinators: each is told in words that say what to do, and costs nobody's data.
+//! Operator mistakes such as wrong server lists, wrong cluster names and lost coordinators. Each gets a
+//! message that says what to do, and none loses data.
 
 use std::{fs, net::TcpListener, time::Duration};
 
@@ -34,7 +35,7 @@ fn change(router: &Process) -> Value {
     serde_json::from_str(&told).expect("an answer in JSON")
 }
 
-/// Waits until `GET /change` says `what`.
+/// Waits until the response of `GET /change` contains `what`.
 #[track_caller]
 fn says(router: &Process, what: &str) {
     eventually(PATIENCE, what, || match change(router).to_string() {
@@ -58,7 +59,7 @@ fn post(router: &Process, servers: &str, more: &str) -> u16 {
 }
 
 #[test]
-fn a_server_that_does_not_run_is_let_in_once_it_does() {
+fn a_server_that_is_not_running_joins_once_it_starts() {
     let servers = nodes(2);
     let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     let late = free.expect("a free port");
@@ -91,7 +92,7 @@ fn a_server_that_does_not_run_is_let_in_once_it_does() {
 }
 
 #[test]
-fn many_servers_go_at_once_only_if_somebody_says_that_it_is_meant() {
+fn removing_many_servers_at_once_needs_force() {
     let servers = nodes(4);
     let first = server_list(&servers);
     let all = ["n0", "n1", "n2", "n3"];
@@ -109,7 +110,7 @@ fn many_servers_go_at_once_only_if_somebody_says_that_it_is_meant() {
         );
         assert!(needs() > 0.5);
         uses(&router, &all);
-        // The last word counts.
+        // A newer server list replaces the change that was waiting for confirmation.
         post(&router, &list(&servers, &[0, 1, 2, 3]), "");
         says(&router, r#""delays":[]"#);
         assert!(needs() < 0.5);
@@ -119,7 +120,7 @@ fn many_servers_go_at_once_only_if_somebody_says_that_it_is_meant() {
 }
 
 #[test]
-fn a_coordinator_that_is_away_or_of_another_kind_is_told_of_and_nobody_goes_without_servers() {
+fn an_unreachable_or_wrong_coordinator_is_reported_and_the_router_still_serves() {
     let servers = nodes(1);
     let plain = router(&["--sharded", &server_list(&servers)]);
     let (nobody, older) = ("127.0.0.1:1".to_owned(), plain.admin().to_string());
@@ -130,7 +131,8 @@ fn a_coordinator_that_is_away_or_of_another_kind_is_told_of_and_nobody_goes_with
     ] {
         let router = router(&["--sharded", &server_list(&servers), "--coordinator", &coordinator]);
         says(&router, complaint);
-        // Nobody changes alone what is to be the same everywhere.
+        // Without its coordinator, a router does not apply a new server list, because all routers must use
+        // the same one.
         assert_eq!(post(&router, r#""other=127.0.0.1:1""#, ""), 202);
         uses(&router, &["n0"]);
         write(&mut Client::connect(router.addr()), "stored");
@@ -140,7 +142,7 @@ fn a_coordinator_that_is_away_or_of_another_kind_is_told_of_and_nobody_goes_with
 }
 
 #[test]
-fn an_etcd_over_tls_takes_a_router_that_knows_whom_to_believe_and_who_it_is() {
+fn etcd_over_tls_needs_the_right_ca_and_login() {
     let Ok(etcd) = Etcd::start_secured(cert("first.pem"), cert("first.key")) else {
         return crate::skipped("an etcd over TLS", "there is none");
     };
@@ -199,7 +201,7 @@ fn a_cluster_survives_an_etcd_that_lost_everything() {
             }
             told => Err(told.to_string()),
         });
-        // Not those of their command lines.
+        // The routers keep the current three servers and do not fall back to the two on their command lines.
         uses(router, &["n0", "n1", "n2"]);
     }
     let found = read(&mut clients[0], "second", "after the coordinator lost everything");
@@ -212,7 +214,7 @@ fn a_cluster_survives_an_etcd_that_lost_everything() {
 }
 
 #[test]
-fn clusters_in_one_etcd_keep_their_hands_off_each_others_servers() {
+fn clusters_in_one_etcd_cannot_take_each_others_servers() {
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("two clusters in one etcd", "there is none");
     };
@@ -231,9 +233,9 @@ fn clusters_in_one_etcd_keep_their_hands_off_each_others_servers() {
     let shop = start("shop", &[0, 1]);
     write(&mut Client::connect(shop.addr()), "the shop's");
     let taken = r#"cluster \"shop\""#;
-    // A name that was mistyped.
+    // Start a router with the same servers and a mistyped cluster name.
     says(&start("shpo", &[0, 1]), taken);
-    // A server in a list where it does not belong.
+    // Add one of the first cluster's servers to another cluster's list.
     let blog = start("blog", &[2]);
     post(&blog, &list(&servers, &[1, 2]), r#", "force": true"#);
     says(&blog, taken);
@@ -246,7 +248,7 @@ fn clusters_in_one_etcd_keep_their_hands_off_each_others_servers() {
 }
 
 #[test]
-fn somebody_elses_full_cache_in_the_first_list_of_a_cluster_is_not_emptied() {
+fn a_foreign_cache_in_the_first_server_list_is_not_emptied() {
     let servers = nodes(3);
     let mut theirs = Client::connect(servers[2].addr());
     (0..KEYS).for_each(|index| theirs.set(&format!("theirs-{index}"), "v"));
@@ -262,16 +264,18 @@ fn somebody_elses_full_cache_in_the_first_list_of_a_cluster_is_not_emptied() {
     });
 }
 
-/// Whoever starts with a router's state knows that its last process has ended.
+/// A router that restarts with the same state folder knows that its previous process is dead, so a resize
+/// need not wait for that process.
 #[test]
-fn a_router_that_was_killed_and_is_back_holds_nothing_up() {
+fn a_killed_and_restarted_router_does_not_delay_a_resize() {
     let servers = nodes(3);
     let folder = TempDir::new().expect("a scratch folder");
     let state = folder.path().display().to_string();
     let first = server_list(&servers[..2]);
     let start = || {
         let args = ["--sharded", &first, "--coordinator", "own", "--state", &state];
-        // Far longer than anybody here waits.
+        // Use a timeout far longer than the test, so that the killed router is never declared dead by
+        // timeout.
         router(
             &args
                 .into_iter()
@@ -286,7 +290,7 @@ fn a_router_that_was_killed_and_is_back_holds_nothing_up() {
 }
 
 #[test]
-fn first_mistakes_are_told_with_what_to_do() {
+fn common_startup_mistakes_get_advice() {
     let folder = TempDir::new().expect("a scratch folder");
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);

@@ -1,5 +1,5 @@
-//! A server that was away for a while, and has kept what it had, answers with nothing that was deleted or overwritten
-//! meanwhile: by default, with one router and no flag; and through every router of a cluster.
+//! A server that returns from an outage with its items must not serve values that were deleted or overwritten
+//! meanwhile. This holds for a single router with default flags, and for every router of a cluster.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,7 @@ fn key(index: usize) -> String {
     format!("key-{index}")
 }
 
-/// Deletes a third of the keys and overwrites another one; the keys of which the client was told that it failed.
+/// Deletes a third of the keys and overwrites another third. Returns the keys whose write failed.
 fn change(client: &mut Client, value: &str) -> BTreeSet<usize> {
     let mut refused = BTreeSet::new();
     for index in (0..KEYS).filter(|index| index % 3 > 0) {
@@ -41,7 +41,8 @@ fn change(client: &mut Client, value: &str) -> BTreeSet<usize> {
     refused
 }
 
-/// Finds nothing older than `value` but among the keys that nobody changed; how many of those are found.
+/// Checks that no deleted or overwritten key returns a stale value. Returns how many of the unchanged keys
+/// are still cached.
 #[track_caller]
 fn read(client: &mut Client, value: &str, when: &str) -> usize {
     let mut old = Vec::new();
@@ -65,7 +66,8 @@ fn pending(router: &Process) -> f64 {
     )
 }
 
-/// `away` takes the first server away, or gives it back.
+/// Runs two outages of the first server and checks for stale values. `away(true)` starts an outage and
+/// `away(false)` ends it.
 fn check(router: &Process, server: &Process, away: impl Fn(bool)) {
     let mut client = Client::connect(router.addr());
     for index in 0..KEYS {
@@ -105,7 +107,7 @@ fn start(program: Program) -> Option<Vec<Process>> {
 }
 
 #[test]
-fn a_server_that_stood_still_answers_with_nothing_old() {
+fn a_server_that_was_paused_returns_no_stale_values() {
     for program in [Program::CacheNode, Program::Memcached] {
         let Some(servers) = start(program) else { return };
         let router = Process::start(Program::Router, &["--sharded", &server_list(&servers)]);
@@ -117,7 +119,7 @@ fn a_server_that_stood_still_answers_with_nothing_old() {
 }
 
 #[test]
-fn a_server_that_was_cut_off_answers_with_nothing_old() {
+fn a_server_that_was_cut_off_returns_no_stale_values() {
     for program in [Program::CacheNode, Program::Memcached] {
         let Some(servers) = start(program) else { return };
         let link = FaultProxy::start(servers[0].addr());
@@ -135,7 +137,7 @@ fn a_server_that_was_cut_off_answers_with_nothing_old() {
 }
 
 #[test]
-fn a_delete_that_is_kept_is_acknowledged_and_outlives_the_router() {
+fn a_saved_pending_delete_is_acknowledged_and_survives_a_router_crash() {
     let Some(servers) = start(Program::CacheNode) else {
         return;
     };
@@ -160,7 +162,8 @@ fn a_delete_that_is_kept_is_acknowledged_and_outlives_the_router() {
         refused.iter().all(|index| index % 3 == 2),
         "only sets: {refused:?}"
     );
-    // A delete is acknowledged when it is kept, and all that was missed before it; an error comes at once.
+    // Send the deletes again. Failed sets return before their pending deletes are on disk, but an
+    // acknowledged delete guarantees that it and all earlier ones are.
     for index in (0..KEYS).filter(|index| index % 3 == 1) {
         client.ask(&format!("delete {}", key(index)));
     }
@@ -178,7 +181,7 @@ fn a_delete_that_is_kept_is_acknowledged_and_outlives_the_router() {
 }
 
 #[test]
-fn what_one_router_of_a_cluster_deleted_no_other_reads() {
+fn no_router_reads_a_key_that_another_router_deleted() {
     let (Ok(etcd), Some(servers)) = (Etcd::start(), start(Program::Memcached)) else {
         return crate::skipped("routers that tell each other", "no etcd or no memcached");
     };
@@ -221,7 +224,8 @@ fn what_one_router_of_a_cluster_deleted_no_other_reads() {
         }
     });
 
-    // What a router had pending that is gone for good, nobody knows: the server is emptied.
+    // If a router dies for good, its pending deletes are lost. The server that missed them must then be
+    // flushed.
     change(writes, "second");
     servers[0].freeze();
     change(writes, "third");
@@ -255,7 +259,7 @@ fn a_second_outage_finds_no_values_of_the_first_in_the_gutter() {
     );
     let folder = TempDir::new().expect("a scratch folder");
     let router = Process::start_router(folder.path(), &config, &["-t", "2", "--server-timeout", "200ms"]);
-    // Of both workers, mostly.
+    // Open enough connections that both worker threads probably get some.
     let mut clients: Vec<Client> = (0..6).map(|_| Client::connect(router.addr())).collect();
     let [mut main, mut gutter] = [0, 1].map(|index: usize| Client::connect(servers[index].addr()));
     clients[0].set("k", "before");

@@ -1,4 +1,5 @@
-//! The executable specifications of `docs/model` hold, and show what each of their rules is for.
+//! Runs the executable specifications in `docs/model`. The full designs must hold, and removing a rule must
+//! break them as expected.
 
 use std::{path::Path, process::Command};
 

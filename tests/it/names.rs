@@ -1,4 +1,5 @@
-//! Servers named in DNS: found, followed when they move, come and go, and kept when DNS is away. The DNS server is dnsmasq.
+//! Tests servers that are named in DNS, using dnsmasq. The router resolves them, follows address and
+//! membership changes, and keeps them while DNS is down.
 
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -17,7 +18,7 @@ use tests::{
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// dnsmasq with the records of the moment. Every record lives for a second.
+/// A dnsmasq process whose records the test can replace. All records have a TTL of one second.
 pub(crate) struct Dns {
     program: PathBuf,
     addr: SocketAddr,
@@ -26,7 +27,7 @@ pub(crate) struct Dns {
 }
 
 impl Dns {
-    /// `None`, said as skipped, where there is no dnsmasq.
+    /// Starts dnsmasq. If it is not installed, reports the test as skipped and returns `None`.
     pub(crate) fn start(records: &[&str]) -> Option<Self> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
@@ -37,7 +38,7 @@ impl Dns {
             crate::skipped("names", "there is no dnsmasq on PATH");
             return None;
         };
-        // A port that is free for both protocols now.
+        // Find a port that is currently free for both UDP and TCP.
         let addr = eventually(PATIENCE, "a free port", || {
             let udp = UdpSocket::bind("127.0.0.53:0").map_err(|error| error.to_string())?;
             let addr = udp.local_addr().map_err(|error| error.to_string())?;
@@ -54,7 +55,7 @@ impl Dns {
         Some(dns)
     }
 
-    /// Answers with these records from now on: `host-record=NAME,ADDR` and `srv-host=NAME,TARGET,PORT`.
+    /// Restarts dnsmasq with these records: `host-record=NAME,ADDR` and `srv-host=NAME,TARGET,PORT`.
     pub(crate) fn tell(&mut self, records: &[&str]) {
         self.stop();
         let file = self.folder.path().join("dnsmasq.conf");
@@ -75,7 +76,7 @@ impl Dns {
             .spawn()
             .expect("dnsmasq starts");
         self.child = Some(child);
-        // It answers over TCP as soon as it answers at all.
+        // Probe over TCP, because dnsmasq opens its TCP and UDP ports together.
         eventually(PATIENCE, "dnsmasq listens", || {
             std::net::TcpStream::connect(self.addr)
                 .map(drop)
@@ -108,7 +109,7 @@ impl Drop for Dns {
     }
 }
 
-/// Nodes on the same port of addresses of their own, as pods are.
+/// Starts one node per IP address, all on the same port, like Kubernetes pods.
 pub(crate) fn pods(ips: &[&str]) -> (Vec<Process>, u16) {
     let start = |ip: &str, port: u16| {
         let port = port.to_string();
@@ -196,7 +197,7 @@ fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
     }
     let kept = |client: &mut Client| keys.iter().filter(|key| client.get(key).is_some()).count();
     assert_eq!(kept(&mut client), keys.len());
-    // DNS away: everything stays as it was.
+    // While DNS is down, the router keeps its servers and their items.
     dns.stop();
     let failures = || scrape::sum(&scrape::metrics(router.admin()), "router_dns_failures_total", &[]);
     eventually(PATIENCE, "DNS was asked in vain", || match failures() {
@@ -205,7 +206,7 @@ fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
     });
     assert_eq!(kept(&mut client), keys.len());
     has_servers(&router, named(&[1, 2]));
-    // A third comes: the client's connection stays, and so does what the others had of its share.
+    // Add a third server. The client stays connected, and the keys that move to the new server still hit.
     dns.tell(&all(&records(&[1, 2, 3])));
     has_servers(&router, named(&[1, 2, 3]));
     assert_eq!(kept(&mut client), keys.len());
@@ -213,7 +214,7 @@ fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
         stores(&mut client, key);
     }
     assert!(Client::connect(pods[2].addr()).stat("curr_items") > 0);
-    // The first is told to go, and DNS follows: what it had has moved by then.
+    // Ask the first server to leave, then remove it from DNS. Its items are copied to the others.
     let server = format!(r#"{{"server": "{}"}}"#, named(&[1])[0]);
     let (status, answer) = scrape::post(router.admin(), "/servers/leave", &server);
     assert_eq!(status, 200, "{answer}");
@@ -225,9 +226,9 @@ fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
 }
 
 #[test]
-fn what_a_service_says_of_its_members_weights_is_heeded() {
+fn srv_record_weights_are_applied() {
     let (pods, port) = pods(&["127.0.14.1", "127.0.14.2"]);
-    // NAME,TARGET,PORT,PRIORITY,WEIGHT
+    // The fields of an SRV record are NAME,TARGET,PORT,PRIORITY,WEIGHT.
     let records = |first: u16, second: u16| {
         [
             "host-record=cache-1.svc.test,127.0.14.1".to_owned(),
@@ -267,7 +268,7 @@ fn what_a_service_says_of_its_members_weights_is_heeded() {
     have(["1.0", "1.0"]);
     dns.tell(&all(&records(30, 0)));
     have(["30.0", "0.0"]);
-    // What is set while a change begins need not be kept.
+    // Wait for the resize to finish, because sets at the start of a resize may not be stored.
     eventually(PATIENCE, "the change is over", || {
         match scrape::get(router.admin(), "/change").1 {
             told if told.contains("\"phase\": \"steady\"") => Ok(()),
@@ -294,7 +295,7 @@ fn a_server_whose_name_moves_is_followed_and_keeps_its_keys() {
     let mut client = Client::connect(router.addr());
     stores(&mut client, "k");
     assert_eq!(Client::connect(pods[0].addr()).stat("curr_items"), 1);
-    // The old one goes on answering: only the name says that it is not meant any more.
+    // The old node keeps running, so only the DNS change can make the router switch.
     dns.tell(&["host-record=cache.svc.test,127.0.11.2"]);
     let mut second = Client::connect(pods[1].addr());
     eventually(PATIENCE, "the second is written to", || {
@@ -327,7 +328,7 @@ fn every_address_of_a_name_is_a_server_where_that_is_asked_for() {
 }
 
 #[test]
-fn a_name_that_nobody_knows_yet_costs_its_keys_until_it_is_known() {
+fn keys_of_an_unresolved_name_fail_until_it_resolves() {
     let (_pods, port) = pods(&["127.0.13.1"]);
     let Some(mut dns) = Dns::start(&["host-record=other.svc.test,127.0.13.1"]) else {
         return;

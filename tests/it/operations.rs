@@ -1,4 +1,5 @@
-//! What an operator does to a running router: look, reload, take servers out of use, replace the router itself.
+//! Operator actions on a running router: inspecting it, reloading it, draining servers and replacing the
+//! router process.
 
 use std::{
     fs,
@@ -41,7 +42,7 @@ fn post(router: &Process, path: &str, body: &str) -> u16 {
 }
 
 #[test]
-fn a_drained_server_is_asked_nothing_until_it_is_undrained() {
+fn a_drained_server_gets_no_requests_until_it_is_undrained() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     let router = cluster.router();
     let mut client = cluster.client();
@@ -107,7 +108,7 @@ fn the_admin_side_shows_the_config_and_reloads_it() {
     let (status, body) = scrape::post(router.admin(), "/reload", "");
     assert_eq!(status, 400);
     assert!(body.contains("router.json"), "{body}");
-    // Wherever one looks, it says so; and the old configuration is in use.
+    // Both endpoints report the reload error, and the previous configuration stays in use.
     for path in ["/config", "/topology"] {
         let (_, body) = scrape::get(router.admin(), path);
         assert!(
@@ -118,7 +119,8 @@ fn the_admin_side_shows_the_config_and_reloads_it() {
     assert_eq!(client.get("k"), Some(b"v".to_vec()));
 }
 
-/// As Kubernetes mounts a ConfigMap: `router.json -> ..data/router.json`, `..data -> ..generation`.
+/// Publishes a configuration the way Kubernetes mounts a ConfigMap: `router.json -> ..data/router.json`,
+/// `..data -> ..generation`.
 fn publish(folder: &Path, generation: &str, config: &str) {
     let place = folder.join(generation);
     fs::create_dir(&place).expect("a folder");
@@ -183,7 +185,7 @@ fn clients_come_in_by_a_unix_socket_and_servers_are_reached_by_one() {
 }
 
 #[test]
-fn a_successor_takes_over_the_port_and_the_debts_and_turns_no_client_away() {
+fn a_successor_takes_over_the_port_and_pending_deletes_and_refuses_no_client() {
     let nodes = [node(), node()];
     let list = format!("n0={},n1={}", nodes[0].addr(), nodes[1].addr());
     let folder = TempDir::new().expect("a scratch folder");
@@ -213,7 +215,7 @@ fn a_successor_takes_over_the_port_and_the_debts_and_turns_no_client_away() {
         &admin,
     ];
     args.extend(common);
-    // New connections all the while: each is taken by one of the two.
+    // Keep opening connections during the takeover. The old or the new router must accept each one.
     let addr = old.addr();
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let knocking = std::thread::spawn(move || {
@@ -224,7 +226,8 @@ fn a_successor_takes_over_the_port_and_the_debts_and_turns_no_client_away() {
         {
             match Client::try_connect(addr, PATIENCE) {
                 Ok(mut client) => {
-                    // Answered, or closed by the one that leaves before it was asked anything.
+                    // The old router may close a connection before reading its request, so a missing reply is
+                    // not a failure.
                     let asked = client
                         .try_send(b"version\r\n")
                         .and_then(|()| client.try_read_line());

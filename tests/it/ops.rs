@@ -1,4 +1,5 @@
-//! What operators and their tools lean on: exit codes, one line that says what is wrong, probes, metrics, stats.
+//! Tests what operators and their tools rely on: exit codes, one-line error messages, health probes, metrics
+//! and stats.
 
 use std::{fs, net::TcpListener, process::Command, time::Duration};
 
@@ -10,7 +11,7 @@ use tests::{
     scrape,
 };
 
-/// A program that cannot start says why in one line and exits with 2.
+/// Checks that a program refuses to start, prints one line containing `says`, and exits with code 2.
 #[track_caller]
 fn assert_refused(program: Program, args: &[&str], says: &[&str]) {
     let (code, stdout, stderr) = run_to_end(program, args);
@@ -24,7 +25,7 @@ fn assert_refused(program: Program, args: &[&str], says: &[&str]) {
 }
 
 #[test]
-fn an_unknown_flag_is_named_with_its_neighbour() {
+fn an_unknown_flag_gets_a_suggestion() {
     assert_refused(
         Program::CacheNode,
         &["--ttl-jiter", "5%"],
@@ -94,7 +95,7 @@ fn version_and_help_are_on_stdout() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_of_an_answer_is_no_failure() {
+fn a_closed_stdout_pipe_is_not_an_error() {
     for program in [Program::CacheNode, Program::Router, Program::Loadtest] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
@@ -163,7 +164,7 @@ fn the_memcached_exporter_finds_its_stats_on_a_cache_node() {
             .is_some_and(|value| value.parse::<u64>().is_ok()),
         "{settings:?}"
     );
-    // A class that is listed is listed whole; none is fine.
+    // Per-class statistics may be absent, but any that are present must be numbers.
     for (name, value) in client.stats("slabs").iter().chain(&client.stats("items")) {
         assert!(value.parse::<u64>().is_ok(), "{name} {value} is not a number");
     }
@@ -254,7 +255,7 @@ fn commands_are_counted_on_the_metrics_page() {
         client.get("k");
     }
     client.get("none");
-    // Counters of a thread may be published a moment later.
+    // Retry, because a worker thread may publish its counters with a short delay.
     eventually(
         Duration::from_secs(5),
         "ten hits and a miss are on /metrics",
@@ -272,7 +273,7 @@ fn commands_are_counted_on_the_metrics_page() {
 }
 
 #[test]
-fn a_pools_replies_are_told_by_operation_and_apart_from_another_pools() {
+fn reply_metrics_are_split_by_pool_and_operation() {
     let nodes: Vec<Process> = (0..3).map(|_| Process::start(Program::CacheNode, &[])).collect();
     let config = serde_json::json!({
         "pools": {
@@ -323,7 +324,7 @@ fn a_pools_replies_are_told_by_operation_and_apart_from_another_pools() {
             }
         },
     );
-    // A server that two pools name is one server.
+    // A server that belongs to two pools is counted only once.
     client.set("q:1", "x");
     let items = client.stats("items");
     let numbers = items.iter().filter(|(name, _)| name.ends_with(":number"));
@@ -335,7 +336,7 @@ fn a_pools_replies_are_told_by_operation_and_apart_from_another_pools() {
     );
 }
 
-/// What tools read of one memcached they read of the cluster: every item is counted once, whoever holds it.
+/// A router's `stats items` and `stats slabs` cover the whole cluster, with every item counted once.
 #[test]
 fn items_and_slabs_of_a_router_are_those_of_its_servers() {
     for program in [Program::CacheNode, Program::Memcached] {
@@ -353,7 +354,7 @@ fn items_and_slabs_of_a_router_are_those_of_its_servers() {
         assert_eq!(of(&mut client, "items", ":number"), 60, "{program:?}");
         assert!(of(&mut client, "slabs", ":used_chunks") >= 60, "{program:?}");
         assert!(client.stats("sizes").keys().all(|name| !name.is_empty()));
-        // One server gone: its items are missing, the others' are told.
+        // With one server down, the statistics still cover the remaining servers.
         cluster.servers.pop();
         let left = of(&mut client, "items", ":number");
         assert!((1..60).contains(&left), "{program:?}: {left}");
@@ -366,7 +367,7 @@ fn items_and_slabs_of_a_router_are_those_of_its_servers() {
 }
 
 #[test]
-fn nothing_is_written_to_stderr_but_words() {
+fn keys_and_values_are_not_logged() {
     let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
     cluster.client().set("secret-key", "secret-value");
     let mut router = cluster.router.take().expect("a router");

@@ -1,4 +1,5 @@
-//! Servers that are not a memcached of today with its usual options lose no value, invent none and bring none back.
+//! With old or unusually configured memcached servers, the router must not lose values, invent values or
+//! return stale ones.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -14,7 +15,7 @@ use tests::{
 };
 
 const KEYS: usize = 300;
-/// How long a server may take until it is used again.
+/// The time limit for the router to use a server again.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Servers of one kind.
@@ -32,7 +33,8 @@ impl Servers {
     }
 }
 
-/// Three servers of each kind, with a name; none if there is no memcached here.
+/// Starts three servers of each kind, with a label for the kind. Returns nothing if memcached is not
+/// installed.
 fn kinds() -> Vec<(&'static str, Servers)> {
     if let Err(reason) = Program::Memcached.locate() {
         crate::skipped("servers that are not today's memcached", &reason);
@@ -55,7 +57,7 @@ fn kinds() -> Vec<(&'static str, Servers)> {
     ]
 }
 
-/// How many keys are found to have which value, or none.
+/// Reads all test keys and counts them by value. Misses count as "nothing".
 fn values(client: &mut Client) -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
     for key in 0..KEYS {
@@ -167,7 +169,8 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
             link.set(Fault::Cut);
             set_all(&mut here, value);
             assert_no_old(&mut there);
-            // A full server may evict what routers tell each other. They write it again.
+            // Simulate eviction of the item in which routers publish their notices. The routers must write it
+            // again.
             for addr in &addrs[..2] {
                 let mut server = Client::connect(*addr);
                 server.ask("delete hearth.debts");
@@ -197,7 +200,8 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
     }
 }
 
-/// The router takes a connection on which nothing came for a second for one that may have been forgotten.
+/// Longer than the one second of idleness after which the router suspects that a firewall has dropped a
+/// connection.
 const IDLE: Duration = Duration::from_millis(1200);
 
 #[test]
@@ -229,7 +233,7 @@ fn a_firewall_that_forgets_idle_connections_costs_no_hit_and_no_server() {
 }
 
 #[test]
-fn a_delete_at_a_server_without_a_connection_left_is_made_up_for() {
+fn a_delete_is_replayed_after_a_server_ran_out_of_connections() {
     let server = Process::start(Program::CacheNode, &["-m", "64", "-c", "4"]);
     let mut others: Vec<Client> = (0..4).map(|_| Client::connect(server.addr())).collect();
     for client in &mut others {
@@ -259,14 +263,14 @@ fn a_delete_at_a_server_without_a_connection_left_is_made_up_for() {
 }
 
 #[test]
-fn nobody_reads_what_holds_the_place_of_a_value() {
+fn placeholders_read_as_misses() {
     let server = Process::start(Program::CacheNode, &["-m", "64"]);
     let router = Process::start(Program::Router, &["--sharded", &server.addr().to_string()]);
     let mut client = Client::connect(router.addr());
     for key in ["a", "c"] {
         client.set(key, "x");
     }
-    // As a router leaves it while a value is on the way.
+    // Store a placeholder, like the one a router leaves while it copies a value.
     Client::connect(server.addr()).exchange("set b 1213355080 100 0\r\n\r\n", "STORED\r\n");
     for (request, reply) in [
         ("get b\r\n", "END\r\n"),

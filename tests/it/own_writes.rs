@@ -1,5 +1,5 @@
-//! A client reads its own writes on one connection, whatever the route: what it says in a row is answered as one memcached
-//! would, by every handle that keeps anything.
+//! A client reads its own writes on one connection. With every route handle that stores data, pipelined
+//! requests get the same replies as from a single memcached.
 
 use std::{collections::BTreeSet, io::Write as _};
 
@@ -11,7 +11,8 @@ use tests::{
     process::{Process, Program, run_to_end},
 };
 
-/// Each handle over pools of one server (`A`, `B`) and of three (`ABC`, `LANES` with several connections to each).
+/// One route per handle. Pools `A` and `B` have one server, and `ABC` has three. `LANES` has three servers
+/// with several connections to each.
 const ROUTES: &[(&str, &str)] = &[
     ("AllFastestRoute", r#""AllFastestRoute|Pool|ABC""#),
     ("AllInitialRoute", r#""AllInitialRoute|Pool|ABC""#),
@@ -159,7 +160,7 @@ const ROUTES: &[(&str, &str)] = &[
         "WarmUpRoute",
         r#"{"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B"}"#,
     ),
-    // Handles that ask with questions of their own, on top of each other.
+    // Combinations of route handles that each send extra requests of their own.
     (
         "near",
         r#"{"type": "NearCacheRoute", "admit": "all", "target": {"type": "CoalesceRoute", "target": "ReplicatedPoolRoute|ABC"}}"#,
@@ -170,7 +171,8 @@ const ROUTES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Handles that keep nothing, answer before anybody has been asked, or do not store what was read before a delete.
+/// Route handles that are exempt from read-your-writes. They store nothing, reply before contacting a server,
+/// or deliberately drop some sets.
 const FORGETFUL: [&str; 5] = [
     "AllAsyncRoute",
     "DevNullRoute",
@@ -180,7 +182,7 @@ const FORGETFUL: [&str; 5] = [
 ];
 
 #[test]
-fn what_one_connection_says_is_answered_as_by_one_memcached_whatever_the_route() {
+fn every_route_answers_a_pipeline_like_one_memcached() {
     let args = ["-m", "64", "-t", "1", "--ttl-jitter", "0"];
     let nodes: Vec<Process> = (0..4)
         .map(|_| Process::start(Program::CacheNode, &args))
@@ -222,7 +224,7 @@ fn what_one_connection_says_is_answered_as_by_one_memcached_whatever_the_route()
 }
 
 #[test]
-fn every_handle_is_held_to_that() {
+fn every_route_handle_is_covered_by_the_read_your_writes_test() {
     let (_, schema, _) = run_to_end(Program::Router, &["--schema"]);
     let schema: serde_json::Value = serde_json::from_str(&schema).expect("JSON");
     let names = schema
@@ -240,8 +242,8 @@ fn every_handle_is_held_to_that() {
     assert!(left_out.is_empty(), "no route in ROUTES: {left_out:?}");
 }
 
-/// Some requests about a few keys, as they are written in one go. What has been read is not written again: a route that asks
-/// twice may show what a client says later in the same breath.
+/// Generates a random pipeline of requests for a few keys. A key is not written after it has been read,
+/// because a route that reads twice could return the later write.
 fn batch(handle: &str, rng: &mut SmallRng) -> String {
     let mut said = String::new();
     let mut read = BTreeSet::new();
@@ -255,7 +257,8 @@ fn batch(handle: &str, rng: &mut SmallRng) -> String {
             0 if writes => format!("ms {key} {length} T500 F5\r\n{value}\r\n"),
             1 if writes => format!("add {key} 5 0 {length}\r\n{value}\r\n"),
             2 if writes => format!("replace {key} 5 0 {length}{noreply}\r\n{value}\r\n"),
-            // Values that are split or kept elsewhere cannot grow.
+            // Set a short value first, because values that are split or stored elsewhere do not support
+            // append.
             3 if writes => {
                 let verb = *["append", "prepend"].choose(rng).expect("a verb");
                 format!("set {key} 5 0 1\r\n1\r\n{verb} {key} 0 0 7{noreply}\r\nabcdefg\r\n")
@@ -283,14 +286,14 @@ fn batch(handle: &str, rng: &mut SmallRng) -> String {
     said
 }
 
-/// The lines that answer all of it.
+/// Sends the pipelined requests and returns all reply lines.
 fn answers(client: &mut Client, said: &str) -> Vec<String> {
     client.send(format!("{said}mn\r\n"));
     let lines = std::iter::from_fn(|| Some(client.read_line()).filter(|line| line != "MN"));
     lines.map(shortened).collect()
 }
 
-/// Long values of one letter are told by their length.
+/// Shortens a long line to its start and its length, for readable failure messages.
 fn shortened(line: impl Into<String>) -> String {
     let line = line.into();
     let length = line.len();

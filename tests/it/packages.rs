@@ -1,4 +1,4 @@
-//! What packages install: every page that a program or an alert names.
+//! Checks that the packages install every manual page that a help text or an alert refers to.
 
 use std::{collections::BTreeSet, fs, path::Path};
 

@@ -1,4 +1,5 @@
-//! Many requests in one write: all answered, in order, without a hang, however they are cut.
+//! Pipelined requests all get their replies in order and without a hang, however the input is split into
+//! writes.
 
 use std::{fmt::Write, io::Write as _, thread};
 
@@ -7,7 +8,7 @@ use tests::client::Client;
 
 use crate::against::Against;
 
-/// Requests of every kind and the replies they must earn, in order.
+/// Generates a pipeline of mixed requests and the expected replies.
 fn exchange_of(count: usize, seed: u64) -> (String, String) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let (mut requests, mut replies) = (String::new(), String::new());
@@ -44,7 +45,7 @@ fn get_reply(key: &str, value: &str) -> String {
     format!("VALUE {key} 0 {}\r\n{value}\r\nEND\r\n", value.len())
 }
 
-/// Sends everything, cut at random places, while the replies are read and compared.
+/// Sends a long pipeline in randomly sized writes, while reading and checking the replies.
 fn holds_in_order(against: Against) {
     let cluster = match against.start() {
         Ok(cluster) => cluster,
@@ -118,7 +119,7 @@ fn multiget_holds(against: Against) {
     for _ in 0..20 {
         client.exchange(format!("{line}\r\n"), format!("{reply}END\r\n"));
     }
-    // And many of them in one write.
+    // Also pipeline twenty of these multigets in one write.
     let batch = format!("{line}\r\n").repeat(20);
     client.exchange(batch, format!("{reply}END\r\n").repeat(20));
     client.expect_nothing_more();
@@ -144,7 +145,7 @@ fn a_multiget_of_five_hundred_keys_is_answered_in_the_order_asked_through_a_rout
     multiget_holds(Against::RouterOverMemcached);
 }
 
-/// Values near the limit and small requests behind them, again and again on one connection.
+/// Repeatedly pipelines values near the size limit, followed by small requests, on one connection.
 fn large_values_do_not_end_a_connection(against: Against) {
     let cluster = match against.start() {
         Ok(cluster) => cluster,
@@ -180,7 +181,7 @@ fn large_values_do_not_end_a_connection_to_a_router() {
 }
 
 #[test]
-fn connections_do_not_hear_each_others_replies() {
+fn connections_do_not_receive_each_others_replies() {
     for against in [Against::CacheNode, Against::ShardedRouter] {
         let cluster = against.start().unwrap_or_else(|reason| panic!("{reason}"));
         let mut clients: Vec<Client> = (0..50).map(|_| cluster.client()).collect();

@@ -1,5 +1,5 @@
-//! Replicas are alike when writes have ended, and none is behind what was acknowledged, however many clients of several
-//! routers write the same key at once.
+//! Many clients write the same keys concurrently through several routers. No get may return a value older
+//! than an acknowledged write, and the replicas must agree at the end.
 
 use std::{
     net::SocketAddr,
@@ -22,20 +22,21 @@ use tests::{
 const REPLICAS: usize = 2;
 const ROUTERS: usize = 2;
 const CLIENTS: u64 = 12;
-/// How long they write, and how many requests pass before they turn to the next key.
+/// How long the clients run, and how many requests they send before moving on to the next key.
 const SPAN: Duration = Duration::from_secs(4);
 const ATTACKED_FOR: usize = 60;
 
-/// What all clients together know of a key.
+/// The write history of one key, shared by all clients.
 #[derive(Debug, Default)]
 struct Key {
-    /// When somebody first knew of each version, by an acknowledgement or a get.
+    /// When each version was first observed, through an acknowledgement or a get.
     known: Vec<Option<Instant>>,
-    /// When the youngest write began that has been acknowledged.
+    /// The start time of the most recent acknowledged write.
     horizon: Option<Instant>,
 }
 
-/// Every value is a version of its key; two keys at a time are written and read by all.
+/// The shared state of the test. Each value is a version number of its key. All clients read and write the
+/// same two keys at a time.
 #[derive(Debug)]
 struct Race {
     keys: Vec<Mutex<Key>>,
@@ -66,7 +67,8 @@ impl Race {
                     true
                 }),
             }
-            // Beside what can be judged by versions: commands whose outcome depends on what there is.
+            // Also send commands whose result depends on the current value. They use a separate key, because
+            // version numbers cannot check them.
             let counter = format!("n:{key}");
             let reply = match rng.random_range(0..20) {
                 0 => client.ask(&format!("incr {counter} 1")),
@@ -111,7 +113,7 @@ impl Race {
         });
     }
 
-    /// `write` is given the version that it is to write, and tells whether anything was changed.
+    /// Records one write. The closure gets the version to write, and returns whether it changed the item.
     fn write(&self, key: usize, write: impl FnOnce(usize) -> bool) {
         let began = now();
         let version = {

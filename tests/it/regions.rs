@@ -1,4 +1,5 @@
-//! Routers behind a router: a region whose servers are gone says so, and the other one answers.
+//! Tests routers behind a router. When one region's servers are down, its router returns errors and requests
+//! fail over to the other region.
 
 use tempfile::TempDir;
 use tests::{
@@ -7,11 +8,11 @@ use tests::{
 };
 
 #[test]
-fn a_region_without_servers_costs_no_request_whatever_is_asked() {
+fn every_command_fails_over_from_a_region_without_servers() {
     let mut nodes = [0, 1].map(|_| Process::start(Program::CacheNode, &["-t", "1", "--ttl-jitter", "0"]));
     let regions = [0, 1].map(|region: usize| {
         let server = nodes[region].addr().to_string();
-        // A miss would be an answer: whoever asks has to hear that there is nobody.
+        // Return errors instead of misses, because a miss would not make the outer router fail over.
         let args = ["-t", "1", "--sharded", &server, "--get-errors", "error"];
         Process::start(Program::Router, &args)
     });

@@ -1,4 +1,5 @@
-//! `loadtest` as people and CI use it: exit codes, artefacts, and a verdict on clusters it did not start.
+//! Tests `loadtest` as people and CI use it: exit codes, output files, and topology detection on an existing
+//! cluster.
 
 use std::{
     fs,
@@ -75,7 +76,7 @@ fn a_mistake_exits_with_2_and_the_nearest_name() {
     refused(&["check", &file("name = [")], &["scenario.toml"]);
 }
 
-/// The one folder that a run made in `out`.
+/// The single folder that a run created in `out`.
 fn run_folder(out: &Path) -> PathBuf {
     let entries: Vec<PathBuf> = fs::read_dir(out)
         .expect("a folder of runs")
@@ -106,7 +107,7 @@ fn a_run_passes_and_leaves_its_artefacts() {
     let out = TempDir::new().expect("a scratch folder");
     let out_text = out.path().to_str().expect("a plain path");
     let (code, stdout, stderr) = run_to_end(Program::Loadtest, &["run", "builtin:smoke", "--out", out_text]);
-    // However busy the machine is: nothing in it asks about time.
+    // The smoke scenario has no timing thresholds, so it passes even on a busy machine.
     assert_eq!(code, Some(0), "{stdout}\n{stderr}");
     let folder = run_folder(out.path());
     let outcome = outcome(&folder);
@@ -129,7 +130,7 @@ fn a_run_passes_and_leaves_its_artefacts() {
             "the report fetches something: {fetched}"
         );
     }
-    // Drawn again without a cluster, it is drawn the same.
+    // The report can be regenerated from the run's files without a cluster.
     let redrawn = out.path().join("again.html");
     let redrawn_text = redrawn.to_str().expect("a plain path");
     let (code, _, stderr) = run_to_end(
@@ -235,7 +236,7 @@ fn children_of(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-/// What `loadtest topology` says of `cluster`.
+/// The output of `loadtest topology` for `cluster`.
 fn verdict(cluster: &Cluster) -> String {
     let router = cluster.addr().to_string();
     let nodes: Vec<String> = cluster

@@ -1,4 +1,5 @@
-//! A config file is read again when it changes or on SIGHUP; a bad one changes nothing and says why.
+//! The router reloads its configuration file when it changes or on SIGHUP. An invalid file is logged and has
+//! no effect.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -47,7 +48,8 @@ fn node() -> Process {
     Process::start(Program::CacheNode, &["-m", "64", "-t", "1"])
 }
 
-/// Everything to `server`, with what mcrouter's files may contain: comments and trailing commas.
+/// A configuration that routes everything to `server`. It includes comments and trailing commas, as mcrouter
+/// files may.
 fn all_to(server: &Process) -> String {
     let addr = server.addr();
     format!(
@@ -73,7 +75,7 @@ fn a_changed_file_is_read_again() {
     eventually_reaches(&configured.router, &two, "second");
 }
 
-/// As editors on Windows save it.
+/// Encodes text as UTF-16 with a byte order mark, as Windows editors do.
 fn utf_16(text: &str) -> Vec<u8> {
     let units = std::iter::once(0xfeff).chain(text.encode_utf16());
     units.flat_map(u16::to_le_bytes).collect()
@@ -155,7 +157,7 @@ fn reloading_under_load_costs_no_error() {
     assert_eq!((tally.error_count(), tally.closed), (0, 0), "{tally:?}");
 }
 
-/// Route handles of a mcrouter file, told apart by where their requests end up.
+/// Checks the route handles of an mcrouter-style file by looking at which servers receive each key.
 #[test]
 fn operations_and_prefixes_are_routed_by_the_file() {
     let (reads, writes, special) = (node(), node(), node());

@@ -36,7 +36,8 @@ fn await_replayed(router: &Process) {
     });
 }
 
-/// A router before `inner`, for which 30 deletes are as many as are sent to a server one by one.
+/// Starts a router in front of `inner`. With its replay rate, more than 30 pending deletes would normally
+/// make it flush the server.
 fn outer(inner: &Process) -> Process {
     let list = server_list(std::slice::from_ref(inner));
     let args = [
@@ -50,7 +51,8 @@ fn outer(inner: &Process) -> Process {
     Process::start(Program::Router, &args)
 }
 
-/// Deletes all but the last 20 of `keys`, and finds that these, and only these, are left once `come_back` is through.
+/// Deletes 40 of 60 keys while the inner router is down. Checks that exactly the other 20 remain after
+/// `come_back` and the replay.
 fn check(server: &Process, outer: &Process, leave: impl FnOnce(), come_back: impl FnOnce()) {
     let keys: Vec<String> = (0..60).map(|index| format!("key-{index}")).collect();
     let mut client = Client::connect(outer.addr());
@@ -100,7 +102,8 @@ fn a_router_that_was_restarted_is_not_taken_for_an_empty_server() {
         || inner.kill(),
         || {
             let missed = now();
-            // Its uptime, in whole seconds, shows that it was started after the deletes.
+            // Wait, so that the restarted router's uptime (in whole seconds) clearly shows that it started
+            // after the missed deletes.
             eventually(PATIENCE, "the deletes are older than it", || {
                 match missed.elapsed() > Duration::from_secs(3) {
                     true => Ok(()),
@@ -124,7 +127,8 @@ fn a_router_that_was_restarted_is_not_taken_for_an_empty_server() {
     );
 }
 
-/// A server with an item under every key, which answers deletes with an error while it is `busy`, and each set with `set_error`.
+/// A fake server that hits on every key. It fails deletes while `busy` is set, and replies to every set with
+/// `set_error`.
 fn refusing(busy: &Arc<AtomicBool>, set_error: &'static str) -> FakeServer {
     let busy = Arc::clone(busy);
     FakeServer::start(move |line, stream| {
@@ -186,7 +190,8 @@ fn a_set_that_a_proxy_refuses_leaves_no_old_value() {
         let mut client = Client::connect(router.addr());
         assert_eq!(client.ask("set k 0 0 3\r\nnew"), error);
         assert_eq!(pending(&router), deletes, "{error}");
-        // memcached drops the old value itself.
+        // After memcached's own errors the key stays readable, because memcached removes the old value
+        // itself.
         assert_eq!(client.get("k").is_none(), deletes > 0.0, "{error}");
         busy.store(false, Ordering::Relaxed);
         await_replayed(&router);

@@ -1,4 +1,4 @@
-//! In a replicated pool every server holds every key, and one that is gone is not missed by readers.
+//! In a replicated pool every server holds every key, and losing one server causes no misses.
 
 use std::time::Duration;
 
@@ -150,7 +150,7 @@ fn a_write_that_misses_a_replica_does_not_hang() {
 fn a_cas_of_what_was_got_is_accepted_by_the_pool() {
     let cluster = pool(2);
     let mut client = cluster.client();
-    // Replicas count cas uniques each for itself: make them differ.
+    // Each replica has its own cas counter. Write to one of them so that the counters differ.
     cluster.server_client(1).set("other", "x");
     cluster.server_client(1).set("other", "y");
     for round in 0..20 {

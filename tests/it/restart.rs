@@ -1,5 +1,5 @@
-//! Warm restarts: with `--persist`, a node that stops in order comes back with all it held; in every other case it
-//! starts empty and says why. Nothing half-restored is ever served.
+//! Warm restarts with `--persist`. After a clean shutdown a node restores all its items. In every other case
+//! it starts empty and logs why. It never serves a partly restored store.
 
 use std::{
     fs,
@@ -52,7 +52,7 @@ fn start(folder: &Path) -> Process {
 }
 
 fn value_of(index: usize) -> Vec<u8> {
-    // One in a hundred is large enough to lie in pieces.
+    // One value in a hundred is large enough to be stored in several pieces.
     let len = if index.is_multiple_of(100) {
         200_000
     } else {
@@ -73,7 +73,7 @@ fn fill(process: &Process) {
     }
 }
 
-/// How many of the items are there; each must have its value.
+/// Counts the test items that are still cached, and checks that each has the right value.
 #[track_caller]
 fn held(process: &Process) -> usize {
     let mut client = Client::connect(process.addr());
@@ -93,7 +93,7 @@ fn stop(process: &mut Process) {
     assert_eq!(status.code(), Some(0), "{status:?}: {}", process.stderr());
 }
 
-/// What `/metrics` says of the start.
+/// The outcome of the restore at startup, from `/metrics`.
 fn restore_metric(process: &Process) -> String {
     let metrics = scrape::metrics(process.admin());
     let told = metrics
@@ -103,7 +103,8 @@ fn restore_metric(process: &Process) -> String {
     name.split('"').nth(1).expect("a label").to_owned()
 }
 
-/// A start that takes nothing: it says so in the log, on `stats` and on `/metrics`, and serves.
+/// Checks that a node started empty, reports `outcome` in `stats` and `/metrics`, logs it, and serves
+/// requests.
 #[track_caller]
 fn is_empty(process: &Process, outcome: &str) {
     assert_eq!(held(process), 0);
@@ -128,7 +129,7 @@ fn saved() -> TempDir {
 }
 
 #[test]
-fn everything_is_there_after_a_stop_in_order_under_load() {
+fn all_items_survive_a_clean_shutdown_under_load() {
     let folder = TempDir::new().expect("a scratch folder");
     let mut process = start(folder.path());
     let addr = process.addr();
@@ -153,7 +154,7 @@ fn everything_is_there_after_a_stop_in_order_under_load() {
     }
     let tally = load.stop();
     tally.assert_sound();
-    // What had been acknowledged before a stop was there after the start.
+    // Every write that was acknowledged before a shutdown survived the restart.
     assert_eq!(tally.stale, 0, "{tally:?}");
     let mut client = Client::connect(addr);
     assert_eq!(client.stats("")["hearth_restore"], "warm");
@@ -190,7 +191,7 @@ fn flags_expiry_marks_and_cas_uniques_are_as_before_and_no_cas_unique_comes_agai
     let mut client = Client::connect(process.addr());
     assert_eq!(unique(&mut client, "flagged"), before);
     client.exchange("get flagged\r\n", "VALUE flagged 77 1\r\nx\r\nEND\r\n");
-    // It expires by the wall clock, whether the node was up or not.
+    // Items expire by wall-clock time, including the time when the node was down.
     eventually(Duration::from_secs(5), "it has expired", || {
         match client.get("brief") {
             None => Ok(()),
@@ -228,7 +229,7 @@ fn what_was_restored_does_not_come_back_after_a_crash() {
 
 #[test]
 fn a_store_in_memory_comes_back_time_and_again_and_not_after_a_crash() {
-    // Where the folder is tmpfs, the files are the store's memory: they are there while it serves, too.
+    // On tmpfs the store's files are its live memory, so they also exist while the node is serving.
     let Ok(folder) = TempDir::new_in("/dev/shm") else {
         println!("skipped: no /dev/shm");
         return;
@@ -259,7 +260,8 @@ fn a_node_killed_while_it_saves_starts_empty() {
     let folder = saved();
     let mut process = start(folder.path());
     assert_eq!(held(&process), ITEMS);
-    // The system ends whoever writes a file beyond this: tables are shorter, the memory of a shard is not.
+    // Set a file size limit so that the kernel kills the node while it saves. The tables fit within the
+    // limit, but a shard's memory does not.
     let limit = Rlimit {
         current: Some(100_000),
         maximum: None,
@@ -313,7 +315,7 @@ fn a_node_killed_while_it_restores_starts_empty_the_next_time() {
 }
 
 #[test]
-fn a_save_that_fails_is_said_and_leaves_nothing_to_be_taken() {
+fn a_failed_save_is_reported_and_leaves_nothing_to_restore() {
     let folder = TempDir::new().expect("a scratch folder");
     let mut process = start(folder.path());
     fill(&process);
@@ -387,7 +389,7 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
         damage(folder.path());
         let mut process = start_on(0, folder.path(), args);
         is_empty(&process, outcome);
-        // From there on all is as it should be.
+        // After the empty start, the next restart is warm again.
         stop(&mut process);
         let process = start_on(0, folder.path(), args);
         assert_eq!(
@@ -426,7 +428,7 @@ fn a_folder_in_use_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_node_started_as_root_does_nothing_to_what_its_user_left_links_to() {
+fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
     const NOBODY: u32 = 65534;
     if !rustix::process::geteuid().is_root() {
         println!("skipped: only root can give itself up");
@@ -458,7 +460,7 @@ fn a_node_started_as_root_does_nothing_to_what_its_user_left_links_to() {
                 (b"root's".to_vec(), 0)
             );
         }
-        // A folder that is not the user's is refused, with what to do.
+        // A folder that the `-u` user does not own is refused, with advice on how to fix it.
         let refused = Command::new(Program::CacheNode.locate().expect("built"))
             .args(["-l", "127.0.0.1", "-p", "0", "-u", "nobody", "--persist"])
             .arg(roots.path())
@@ -472,7 +474,7 @@ fn a_node_started_as_root_does_nothing_to_what_its_user_left_links_to() {
 
 #[test]
 fn a_restart_needs_no_second_copy_of_the_memory() {
-    // Memory-backed, where a copy would be memory, too.
+    // Use tmpfs, where a second copy of the store would also take memory.
     let folder = TempDir::new_in("/dev/shm").expect("a scratch folder");
     let args = ["-m", "160"];
     let mut process = start_on(0, folder.path(), &args);

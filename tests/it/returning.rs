@@ -1,4 +1,5 @@
-//! Servers that leave a pool and return bring no old value along, and servers that are taken out again leave none behind.
+//! No stale values appear when a server leaves a pool and returns, or when a server is added and removed
+//! again.
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
@@ -13,11 +14,11 @@ use tests::{
     scrape,
 };
 
-/// A change may have to wait until requests from before the last one are over.
+/// A long timeout, because a resize may have to wait for requests from before the previous resize.
 const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const KEYS: usize = 600;
 
-/// Who tells the router of its servers.
+/// How the router gets its new server list: by `POST /topology` or from the configuration file.
 #[derive(Clone, Copy, Debug)]
 enum By {
     Post,
@@ -32,7 +33,7 @@ struct Pool {
 }
 
 impl Pool {
-    /// `count` servers, of which the router has the first three.
+    /// Starts `count` servers and a router that uses the first three.
     fn start(program: Program, count: usize, by: By) -> Self {
         let servers: Vec<Process> = (0..count)
             .map(|_| Process::start(program, &["-m", "64", "-t", "1"]))
@@ -54,10 +55,10 @@ impl Pool {
         let list = list(&self.servers, to);
         match self.by {
             By::Post => {
-                // However many go, and whether or not they answer.
+                // Force the change, so that it applies even if many servers are removed or some are down.
                 let body = format!(r#"{{"servers": [{list}], "force": true}}"#);
                 let (status, answer) = scrape::post(self.router.admin(), "/topology", &body);
-                // Accepted only: the change before it is not over.
+                // Status 202 means that the change is queued, because the previous one is not finished.
                 assert!([200, 202].contains(&status), "{answer}");
             }
             By::File => {
@@ -101,7 +102,7 @@ pub(crate) fn used(router: &Process) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Whether the last change is over, and no server has anything left that it should not have.
+/// Succeeds once the last resize is finished and no server holds keys that it does not own.
 fn are_clean(router: &Process) -> Result<(), String> {
     let (_, told) = scrape::get(router.admin(), "/change");
     let change: Value = serde_json::from_str(&told).expect("an answer in JSON");
@@ -116,7 +117,7 @@ fn key(index: usize) -> String {
     format!("key-{index}")
 }
 
-/// Writes every key, and deletes one in three of them; how many of them have which value.
+/// Deletes every third key and sets the others to `value`.
 pub(crate) fn write(client: &mut Client, value: &str) {
     for index in 0..KEYS {
         if index % 3 == 0 {
@@ -128,7 +129,7 @@ pub(crate) fn write(client: &mut Client, value: &str) {
     }
 }
 
-/// Finds nothing older than what [`write`] wrote last; how many keys were found.
+/// Checks that no key has a value older than the last [`write`]. Returns the number of hits.
 #[track_caller]
 pub(crate) fn read(client: &mut Client, value: &str, when: &str) -> usize {
     let found: Vec<(usize, Vec<u8>)> = (0..KEYS)
@@ -151,7 +152,7 @@ fn check(program: Program, by: By) {
     for index in 0..KEYS {
         client.set(&key(index), "first");
     }
-    // One leaves and returns, twice: the second time the others have old values, too.
+    // One server leaves and returns twice. The second time, the other servers also hold stale values.
     for round in ["second", "third"] {
         pool.change(&[0, 1]);
         write(&mut client, round);
@@ -160,7 +161,7 @@ fn check(program: Program, by: By) {
         assert!(found > KEYS / 4, "{found}: the others keep what is theirs");
         write(&mut client, &format!("{round}, all there"));
     }
-    // Another one comes and goes.
+    // Add a fourth server and remove it again.
     pool.change(&[0, 1, 2, 3]);
     write(&mut client, "fourth");
     pool.change(&[0, 1, 2]);
@@ -219,7 +220,7 @@ fn a_router_that_starts_with_other_servers_brings_nothing_old_back() {
         .collect();
     let folder = TempDir::new().expect("a scratch folder");
     let state = folder.path().join("state").display().to_string();
-    // Each router is killed before the next one starts.
+    // Each call starts a router with the same state folder, and kills it at the end.
     let check = |picked: &[usize], found: &str, written: &str| {
         let list = list(&servers, picked).replace([' ', '"'], "");
         let router = Process::start(Program::Router, &["--sharded", &list, "--state", &state]);
@@ -236,7 +237,7 @@ fn a_router_that_starts_with_other_servers_brings_nothing_old_back() {
 }
 
 #[test]
-fn a_replica_that_returns_has_forgotten_what_it_missed() {
+fn a_returning_replica_holds_no_stale_values() {
     let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 3, &["-t", "2"]);
     let mut client = cluster.client();
     let change = |replicas: &[usize]| {
@@ -261,7 +262,7 @@ fn a_replica_that_returns_has_forgotten_what_it_missed() {
 }
 
 #[test]
-fn the_others_forget_what_a_new_server_takes_from_them_and_nothing_else() {
+fn old_owners_delete_only_the_keys_that_moved_to_a_new_server() {
     for program in [Program::CacheNode, Program::Memcached] {
         if let (true, Err(reason)) = (program.is_stock(), program.locate()) {
             return crate::skipped("servers that forget", &reason);
@@ -276,7 +277,7 @@ fn the_others_forget_what_a_new_server_takes_from_them_and_nothing_else() {
             .iter()
             .map(|server| Client::connect(server.addr()))
             .collect();
-        // Put there by somebody who does not go by the router's list.
+        // Store keys directly on one server, as another application that does not use the router would.
         let theirs: Vec<String> = (0..30).map(|index| format!("theirs-{index}")).collect();
         theirs.iter().for_each(|key| direct[0].set(key, "v"));
         let (others, _shared): (Vec<&String>, Vec<_>) =
@@ -303,7 +304,7 @@ fn the_others_forget_what_a_new_server_takes_from_them_and_nothing_else() {
 }
 
 #[test]
-fn what_a_new_server_has_is_told_of_and_emptied_on_request() {
+fn items_on_a_new_server_are_reported_and_flushed_with_force() {
     let pool = Pool::start(Program::CacheNode, 5, By::Post);
     let add = |servers: &[usize], more: &str| {
         let last = *servers.last().expect("a server");
@@ -321,9 +322,10 @@ fn what_a_new_server_has_is_told_of_and_emptied_on_request() {
     assert!(!kept && notes == "[]", "{kept}, {notes}");
 }
 
-/// A memcached that lists its keys keeps some of them locked while it waits for the reader, unless it is asked in the right way.
+/// While memcached lists its keys for a slow reader, it can keep items locked. The router must request the
+/// listing in a way that does not block clients.
 #[test]
-fn clients_are_served_while_a_long_list_is_gone_through() {
+fn clients_are_served_during_a_long_key_listing() {
     const MANY: usize = 400_000;
     if let Err(reason) = Program::Memcached.locate() {
         return crate::skipped("a long list", &reason);
@@ -354,12 +356,13 @@ fn clients_are_served_while_a_long_list_is_gone_through() {
     let before = direct.stat("curr_items");
     pool.change(&[0, 1, 2, 3]);
     let mut client = Client::connect(pool.router.addr());
-    // A quarter of the items is copied first.
+    // Allow extra time, because a quarter of the items must be copied before the cleanup.
     eventually(PATIENCE * 4, "the servers are clean", || {
         write(&mut client, "v");
         are_clean(&pool.router)
     });
-    // A third was its own, a quarter is: a twelfth had to go.
+    // The server's share of the keys fell from a third to a quarter, so about a twelfth of all keys must be
+    // gone from it.
     let gone = before - direct.stat("curr_items");
     assert!(
         (MANY as u64 / 15..MANY as u64 / 9).contains(&gone),

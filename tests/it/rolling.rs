@@ -1,5 +1,4 @@
-//! A replicated pool through the most ordinary things that happen to it: its servers are restarted one after the other, all of them
-//! are away for a moment, and there are none yet.
+//! A replicated pool recovers from a rolling restart of its servers, and from a short outage of all of them.
 
 use std::{
     sync::{
@@ -27,7 +26,8 @@ fn node(port: u16) -> Process {
     })
 }
 
-/// Routers over one replicated pool, each with state, that agree by the first one.
+/// Starts routers for one replicated pool, each with its own state folder. With `agree`, the first router is
+/// the coordinator.
 fn routers(servers: &[Process], count: usize, folder: &std::path::Path, agree: bool) -> Vec<Process> {
     let list: Vec<String> = (0..)
         .zip(servers)
@@ -49,7 +49,7 @@ fn routers(servers: &[Process], count: usize, folder: &std::path::Path, agree: b
     routers
 }
 
-/// Sets keys and gets them through one router until it is told to stop.
+/// Starts a thread that sets, gets and touches keys through one router until `over` is set.
 fn traffic(router: &Process, seed: usize, over: &Arc<AtomicBool>) -> thread::JoinHandle<()> {
     let (addr, over) = (router.addr(), Arc::clone(over));
     thread::spawn(move || {
@@ -79,7 +79,7 @@ fn await_missed(routers: &[Process]) {
     }
 }
 
-/// Every key just set is found, through every router, while the traffic goes on.
+/// Waits until every router returns hits for keys that were just set.
 fn await_hits(routers: &[Process]) {
     let mut clients: Vec<Client> = routers
         .iter()
@@ -135,11 +135,11 @@ fn after_a_rolling_restart_and_a_loss_of_all_servers_a_replicated_pool_has_hits_
 }
 
 #[test]
-fn the_same_with_three_routers() {
+fn a_replicated_pool_recovers_with_three_routers() {
     check(3, true);
 }
 
 #[test]
-fn the_same_with_routers_that_know_of_each_other_by_the_servers_alone() {
+fn a_replicated_pool_recovers_without_a_coordinator() {
     check(2, false);
 }

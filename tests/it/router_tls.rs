@@ -1,4 +1,5 @@
-//! TLS from clients and to servers: what is not vouched for is not spoken to, and nobody's certificate needs a restart.
+//! Tests the router's TLS to clients and to servers. Unverified peers are rejected, and certificates are
+//! reloaded without a restart.
 
 use std::{
     fs,
@@ -18,20 +19,23 @@ use tests::{
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Certificates of the node's own tests: `first`, `second` and `client` are for localhost and 127.0.0.1, and `root`
-/// vouches for them, as for `version1`, which is for localhost; `p521-root` vouches for `p521`, and nobody but itself for
-/// `stranger`.
+/// The path of a test certificate or key from cache-node's tests.
+///
+/// - `root` signs `first`, `second` and `client`, which are for localhost and 127.0.0.1.
+/// - `root` also signs `version1`, which is for localhost.
+/// - `p521-root` signs `p521`.
+/// - `stranger` is self-signed.
 pub(crate) fn cert(name: &str) -> String {
     let certs: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cache-node/tests/sockets/certs");
     certs.join(name).display().to_string()
 }
 
-/// A cache node that takes TLS only, and from whom.
+/// Starts a TLS-only cache node. `ssl` has extra options, such as those for client verification.
 fn node(ssl: &str) -> Process {
     node_of("first", ssl)
 }
 
-/// The same, with another certificate.
+/// Starts a TLS-only cache node with the certificate `name`.
 fn node_of(name: &str, ssl: &str) -> Process {
     let options = format!(
         "ssl_chain_cert={},ssl_key={},{ssl}",
@@ -42,7 +46,7 @@ fn node_of(name: &str, ssl: &str) -> Process {
     Process::start(Program::CacheNode, &["-m", "64", "-t", "1", "-Z", "-o", options])
 }
 
-/// A router in front of one server, written `server`.
+/// Starts a router with `server` as its only server.
 fn router(server: &str, args: &[&str]) -> Process {
     Process::start(
         Program::Router,
@@ -67,7 +71,7 @@ fn reaches(router: &Process) -> Client {
     client
 }
 
-/// Asks until the router has tried to reach its server and could not, then asks once more.
+/// Checks that the router cannot use its server: sets fail both before and after the server is marked TKO.
 #[track_caller]
 fn does_not_reach(router: &Process) {
     let mut client = Client::connect(router.addr());
@@ -85,12 +89,12 @@ fn does_not_reach(router: &Process) {
 }
 
 #[test]
-fn a_cache_node_behind_tls_is_spoken_to_if_somebody_vouches_for_it() {
+fn a_tls_cache_node_is_used_only_if_its_certificate_verifies() {
     let node = node("");
     let server = over_tls(&node);
     let trusting = router(&server, &["--tls-ca", &cert("root.pem")]);
     let mut client = reaches(&trusting);
-    // Larger than a TLS record, a socket's buffer and one read.
+    // Use a value that is larger than a TLS record, a socket buffer and a single read.
     let large = vec![b'x'; 900_000];
     client.set("large", &large);
     client.send("get large\r\n".repeat(20));
@@ -109,11 +113,11 @@ fn a_cache_node_behind_tls_is_spoken_to_if_somebody_vouches_for_it() {
     does_not_reach(&router(&server, &misnamed));
     let named = ["--tls-ca", &cert("root.pem"), "--tls-server-name", "localhost"];
     reaches(&router(&server, &named));
-    // Whoever wants no proof has to say so.
+    // Skipping verification needs an explicit flag. Without that flag or a CA, the router refuses to start.
     reaches(&router(&server, &["--tls-insecure-skip-verify"]));
     let error = Process::try_start(Program::Router, &["-p", "0", "--sharded", &server]).expect_err("refused");
     assert!(error.contains("--tls-ca"), "{error}");
-    // In the clear nothing is understood.
+    // A plaintext connection to the TLS-only node fails.
     does_not_reach(&router(
         &format!("n0={}", node.addr()),
         &["--server-timeout", "200ms"],
@@ -121,11 +125,11 @@ fn a_cache_node_behind_tls_is_spoken_to_if_somebody_vouches_for_it() {
 }
 
 #[test]
-fn a_server_that_asks_who_we_are_is_shown_our_certificate() {
+fn the_router_presents_its_certificate_when_a_server_requires_one() {
     let node = node(&format!("ssl_verify_mode=2,ssl_ca_cert={}", cert("root.pem")));
     let server = over_tls(&node);
     let (root, ours, key) = (cert("root.pem"), cert("client.pem"), cert("client.key"));
-    // mcrouter's names for the same.
+    // Use mcrouter's names for the TLS flags.
     reaches(&router(
         &server,
         &[
@@ -143,9 +147,10 @@ fn a_server_that_asks_who_we_are_is_shown_our_certificate() {
     ));
 }
 
-/// What `openssl x509 -req` and `openssl req -x509` make without further words, and the strongest curve there is.
+/// Covers the default output of `openssl x509 -req` (version 1) and `openssl req -x509` (self-signed), and a
+/// P-521 key.
 #[test]
-fn certificates_that_openssl_takes_are_taken_on_both_sides() {
+fn certificates_that_openssl_accepts_work_on_both_sides() {
     for (name, authority, bears) in [
         ("version1", "root", "localhost"),
         ("p521", "p521-root", "localhost"),
@@ -154,7 +159,7 @@ fn certificates_that_openssl_takes_are_taken_on_both_sides() {
         let (ours, key) = (cert(&format!("{name}.pem")), cert(&format!("{name}.key")));
         let authority = cert(&format!("{authority}.pem"));
         let believing = ["--tls-ca", &authority, "--tls-server-name", bears];
-        // A node shows it, and is not taken for another.
+        // As a node's certificate, it is accepted only with the right CA and server name.
         let shown = node_of(name, "");
         let server = over_tls(&shown);
         reaches(&router(&server, &believing));
@@ -167,7 +172,8 @@ fn certificates_that_openssl_takes_are_taken_on_both_sides() {
             &server,
             &["--tls-ca", &cert("second.pem"), "--tls-server-name", bears],
         ));
-        // A router shows it to a node that asks, and is shown it by a client.
+        // The certificate also works as the router's client certificate, and on both sides of a client's
+        // connection to a router.
         let asking = node(&format!("ssl_verify_mode=2,ssl_ca_cert={authority}"));
         let identity = ["--tls-cert", &ours, "--tls-key", &key];
         let root = cert("root.pem");
@@ -187,7 +193,7 @@ fn certificates_that_openssl_takes_are_taken_on_both_sides() {
 }
 
 #[test]
-fn a_pool_says_how_its_servers_are_spoken_to() {
+fn each_pool_has_its_own_tls_settings() {
     let (plain, secure) = (
         Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]),
         node(""),
@@ -242,7 +248,7 @@ fn pools_have_authorities_and_certificates_of_their_own() {
     );
     fs::write(&file, config).expect("written");
     let file = file.display().to_string();
-    // Nobody is named on the command line.
+    // Pass no TLS flags, so all CAs and certificates come from the pool configuration.
     let router = Process::start(
         Program::Router,
         &[
@@ -276,7 +282,7 @@ fn pools_have_authorities_and_certificates_of_their_own() {
             other => Err(format!("{other:?}")),
         }
     });
-    // The two that are not spoken to are probed again and again.
+    // The two failing pools are probed repeatedly, so their handshake error appears in `/config`.
     eventually(PATIENCE, "the reason is told", || {
         let (_, told) = scrape::get(router.admin(), "/config");
         if told.contains("\"tls_last_handshake_error\": \"127.0.0.1: ") {
@@ -291,7 +297,8 @@ fn pools_have_authorities_and_certificates_of_their_own() {
         &["to=\"servers\""],
     );
     assert!(ends > 1.7e9, "{ends}");
-    // Files of pools are looked at like those of the command line, and read when somebody says so.
+    // The certificate files of pools are polled like those from the command line, and `refresh_certs` reloads
+    // them.
     let bad = || {
         scrape::sum(
             &scrape::metrics(router.admin()),
@@ -316,7 +323,8 @@ fn pools_have_authorities_and_certificates_of_their_own() {
     assert_eq!(client.try_set("k", 0, b"v").as_deref().ok(), Some("STORED"));
 }
 
-/// Python's own TLS, verifying: sets and gets through `port`; prints the subject of the certificate it was shown.
+/// A Python client that verifies the server, sets and gets a value, and prints the common name of the
+/// server's certificate.
 const PYTHON: &str = r#"
 import socket, ssl, sys
 port, ca, cert, key = int(sys.argv[1]), sys.argv[2], sys.argv[3], sys.argv[4]
@@ -337,7 +345,7 @@ with context.wrap_socket(plain, server_hostname="localhost") as stream:
     print(dict(pair for names in stream.getpeercert()["subject"] for pair in names)["commonName"])
 "#;
 
-/// pymemcache with a TLS context, as its documentation has it.
+/// A pymemcache client with a TLS context, as shown in its documentation.
 const PYMEMCACHE: &str = r#"
 import ssl, sys
 from pymemcache.client.base import Client
@@ -351,7 +359,7 @@ assert client.delete("a", noreply=False)
 print("pymemcache")
 "#;
 
-/// Runs a script: what it printed, or what it complained of.
+/// Runs a Python script. Returns its stdout on success and its stderr on failure.
 fn python(interpreter: &Path, script: &str, port: u16, identity: Option<&str>) -> Result<String, String> {
     python_believing(&cert("root.pem"), interpreter, script, port, identity)
 }
@@ -379,7 +387,7 @@ fn python_believing(
     }
 }
 
-/// A router that takes TLS, over a node without; and where it takes it.
+/// Starts a plaintext node and a router that accepts TLS clients. Also returns the router's TLS address.
 fn secure_router(args: &[&str]) -> (Process, Process, SocketAddr) {
     let node = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let router = router(&node.addr().to_string(), &[&["--tls-port", "0"], args].concat());
@@ -388,7 +396,7 @@ fn secure_router(args: &[&str]) -> (Process, Process, SocketAddr) {
 }
 
 #[test]
-fn clients_are_taken_over_tls_by_libraries_that_verify() {
+fn verifying_client_libraries_connect_over_tls() {
     if Command::new("python3").arg("--version").output().is_err() {
         return crate::skipped("TLS clients", "there is no python3 on PATH");
     }
@@ -407,7 +415,7 @@ fn clients_are_taken_over_tls_by_libraries_that_verify() {
     } else {
         crate::skipped("pymemcache over TLS", "tests/clients/install has not been run");
     }
-    // Only whom the authority vouches for, if so told.
+    // With `--tls-client-ca`, only clients with a certificate from that CA are accepted.
     let (_node, _router, addr) =
         secure_router(&["--tls-cert", &cert, "--tls-key", &key, "--tls-client-ca", &root]);
     assert_eq!(
@@ -421,7 +429,7 @@ fn clients_are_taken_over_tls_by_libraries_that_verify() {
 }
 
 #[test]
-fn new_certificates_are_shown_without_a_restart_and_bad_ones_are_not() {
+fn new_certificates_are_loaded_without_a_restart_and_bad_ones_are_ignored() {
     if Command::new("python3").arg("--version").output().is_err() {
         return crate::skipped("TLS clients", "there is no python3 on PATH");
     }

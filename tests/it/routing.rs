@@ -1,4 +1,5 @@
-//! A router puts each key where its hash says, finds it again, and says where that is.
+//! A router stores each key on the server that its hash selects, finds it there again, and reports that
+//! server correctly.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +43,8 @@ fn every_key_is_on_one_server_and_every_server_has_its_share() {
                 Some(format!("value {index}").into_bytes())
             );
         }
-        // A quarter each; 160 points of ketama vary by a fifth, sampling by a little more.
+        // Expect a quarter per server, with a wide margin: ketama's 160 points vary by a fifth, and sampling
+        // adds a little more.
         for (server, share) in &shares {
             assert!(
                 (KEYS / 8..=KEYS / 2).contains(share),
@@ -54,7 +56,7 @@ fn every_key_is_on_one_server_and_every_server_has_its_share() {
 }
 
 #[test]
-fn the_route_that_the_router_tells_is_where_the_key_is() {
+fn the_reported_route_is_the_server_that_holds_the_key() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &[]);
     let mut client = cluster.client();
     let mut servers: Vec<Client> = (0..3).map(|index| cluster.server_client(index)).collect();
@@ -235,7 +237,7 @@ fn a_clients_placement_is_proven_on_a_key_that_it_has_stored() {
 
 #[test]
 fn the_routers_own_commands_do_not_need_a_server() {
-    // A port that nobody listens on.
+    // Point the router at a port on which nothing listens.
     let router = Process::start(Program::Router, &["--sharded", "127.0.0.1:1"]);
     let mut client = Client::connect(router.addr());
     client.expect_nothing_more();

@@ -1,4 +1,4 @@
-//! A row changes, and its keys are gone from the cache: `POST /changes` takes the events of Debezium.
+//! `POST /changes` accepts Debezium events and deletes the cache keys of the changed rows.
 
 use std::{fs, time::Duration};
 
@@ -23,7 +23,7 @@ fn event(op: &str, before: &str, after: &str) -> String {
     )
 }
 
-/// The rules in a file of the folder.
+/// Writes a rules file into the folder and returns its path.
 fn rules(folder: &TempDir, text: &str) -> String {
     let path = folder.path().join("rules.toml");
     fs::write(&path, text).expect("written");
@@ -66,7 +66,7 @@ fn the_keys_of_a_changed_row_are_deleted_and_others_stay() {
             );
         }
 
-        // A batch, with a tombstone and a schema.
+        // Post a batch that includes a tombstone (`null`) and an event wrapped in a schema envelope.
         store(&mut client, &["user:9", "user:10"]);
         let rows = [9, 10].map(|id| event("d", &format!(r#"{{"id": {id}, "mail": null}}"#), "null"));
         let body = format!(
@@ -150,7 +150,7 @@ fn changes_wait_for_a_server_that_is_down_or_are_stored() {
     router.kill();
     drop(router);
 
-    // The server is back with the old value.
+    // Restart the server and store the stale value on it.
     let port = port.to_string();
     let node = Process::try_start(Program::CacheNode, &["-t", "1", "-l", "127.0.0.1", "-p", &port]);
     let node = node.expect("the port is free");

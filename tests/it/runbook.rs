@@ -1,4 +1,4 @@
-//! Every command of the runbook is run, as it stands, against a real cluster.
+//! Runs every command in the runbook, unchanged, against a real cluster.
 
 use std::{
     fs, io,
@@ -12,7 +12,8 @@ use tests::{
     scrape,
 };
 
-/// Pages that change the pool come last, in an order in which each finds what it needs.
+/// Runbook pages that change the pool. They run last and in this order, because each needs the state that the
+/// previous one leaves.
 const LAST: [&str; 5] = [
     "add-a-node.md",
     "rolling-restart.md",
@@ -35,7 +36,7 @@ fn pages() -> Vec<(String, String)> {
     all
 }
 
-/// The blocks of commands of a page, without the indentation of the list they are in.
+/// Extracts a page's `sh` code blocks and removes their list indentation.
 pub(crate) fn blocks(text: &str) -> Vec<String> {
     let mut blocks = Vec::new();
     let mut open: Option<String> = None;
@@ -55,7 +56,8 @@ pub(crate) fn blocks(text: &str) -> Vec<String> {
     blocks
 }
 
-/// The folders of our programs, to be first on `PATH`: one with `hearth`, as packages install it, and one with the others.
+/// A `PATH` prefix for the test build: one folder with the `hearth` link, as packages install it, and one
+/// with the other programs.
 pub(crate) fn programs() -> String {
     let binary = Program::Loadtest
         .locate()
@@ -66,7 +68,7 @@ pub(crate) fn programs() -> String {
     fs::create_dir_all(&installed).expect("a folder");
     let link = installed.join("hearth");
     if fs::read_link(&link).is_ok_and(|target| target != binary) {
-        // The folder was copied or moved.
+        // The link is stale because the build folder was copied or moved.
         fs::remove_file(&link).expect("the old link goes");
     }
     match std::os::unix::fs::symlink(&binary, &link) {

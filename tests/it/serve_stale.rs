@@ -1,4 +1,5 @@
-//! `serve_stale`: while one client fills a missing key, the others get its last value. Never one that was deleted through the router.
+//! With `serve_stale`, while one client fills a missing key, other clients get its previous value. A value
+//! that was deleted through the router is never served.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 const IN_A_HANDLE: &str = r#"{"pools": {"A": {"servers": ["SERVER"]}},
     "route": {"type": "LeaseRoute", "target": "PoolRoute|A", "serve_stale": "1h"}}"#;
-/// Reads and writes come by two routes.
+/// Sets `serve_stale` on a pool that reads and writes reach through two different routes.
 const IN_A_POOL: &str = r#"{"pools": {"A": {"servers": ["SERVER"], "serve_stale": "1h"}},
     "route": {"type": "OperationSelectorRoute", "default_policy": "PoolRoute|A", "operation_policies": {"get": "PoolRoute|A"}}}"#;
 const REPLICATED: &str =
@@ -29,7 +30,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// One for each place where the setting can stand.
+    /// One cluster for each place where `serve_stale` can be configured.
     fn each() -> impl Iterator<Item = Self> {
         [None, Some(IN_A_HANDLE), Some(IN_A_POOL), Some(REPLICATED)]
             .into_iter()
@@ -71,19 +72,20 @@ impl Cluster {
         key
     }
 
-    /// The server loses an item, as by an eviction.
+    /// Deletes an item directly on the server, to simulate an eviction.
     fn lose(&self, key: &str) {
         Client::connect(self.server.addr()).ask(&format!("delete {key}"));
     }
 
-    /// What a second client gets after the first has got the miss.
+    /// Lets one client miss the key, then returns the value that a second client gets.
     fn second_read(&self, key: &str) -> Option<Vec<u8>> {
         let [mut first, mut second] = [(); 2].map(|()| self.client());
         assert_eq!(first.get(key), None, "somebody has to fill {key}");
         second.get(key)
     }
 
-    /// A key whose last value a client has just got. On a busy machine, the router may give up on the first client before that.
+    /// Returns a key for which a client has just been served the stale value. It retries, because on a busy
+    /// machine the first client's lease may expire too early.
     fn stale_key(&self) -> String {
         eventually(PATIENCE, "the last value", || {
             let key = self.popular_key();
@@ -131,7 +133,7 @@ fn a_value_that_was_deleted_through_the_router_does_not_come_back() {
             client.send(format!("{}\r\nmn\r\n", ends.replace("KEY", &key)));
             while !client.read_line().starts_with("MN") {}
             if ends == "flush_all 1" {
-                // Until then, clients read the item.
+                // Read the item once more before the delayed flush takes effect.
                 client.get(&key);
             }
             cluster.lose(&key);

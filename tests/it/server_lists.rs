@@ -1,4 +1,5 @@
-//! Lists of servers change in the ways that operators change them, and what the servers hold stays where it belongs.
+//! Changes server lists in the ways that operators do, and checks that items are neither lost nor wrongly
+//! deleted.
 
 use std::{fs, time::Duration};
 
@@ -39,7 +40,7 @@ fn told(router: &Process, path: &str) -> Value {
     serde_json::from_str(&answer).expect("an answer in JSON")
 }
 
-/// Puts these servers in place, and gives the answer.
+/// Posts a new server list to the router and returns the response.
 #[track_caller]
 fn change(router: &Process, servers: &[String]) -> Value {
     let body = serde_json::json!({ "servers": servers }).to_string();
@@ -48,7 +49,7 @@ fn change(router: &Process, servers: &[String]) -> Value {
     serde_json::from_str(&answer).expect("an answer in JSON")
 }
 
-/// Waits until no change is under way and no server has anything left that it should not have.
+/// Waits until no resize is in progress and no server holds keys that it does not own.
 #[track_caller]
 fn is_over(router: &Process) {
     eventually(PATIENCE, "the change is over", || {
@@ -66,7 +67,7 @@ fn named(servers: &[Process], picked: &[usize]) -> Vec<String> {
 }
 
 #[test]
-fn a_server_that_is_written_in_another_way_keeps_its_items() {
+fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
     for hash in ["Ch3", "rendezvous"] {
         let servers = nodes(3);
         let folder = TempDir::new().expect("a scratch folder");
@@ -145,7 +146,8 @@ fn a_signal_ends_a_router_while_changes_wait_for_each_other() {
     }
 }
 
-/// Has a server join others that another program uses, too, through a router that was started with `more`.
+/// Adds a server to a pool whose servers also hold another application's items, and checks that those items
+/// survive. `more` has extra router flags.
 fn share_servers(more: &[&str]) {
     let servers = nodes(4);
     let first = named(&servers, &[0, 1, 2]).join(",");
@@ -185,7 +187,8 @@ fn share_servers(more: &[&str]) {
         assert_eq!(count(client, &format!("other-{index}-")), KEYS, "on n{index}");
     }
     assert_eq!(count(&mut client, "key-"), KEYS);
-    // What was not deleted then must not come back either.
+    // The router skipped the cleanup of moved keys on the shared servers. Those leftover values must still
+    // never be served.
     (0..KEYS).for_each(|index| drop(client.ask(&format!("delete key-{index}"))));
     change(&router, &named(&servers, &[0, 1, 2]));
     is_over(&router);
@@ -225,7 +228,7 @@ fn a_change_of_a_replicated_pool_says_that_it_reaches_one_router_only() {
     assert_eq!(answer["changed"], "all routers of the cluster", "{answer}");
 }
 
-/// The answer to `config get cluster`: version and servers.
+/// The version and server list from the router's reply to `config get cluster`.
 fn cluster(router: &Process) -> (u64, String) {
     let mut client = Client::connect(router.addr());
     assert!(client.ask("config get cluster").starts_with("CONFIG cluster 0 "));
@@ -287,7 +290,8 @@ fn routers_of_a_cluster_give_the_server_list_the_same_version() {
     change(&first, &named(&servers, &[0, 1, 2]));
     let after = agree(before.0);
     assert_ne!(after.1, before.1);
-    // What a new router was started with may be out of date: clients that have a list keep it.
+    // A new router that cannot reach the coordinator may have an outdated list. It reports a lower version,
+    // so clients keep their current list.
     drop(first);
     let new = Process::start(Program::Router, &args);
     assert!(cluster(&new).0 < before.0);
@@ -303,7 +307,8 @@ fn a_router_of_a_cluster_refuses_servers_that_it_cannot_use() {
     assert_eq!(status, 400, "{answer}");
 }
 
-/// Fields that an earlier release had in its answers, by path. `a/0/b` is in the first element of the list `a`.
+/// The response fields of an earlier release, by endpoint. `a/0/b` means field `b` of the first element of
+/// list `a`.
 const FORMER_FIELDS: &[(&str, &[&str])] = &[
     (
         "/topology",
@@ -407,7 +412,7 @@ const FORMER_FIELDS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn programs_that_know_an_earlier_admin_side_find_everything() {
+fn the_admin_api_keeps_the_fields_and_paths_of_an_earlier_release() {
     let server = nodes(1).remove(0);
     let list = format!("a=localhost:{}", server.addr().port());
     let mut router = Process::start(Program::Router, &["-t", "1", "--replicated", &list]);
@@ -445,7 +450,7 @@ fn programs_that_know_an_earlier_admin_side_find_everything() {
 }
 
 #[test]
-fn what_the_admin_side_cannot_use_is_refused_with_a_reason() {
+fn invalid_admin_requests_are_refused_with_a_reason() {
     let server = nodes(1).remove(0);
     let router = Process::start(
         Program::Router,
@@ -462,7 +467,7 @@ fn what_the_admin_side_cannot_use_is_refused_with_a_reason() {
         ("POST", "/metrics", "", 405, "GET"),
         ("GET", "/toplogy", "", 404, "/topology"),
     ] {
-        // The router may answer before it has read all of it.
+        // The router may respond before it has read the whole body.
         let (got, answer) = scrape::request(router.admin(), method, path, "", body);
         assert!(
             got == status && answer.contains(why),

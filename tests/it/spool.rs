@@ -1,4 +1,5 @@
-//! What a replica missed it is told before it is read again, whatever becomes of the router meanwhile.
+//! The deletes that a replica missed are replayed before it is read again, even if the router crashes in
+//! between.
 
 use std::{
     fs::{self, OpenOptions},
@@ -22,7 +23,7 @@ use tests::{
 
 use crate::skipped;
 
-/// Only one router: no need to wait for others.
+/// Flags for a setup with a single router, which need not wait for other routers' read leases.
 const ALONE: &[&str] = &["--replica-read-lease", "0ms"];
 
 fn keys(count: usize) -> Vec<String> {
@@ -64,7 +65,8 @@ fn held(client: &mut Client, keys: &[String]) -> usize {
     keys.iter().filter(|key| client.get(key).is_some()).count()
 }
 
-/// The same without those that are new: a replica gets copies again once it is read.
+/// Counts the keys that have a value other than `new`. A recovered replica may hold `new` values, because
+/// reads copy them to it.
 fn held_old(client: &mut Client, keys: &[String]) -> usize {
     let is_old = |value: Vec<u8>| value != b"new";
     keys.iter()
@@ -87,7 +89,7 @@ fn debt_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_frozen_replica_is_paid_before_it_is_read() {
+fn a_frozen_replica_gets_its_pending_deletes_before_it_is_read() {
     let replicas = Replicas::start(3, 1, ALONE);
     let mut client = replicas.client(0);
     let keys = keys(200);
@@ -139,15 +141,18 @@ fn acknowledged_deletes_outlive_a_router_that_is_killed() {
     set_all(&mut replicas.client(0), &keys);
     replicas.freeze(1);
     let mut client = replicas.client(0);
-    // So many at a time that most are left when it is found out that the replica does not answer.
+    // Delete in small batches, so that most deletes come after the router has noticed that the replica is
+    // unresponsive.
     keys.chunks(50).for_each(|keys| delete_all(&mut client, keys));
     replicas.kill_router(0);
     replicas.thaw(1);
-    // Some deletes were on their way to it before it was found out.
+    // The replica still has most keys. It received only the deletes that were sent before the router marked
+    // it down.
     assert!(held(&mut replicas.direct(1), &keys) > 200, "nobody has told it");
     replicas.start_router(0);
     let mut client = replicas.client(0);
-    // From the first request on: the replica is not read before it is paid.
+    // No deleted key is returned even right after the restart, because the replica is not read until its
+    // pending deletes are replayed.
     assert_eq!(held(&mut client, &keys), 0);
     replicas.await_paid(0, 1);
     assert_eq!(held(&mut client, &keys), 0);
@@ -175,7 +180,7 @@ fn a_torn_end_of_the_spool_costs_only_what_was_never_acknowledged() {
 }
 
 #[test]
-fn a_damaged_spool_costs_the_replica_everything_and_nobody_a_stale_value() {
+fn a_damaged_spool_flushes_the_replica_and_serves_no_stale_value() {
     let mut replicas = Replicas::start(2, 1, ALONE);
     let keys = keys(50);
     set_all(&mut replicas.client(0), &keys);
@@ -183,7 +188,7 @@ fn a_damaged_spool_costs_the_replica_everything_and_nobody_a_stale_value() {
     delete_all(&mut replicas.client(0), &keys[..25]);
     replicas.kill_router(0);
     replicas.start_router(0);
-    // A second segment, so that the first has no end that could be torn.
+    // Create a second segment file, so that damage to the first cannot be taken for a torn final write.
     delete_all(&mut replicas.client(0), &keys[25..40]);
     replicas.kill_router(0);
     let oldest = debt_files(replicas.spool(0)).remove(0);
@@ -251,7 +256,7 @@ fn a_spool_that_cannot_be_written_makes_the_delete_an_error() {
     drop(mounted);
 }
 
-/// A file system that is let go of at the end.
+/// A mount point that is unmounted on drop.
 struct Mounted(PathBuf);
 
 impl Drop for Mounted {
@@ -261,7 +266,7 @@ impl Drop for Mounted {
 }
 
 #[test]
-fn a_replica_back_after_a_long_time_is_paid_at_the_rate_it_was_given() {
+fn pending_deletes_are_replayed_at_the_configured_rate() {
     let replicas = Replicas::start(2, 1, &["--replica-read-lease", "0ms", "--replay-rate", "10000"]);
     let keys = keys(20_000);
     let mut client = replicas.client(0);
@@ -269,7 +274,7 @@ fn a_replica_back_after_a_long_time_is_paid_at_the_rate_it_was_given() {
     replicas.freeze(1);
     delete_all(&mut client, &keys);
     assert_eq!(replicas.metric(0, "router_invalidations_pending", 1), 20_000.0);
-    // The same again is not owed again.
+    // Deleting the same keys again adds no pending deletes.
     delete_all(&mut client, &keys[..5000]);
     assert_eq!(replicas.metric(0, "router_invalidations_pending", 1), 20_000.0);
     replicas.thaw(1);
@@ -316,7 +321,8 @@ fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
     cluster.servers[1].freeze();
     let reply = client.ask("delete k");
     assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
-    // And yet the replica is told while this router lives.
+    // Even without a state folder, the router replays the missed writes as deletes as long as it keeps
+    // running.
     client.set("other", "new");
     cluster.servers[1].signal(rustix::process::Signal::CONT);
     let mut direct = cluster.server_client(1);
@@ -329,7 +335,7 @@ fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
 }
 
 #[test]
-fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
+fn other_routers_stop_reading_a_replica_with_pending_deletes() {
     let replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     let keys = keys(60);
     let (mut here, mut there) = (replicas.client(0), replicas.client(1));
@@ -337,7 +343,7 @@ fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
     for key in &keys {
         assert!(there.get(key).is_some_and(|value| value == b"old"));
     }
-    // Only this router's way to n2 is cut: the other one reaches it and sees nothing wrong with it.
+    // Cut only the first router's link to n2. The second router still reaches n2 and sees no errors.
     replicas.fault(0, 2, Fault::Cut);
     for key in &keys {
         here.set(key, "new");
@@ -349,7 +355,7 @@ fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
     }
     assert_eq!(replicas.metric(1, "router_replica_stale", 2), 1.0);
     assert_eq!(replicas.metric(1, "router_replica_readable", 2), 0.0);
-    // A router that is started now learns of it before it reads.
+    // A router that starts now must see the notice about n2 before it reads from n2.
     let list = (0..3).map(|replica| format!("n{replica}={}", replicas.nodes[replica].addr()));
     let list = list.collect::<Vec<_>>().join(",");
     let spool = replicas.folder().join("third");
@@ -377,7 +383,7 @@ fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
         replicas.await_paid(router, 2);
     }
     for key in &keys {
-        // A miss where n2 leads: it was told to delete.
+        // Keys whose leader is n2 may miss, because the replay deleted them there.
         let value = there.get(key);
         assert!(
             value.is_none() || value.as_deref() == Some(b"new"),
@@ -388,7 +394,7 @@ fn another_router_stops_reading_a_replica_that_this_one_owes_something() {
 }
 
 #[test]
-fn other_routers_heed_a_router_that_was_started_again_with_invalidations_pending() {
+fn other_routers_respect_the_pending_deletes_of_a_restarted_router() {
     let mut replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     let keys = keys(60);
     set_all(&mut replicas.client(0), &keys);
@@ -409,7 +415,7 @@ fn other_routers_heed_a_router_that_was_started_again_with_invalidations_pending
 }
 
 #[test]
-fn what_a_lost_router_owed_is_forgiven_by_an_operator() {
+fn an_operator_can_discard_the_pending_deletes_of_a_lost_router() {
     let mut replicas = Replicas::start(3, 2, &["--replica-read-lease", "600ms"]);
     replicas.fault(0, 2, Fault::Cut);
     replicas.client(0).set("k", "new");
@@ -435,7 +441,7 @@ fn what_a_lost_router_owed_is_forgiven_by_an_operator() {
 }
 
 #[test]
-fn clients_neither_see_nor_change_what_routers_tell_each_other() {
+fn clients_cannot_read_or_write_the_routers_reserved_keys() {
     let replicas = Replicas::start(2, 1, &[]);
     let mut client = replicas.client(0);
     client.set("k", "v");

@@ -1,9 +1,9 @@
-//! A cache may forget, but it never goes back: after an acknowledged write no get that begins later finds an older value,
-//! whatever servers come and go, and whoever is killed, stopped or cut off meanwhile.
+//! Randomized fault tests for staleness. After a write is acknowledged, no later get may return an older
+//! value. This must hold while servers join and leave, and while processes are killed, paused or cut off.
 //!
-//! A seed says all: who the servers are, how many routers there are and by what they agree, and what happens when.
-//! `HEARTH_STALENESS_SEEDS` says how many seeds are played (one of each kind of cluster by default), and
-//! `HEARTH_STALENESS_FIRST` which is the first.
+//! The seed determines the type of server, the number of routers, the coordinator and the schedule of faults.
+//! `HEARTH_STALENESS_SEEDS` sets the number of seeds to run (by default one per kind of cluster), and
+//! `HEARTH_STALENESS_FIRST` the first seed.
 
 use std::{
     collections::BTreeSet,
@@ -37,17 +37,17 @@ use crate::returning::used;
 const WRITERS: usize = 3;
 const READERS: usize = 3;
 const KEYS_PER_WRITER: usize = 40;
-/// How long things go wrong.
+/// How long faults are injected.
 const SCHEDULE: Duration = Duration::from_secs(8);
-/// How long a client waits for an answer: longer than any trouble.
+/// The clients' reply timeout, which is longer than any injected fault.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long everything may take until it is in order again, on a machine that is busy with other tests.
+/// The time limit for the cluster to recover, on a machine that is busy with other tests.
 const MENDED_WITHIN: Duration = Duration::from_secs(90);
-/// When somebody who does not see the servers that were asked for asks again.
+/// How long to wait before posting a server list again if the routers have not adopted it.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(15);
-/// Kinds of clusters; each is played with each kind of server.
+/// The number of cluster configurations. Each is run with each type of server.
 const KINDS: u64 = 4;
-/// So many connections a server has, which is enough for all routers.
+/// Each server's connection limit, which is enough for all routers.
 const CONNECTIONS: &str = "200";
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -74,12 +74,13 @@ fn plan(seed: u64) -> Plan {
     let (server, flags): (_, &[&str]) = match seed / KINDS % 5 {
         0 => (Program::CacheNode, &[]),
         1 => (Program::Memcached, &[]),
-        // Without cas uniques, and without lists of its keys.
+        // `-C` disables cas uniques, and `-X` disables key listings.
         2 => (Program::Memcached, &["-C"]),
         3 => (Program::Memcached, &["-X"]),
         _ => (newest, &[]),
     };
-    // What such servers cannot copy is read at its old server for so long.
+    // Items on such servers cannot be copied, so they are read from the old server until this timeout. Keep
+    // it short.
     let args = args.iter().chain(&["--migration-timeout", "3s"]);
     Plan {
         layout,
@@ -96,13 +97,13 @@ fn plan(seed: u64) -> Plan {
     }
 }
 
-/// What the clients share.
+/// The state that the client threads share.
 #[derive(Debug)]
 struct Run {
     began: Instant,
     history: History,
     layout: Layout,
-    /// Where each router listens; none while it is down.
+    /// Each router's address, or `None` while it is down.
     routers: Mutex<Vec<Option<SocketAddr>>>,
     ended: AtomicBool,
     acknowledged: AtomicU64,
@@ -112,7 +113,7 @@ struct Run {
     misses: AtomicU64,
     unanswered: AtomicU64,
     stale: Mutex<Vec<String>>,
-    /// Connections that leave others none.
+    /// The connections that currently exhaust a server's connection limit.
     filling: Mutex<Vec<Client>>,
 }
 
@@ -139,13 +140,13 @@ impl Run {
         }
     }
 
-    /// Tells clients which routers there are.
+    /// Publishes the addresses of the running routers to the client threads.
     fn note_routers(&self, fleet: &Fleet) {
         let routers = (0..fleet.plan.routers).map(|router| fleet.router(router).map(Process::addr));
         *self.routers.lock().expect("no holder panics") = routers.collect();
     }
 
-    /// One value, as it was found by a get that began at `since`.
+    /// Checks a value returned by a get that began at `since`, and records it if it is stale.
     fn judge(&self, key: usize, since: Since, value: &[u8], place: &str) {
         let text = String::from_utf8_lossy(value);
         let version = text.split_once(':').filter(|(named, _)| *named == name(key));
@@ -181,10 +182,11 @@ impl<'r> Clients<'r> {
         }
     }
 
-    /// Asks through any router; none if there is no connection to be had, an error if it broke.
+    /// Runs a request through a random router. Returns `None` if it cannot connect, and an error if the
+    /// connection breaks.
     fn ask<T>(&mut self, ask: impl FnOnce(&mut Client) -> std::io::Result<T>) -> Option<std::io::Result<T>> {
         let router = self.rng.random_range(0..self.open.len());
-        // Now and then anew, so that all threads of a router have some.
+        // Reconnect occasionally, so that connections reach all of a router's threads.
         if self.open[router].is_none() || self.rng.random_ratio(1, 200) {
             let addr = self.run.routers.lock().expect("no holder panics")[router]?;
             self.open[router] = Client::try_connect(addr, PATIENCE).ok();
@@ -221,7 +223,8 @@ fn write(run: &Run, writer: usize, seed: u64) {
             Some(Ok(line)) => {
                 assert!(line.starts_with("SERVER_ERROR"), "{line}");
                 match run.layout {
-                    // Its only server may have got it, or may be getting it still.
+                    // The outcome is unknown: the key's server may have executed the write, or may still
+                    // receive it.
                     Layout::Sharded => (End::Unknown, &run.refused),
                     Layout::Replicated => (End::Refused, &run.refused),
                 }
@@ -255,17 +258,17 @@ fn read(run: &Run, seed: u64) {
     }
 }
 
-/// Something that goes wrong and is made good again.
+/// A fault that the test injects and later repairs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Trouble {
     KillServer(usize),
     FreezeServer(usize),
-    /// It has no connection left.
+    /// Exhaust a server's connection limit.
     FillServer(usize),
-    /// What a router has to a server.
+    /// Break the link between a router and a server.
     Link(usize, usize, Fault),
     KillRouter(usize),
-    /// What a router has to the store.
+    /// Break the link between a router and the coordination store.
     Store(usize, Fault),
     KillStore,
     FreezeStore,
@@ -313,7 +316,7 @@ impl Trouble {
         }
     }
 
-    /// `picked` are the servers that whoever starts a router knows of.
+    /// Repairs the fault. A restarted router gets the servers `picked` on its command line.
     fn end(self, fleet: &mut Fleet, run: &Run, picked: &[usize]) {
         match self {
             Self::KillServer(server) => fleet.restart_server(server),
@@ -330,8 +333,9 @@ impl Trouble {
         }
     }
 
-    /// Whether another trouble may come on top: not the same thing twice; and of a replicated pool never two links at a
-    /// time: routers that see no server in common are the hole that the documentation names.
+    /// Whether two faults may overlap. The same component never gets two faults. A replicated pool never has
+    /// two broken links at once, because routers with no reachable server in common are a documented
+    /// limitation.
     fn goes_with(self, other: Self, layout: Layout) -> bool {
         use Trouble::{
             FillServer, FreezeServer, FreezeStore, KillRouter, KillServer, KillStore, Link, Store,
@@ -351,13 +355,14 @@ impl Trouble {
     }
 }
 
-/// What is done to a fleet, and by whom it is changed.
+/// Drives the random sequence of faults and server list changes.
 struct Schedule<'r> {
     rng: SmallRng,
     run: &'r Run,
-    /// The servers that somebody wanted last.
+    /// The most recently requested server list.
     picked: Vec<usize>,
-    /// Who asked for a change waits for the answer, which may take longer than it takes until somebody wants another one.
+    /// Open connections of `POST /topology` requests. The test does not wait for their responses, which may
+    /// take longer than the time until the next change.
     asked: Vec<TcpStream>,
     told: Vec<String>,
 }
@@ -372,7 +377,7 @@ impl Schedule<'_> {
         pause(Duration::from_millis(self.rng.random_range(5..at_most_ms)));
     }
 
-    /// Has any router change the servers: one more, one less, one for another, or any.
+    /// Posts a randomly changed server list to a random router.
     fn change(&mut self, fleet: &Fleet) {
         let (old, all) = (self.picked.clone(), 0..fleet.plan.servers);
         while self.picked == old || self.picked.is_empty() {
@@ -426,14 +431,15 @@ impl Schedule<'_> {
         }
     }
 
-    /// Waits until all routers use the servers that were wanted last, and nothing is left to be done.
+    /// Waits until all routers use the most recently requested servers and have no pending work.
     fn await_order(&mut self, fleet: &Fleet) {
         let wanted: BTreeSet<String> = self.picked.iter().map(|server| format!("n{server}")).collect();
         let mut asked = now();
         for router in fleet.running() {
             eventually(MENDED_WITHIN, "everything is in order again", || {
                 let is_in_order = is_in_order(fleet, router, &wanted);
-                // What was asked of another router before may have come to the store after it.
+                // Post the list again, because an earlier request to another router may have reached the
+                // coordination store later and replaced it.
                 if is_in_order.is_err()
                     && fleet.plan.layout == Layout::Sharded
                     && asked.elapsed() > ASKED_AGAIN_AFTER
@@ -468,7 +474,7 @@ fn is_in_order(fleet: &Fleet, router: &Process, wanted: &BTreeSet<String>) -> Re
     is_so.then_some(()).ok_or_else(|| change.to_string())
 }
 
-/// One seed.
+/// Runs the fault schedule for one seed and checks that no stale value was read.
 fn play(seed: u64) {
     let plan = plan(seed);
     let picked = vec![0, 1, 2];
@@ -490,9 +496,10 @@ fn play(seed: u64) {
         for reader in 0..READERS {
             threads.spawn(move || read(run, seed * 100 + 50 + reader as u64));
         }
-        // Clients end, whatever becomes of the rest.
+        // Catch panics, so that the client threads are stopped even if the test fails.
         let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
-            // The first router of a cluster gives others the time to bring their list.
+            // Wait for the first acknowledged write, because the first router of a new cluster waits for the
+            // others' server lists before it serves.
             eventually(MENDED_WITHIN, "the routers answer", || {
                 match run.acknowledged.load(SeqCst) {
                     0 => Err("nothing is acknowledged".to_owned()),
@@ -503,10 +510,11 @@ fn play(seed: u64) {
             if fleet.plan.layout == Layout::Replicated {
                 schedule.await_order(&fleet);
             } else {
-                // Who took the last wish may have been killed before it could tell anybody.
+                // Post the last server list again, because the router that received it may have been killed
+                // before publishing it.
                 schedule.ask(&fleet);
                 schedule.await_order(&fleet);
-                // What anybody has kept is seen when the keys are given back to it.
+                // Move the keys through every server, which exposes any stale values that a server has kept.
                 for picked in [vec![0, 1, 2, 3, 4], vec![3, 4], vec![0, 1, 2]] {
                     schedule.picked = picked;
                     schedule.ask(&fleet);
@@ -545,7 +553,7 @@ fn play(seed: u64) {
 }
 
 #[test]
-fn a_cache_may_forget_but_never_goes_back() {
+fn no_stale_value_is_read_under_random_faults() {
     if let Err(reason) = Program::Memcached.locate() {
         return crate::skipped("seeds of faults", &reason);
     }

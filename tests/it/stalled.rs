@@ -1,5 +1,5 @@
-//! One of several connections to a server stands still, because of a proxy or of one thread of the server, and goes on later. What was
-//! written over it has been overwritten by then, and must not come back.
+//! One connection to a server stalls, for example in a proxy or a server thread, and resumes later. A write
+//! that was delayed on it must not bring back a value that has been overwritten since.
 
 use std::{
     io::{Read as _, Write as _},
@@ -22,10 +22,10 @@ use tests::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Longer than a pending delete waits for a server that answers.
+/// Longer than a pending delete normally takes to be replayed to a responsive server.
 const READABLE_WITHIN: Duration = Duration::from_secs(3);
 
-/// A proxy that holds back a connection from the first bytes on that contain `old`, until it is let go.
+/// A proxy that stalls a connection as soon as a request contains `old`, until the test releases it.
 struct Sidecar {
     addr: SocketAddr,
     gate: Arc<(Mutex<bool>, Condvar)>,
@@ -77,7 +77,7 @@ fn pump(mut from: TcpStream, mut to: TcpStream, gate: Option<&(Mutex<bool>, Cond
     let _ = to.shutdown(Shutdown::Write);
 }
 
-/// `pool` is the flag that names the servers.
+/// Runs the stalled write scenario. `pool` is `--sharded` or `--replicated`.
 fn check(pool: &str, program: Program) {
     if let (true, Err(reason)) = (program.is_stock(), program.locate()) {
         return crate::skipped("a connection that stands still", &reason);
@@ -105,7 +105,7 @@ fn check(pool: &str, program: Program) {
     let mut clients: Vec<Client> = (0..12).map(|_| Client::connect(router.addr())).collect();
     let reply = clients[0].try_set("k", 0, b"old").expect("a reply");
     assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
-    // More that times out: the router gives the connection up, and opens another one.
+    // Cause more timeouts, so that the router closes the connection and opens a new one.
     for other in 0..4 {
         let _ = clients[0].try_get(&format!("other{other}"));
     }
@@ -117,7 +117,8 @@ fn check(pool: &str, program: Program) {
             other => Err(format!("{other:?}")),
         }
     });
-    // If it can be read already, the old value must not be on its way any more.
+    // Give the key time to become readable. If the router allows that too early, the delayed write of the old
+    // value will be exposed.
     let began = now();
     while began.elapsed() < READABLE_WITHIN && clients[0].get("k").is_none() {
         pause(Duration::from_millis(10));

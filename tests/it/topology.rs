@@ -1,4 +1,5 @@
-//! Servers are added and removed while clients go on; what moves is what arithmetic says, and nothing is mixed up.
+//! Adds and removes servers while clients are running. The share of keys that move matches the theory, and no
+//! client gets a wrong value.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ fn servers_json(servers: &[(&str, &Process)]) -> String {
     format!("[{}]", servers.iter().map(one).collect::<Vec<_>>().join(","))
 }
 
-/// Puts `servers` in place, `warm` or `cold`, and gives the epoch that was answered.
+/// Posts a new server list as a `warm` or `cold` change. Returns the new epoch.
 #[track_caller]
 fn swap(router: &Process, servers: &str, how: &str) -> u64 {
     let (status, body) = scrape::post(
@@ -64,7 +65,7 @@ fn named(nodes: &[Process]) -> Vec<(&str, &Process)> {
     NAMES.into_iter().zip(nodes).collect()
 }
 
-/// Fills four servers, swaps in `after`, and gives the share of keys that is still found.
+/// Fills four servers, makes a cold change to the list `after`, and returns the share of keys that still hit.
 fn share_kept(hash: &str, after: impl Fn(&[Process]) -> String) -> f64 {
     let nodes = nodes(5);
     let list: Vec<String> = named(&nodes)
@@ -94,7 +95,8 @@ fn share_kept(hash: &str, after: impl Fn(&[Process]) -> String) -> f64 {
 fn an_added_server_takes_a_fifth_and_no_more() {
     for hash in ["rendezvous", "ketama", "jump"] {
         let kept = share_kept(hash, |nodes| servers_json(&named(nodes)));
-        // 4 to 5 moves 1/5; ketama's 160 points and 4,000 keys spread around it.
+        // Going from 4 to 5 servers moves 1/5 of the keys. Allow for the variance of ketama's 160 points and
+        // of a 4,000-key sample.
         assert!(
             (0.72..=0.88).contains(&kept),
             "{hash}: {kept} of the keys are still found, expected 0.80"
@@ -126,7 +128,7 @@ fn modulo_reshuffles_as_arithmetic_says() {
 }
 
 #[test]
-fn the_topology_is_told_as_it_is() {
+fn the_reported_topology_matches_the_configuration() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &["--hash", "ketama"]);
     let told = topology(cluster.router());
     let pool = told

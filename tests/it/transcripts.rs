@@ -1,4 +1,5 @@
-//! Every file of `transcripts/`, replayed against everything that ought to answer alike.
+//! Replays every file in `transcripts/` against cache-node, memcached and the router. All must give the same
+//! replies.
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
@@ -10,7 +11,7 @@ use tests::{
 
 use crate::against::{Against, stock_memcached};
 
-/// What `! skip` may select about a running cluster.
+/// The properties of a cluster that a transcript's `! skip` directive can match.
 fn subjects(cluster: &Cluster) -> Vec<Subject> {
     let mut subjects = Vec::new();
     if cluster.router.is_some() {

@@ -1,4 +1,5 @@
-//! A cold pool that fills itself from a warm one, while what one router copies is deleted by another.
+//! `WarmUpRoute` copies items from a warm pool to a cold pool while another router deletes them. Deleted
+//! items must stay deleted.
 
 use std::net::SocketAddr;
 
@@ -10,7 +11,7 @@ use tests::{
 
 const KEYS: usize = 64;
 
-/// Two routers before a cold and a warm node, in this order.
+/// Starts two routers in front of two nodes. The first node is the cold one.
 fn start(route: &str) -> ([Process; 2], [Process; 2], TempDir) {
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]));
     let [cold, warm]: [SocketAddr; 2] = [nodes[0].addr(), nodes[1].addr()];
@@ -22,7 +23,8 @@ fn start(route: &str) -> ([Process; 2], [Process; 2], TempDir) {
     (routers, nodes, folder)
 }
 
-/// Keys that are there although both a delete and the gets that came at the same time have been answered.
+/// Races gets through one router against deletes through the other. Returns the keys that still exist
+/// afterwards.
 fn come_back(route: &str, rounds: usize) -> Vec<String> {
     let (routers, nodes, _folder) = start(route);
     let mut warm = Client::connect(nodes[1].addr());
@@ -36,7 +38,7 @@ fn come_back(route: &str, rounds: usize) -> Vec<String> {
                 .collect()
         };
         warm.exchange(all("set", " 0 0 1 noreply\r\nx") + "mn\r\n", "MN\r\n");
-        // In turns, who goes first.
+        // Alternate whether the gets or the deletes are sent first.
         let mut ask: [(&mut Client, String); 2] =
             [(&mut reader, all("get", "")), (&mut deleter, all("delete", ""))];
         ask.rotate_left(round % 2);

@@ -1,8 +1,9 @@
-//! A page as a browser has it (headless Chromium, where there is one).
+//! Renders a status page in headless Chromium, if it is installed.
 
 use std::{net::SocketAddr, process::Command};
 
-/// The elements of a page after its scripts ran for some seconds; none without a browser. Complaints on the console are failures.
+/// Returns a page's HTML after its scripts have run for a few seconds, or `None` without a browser. Any
+/// console message fails the test.
 #[track_caller]
 pub(crate) fn open(admin: SocketAddr) -> Option<String> {
     let profile = tempfile::tempdir().expect("a folder");
@@ -21,7 +22,7 @@ pub(crate) fn open(admin: SocketAddr) -> Option<String> {
         "--dump-dom",
     ]);
     if rustix::process::geteuid().is_root() {
-        // It does not start as root with its sandbox.
+        // Chromium's sandbox does not work as root.
         browser.arg("--no-sandbox");
     }
     browser.arg(format!("--user-data-dir={}", profile.path().display()));
@@ -33,7 +34,7 @@ pub(crate) fn open(admin: SocketAddr) -> Option<String> {
     let complaints: Vec<&str> = log.lines().filter(|line| line.contains("CONSOLE")).collect();
     assert!(complaints.is_empty(), "{complaints:#?}");
     let dom = String::from_utf8_lossy(&output.stdout).into_owned();
-    // The script itself has all words.
+    // Cut off the scripts, because their source contains the words that the checks search for.
     let (shown, _) = dom.split_once("<script").expect("a page with a script");
     assert!(
         dom.contains("data-drawn=\"hour\""),
@@ -45,8 +46,8 @@ pub(crate) fn open(admin: SocketAddr) -> Option<String> {
     Some(shown.to_owned())
 }
 
-/// The figures of a chart and the events beside them, from the table for screen readers: `(value, events)` by time. The value is
-/// that of the first line.
+/// Reads a chart's table for screen readers. Returns `(value, events)` for each time step, with the value of
+/// the chart's first series.
 pub(crate) fn figures(page: &str, chart: &str) -> Vec<(Option<f64>, String)> {
     let (_, chart) = page.split_once(&format!("id=\"{chart}\"")).expect("the chart");
     let (_, table) = chart.split_once("<table>").expect("its table");

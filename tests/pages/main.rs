@@ -1,4 +1,4 @@
-//! The pages of the programs: an operator sees what happened, and why.
+//! Tests the status pages, which must show an operator what happened and why.
 
 #![cfg(test)]
 

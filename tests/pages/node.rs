@@ -20,7 +20,7 @@ use tests::{
 
 use crate::browser;
 
-/// A step of the charts takes ten seconds.
+/// A long timeout, because the charts advance only every ten seconds.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 fn history(admin: SocketAddr, range: &str) -> Value {
@@ -67,7 +67,7 @@ impl Drop for Readers {
 }
 
 #[test]
-fn a_fall_of_the_hit_rate_has_its_reason_beside_it_and_outlives_a_restart() {
+fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let persist = ["--persist", folder.path().to_str().expect("a plain path")];
     let mut node = Process::start(Program::CacheNode, &persist);

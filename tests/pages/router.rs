@@ -22,11 +22,12 @@ use tests::{
 
 use crate::browser;
 
-/// A step of the charts takes ten seconds, and servers are asked for their memory every half minute.
+/// A long timeout, because the charts advance every ten seconds and the router polls server memory every 30
+/// seconds.
 const PATIENCE: Duration = Duration::from_secs(120);
 const KEYS: usize = 60;
 
-/// A client that reads all keys again and again, and stores the ones that are missing a while later.
+/// A client that reads all keys in a loop, and refills every tenth key when it misses.
 struct Reader(Arc<AtomicBool>, Option<thread::JoinHandle<()>>);
 
 impl Reader {
@@ -38,7 +39,7 @@ impl Reader {
             for key in (0..KEYS).cycle().take_while(|_| !seen.load(Ordering::Relaxed)) {
                 let name = format!("user:{key}");
                 if client.get(&name).is_none() && key % 10 == 0 {
-                    // An error while the server is away.
+                    // Ignore the reply, which is an error while the server is down.
                     client.ask(&format!("set {name} 0 0 5\r\nvalue"));
                 }
                 if key == 0 {
@@ -65,7 +66,7 @@ fn history(admin: SocketAddr) -> Value {
     serde_json::from_str(&body).expect("JSON")
 }
 
-/// The values of the whole router, or of a server.
+/// One metric's values for the server `name`, or for the whole router if `name` is empty.
 fn values(history: &Value, name: &str, field: &str) -> Vec<f64> {
     let series = history["series"].as_array().expect("series").iter();
     let mut found = series.filter(|series| series["name"] == name);
@@ -176,7 +177,7 @@ fn the_page_shows_what_more_or_less_memory_would_change_for_a_pool() {
     };
     assert_eq!(pool()["memory"]["missing"], "not_yet");
     let mut clients = [0, 1].map(|server: usize| Client::connect(servers[server].addr()));
-    // Servers look at one key in 256, and need some hundred reads.
+    // Send many gets, because servers sample one key in 256 and need a few hundred samples for an estimate.
     let lines: Vec<String> = (0..100)
         .map(|line| {
             let keys = (0..100).map(|key| format!(" user:{}", 100 * line + key));

@@ -1,6 +1,7 @@
-//! A client of raw bytes: says exactly what it is told, hears exactly what comes back.
+//! A raw memcached test client that sends and receives exact bytes.
 //!
-//! It knows framing where a helper needs it (`get`, `stats`) and nothing of what a reply ought to be.
+//! It parses framing only where a helper needs it (`get`, `stats`). The tests decide which replies are
+//! correct.
 
 use std::{
     collections::BTreeMap,
@@ -9,14 +10,14 @@ use std::{
     time::Duration,
 };
 
-/// A reply that takes longer is a hang.
+/// The reply timeout. A slower reply counts as a hang.
 pub const REPLY_DEADLINE: Duration = Duration::from_secs(10);
 
-/// One connection.
+/// A blocking connection to a server or router.
 #[derive(Debug)]
 pub struct Client {
     stream: TcpStream,
-    /// Received and not yet looked at: `received[at..]`.
+    /// The receive buffer. `received[at..]` has not been consumed yet.
     received: Vec<u8>,
     at: usize,
 }
@@ -58,7 +59,7 @@ impl Client {
         self.stream.write_all(bytes)
     }
 
-    /// Sends every byte as a segment of its own; past the first few thousand, segments of an odd length.
+    /// Sends the first 4,096 bytes one per write, and the rest in writes of an odd length.
     pub fn try_send_bytewise(&mut self, bytes: &[u8]) -> io::Result<()> {
         const SINGLY: usize = 4096;
         const SEGMENT: usize = 1009;
@@ -69,12 +70,12 @@ impl Client {
             .try_for_each(|segment| self.stream.write_all(segment))
     }
 
-    /// Says that we will send nothing more, and goes on listening.
+    /// Half-closes the connection. Replies can still be read.
     pub fn finish_sending(&mut self) {
         let _ = self.stream.shutdown(Shutdown::Write);
     }
 
-    /// What has come and not been looked at; reads once more if that is nothing.
+    /// Returns the buffered bytes without consuming them. Reads from the socket if the buffer is empty.
     pub fn peek(&mut self) -> io::Result<&[u8]> {
         if self.at == self.received.len() {
             self.fill()?;
@@ -137,7 +138,7 @@ impl Client {
         }
     }
 
-    /// Sends one line (CRLF is added) and gives the one line that answers it.
+    /// Sends one line, adding CRLF, and returns the one-line reply.
     #[track_caller]
     pub fn ask(&mut self, line: &str) -> String {
         self.send(format!("{line}\r\n"));
@@ -189,7 +190,7 @@ impl Client {
         }
     }
 
-    /// Asserts that nothing is left to hear: the answer to a fence comes next.
+    /// Asserts that no unread reply is pending, by sending `mn` and expecting `MN` as the next reply.
     #[track_caller]
     pub fn expect_nothing_more(&mut self) {
         self.exchange("mn\r\n", "MN\r\n");
@@ -211,13 +212,13 @@ impl Client {
         }
     }
 
-    /// `get`, framed by length: the value, `None` for a miss, or the error line.
+    /// Sends a `get`. Returns the value, `None` for a miss, or the server's error line.
     pub fn try_get(&mut self, key: &str) -> io::Result<Result<Option<Vec<u8>>, String>> {
         let values = self.try_get_all(&[key.to_owned()])?;
         Ok(values.map(|mut values| values.remove(0)))
     }
 
-    /// The same of several keys in one request: a value or a miss for each.
+    /// Sends a multiget. Returns a value or `None` for each key, or the server's error line.
     pub fn try_get_all(&mut self, keys: &[String]) -> io::Result<Result<Vec<Option<Vec<u8>>>, String>> {
         self.stream
             .write_all(format!("get {}\r\n", keys.join(" ")).as_bytes())?;
@@ -247,7 +248,7 @@ impl Client {
         }
     }
 
-    /// `mg KEY v k`, likewise.
+    /// Sends `mg KEY v k`. Returns the value, `None` for a miss, or the server's error line.
     pub fn try_meta_get(&mut self, key: &str) -> io::Result<Result<Option<Vec<u8>>, String>> {
         self.stream.write_all(format!("mg {key} v k\r\n").as_bytes())?;
         let line = String::from_utf8_lossy(&self.try_read_line()?).into_owned();
@@ -279,7 +280,7 @@ impl Client {
         }
     }
 
-    /// `set`: the reply line.
+    /// Sends a `set` and returns the reply line.
     pub fn try_set(&mut self, key: &str, exptime: i64, value: &[u8]) -> io::Result<String> {
         let mut request = format!("set {key} 0 {exptime} {}\r\n", value.len()).into_bytes();
         request.extend(value);
@@ -337,7 +338,7 @@ pub fn is_close(error: &io::Error) -> bool {
     )
 }
 
-/// Bytes as text for a person: escapes, and the middle of anything long left out.
+/// Formats bytes for failure messages. Escapes special characters and omits the middle of long input.
 pub fn show(bytes: &[u8]) -> String {
     const SHOWN: usize = 400;
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();

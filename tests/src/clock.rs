@@ -1,4 +1,4 @@
-//! The one place of this crate that asks for the time or waits for it to pass.
+//! The only module of the test crate that reads the clock or sleeps.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,8 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Lets `duration` pass: for a poll interval or a TTL that must run out, never in the hope that something happened.
+/// Sleeps for `duration`. Use it only for a poll interval or to let a TTL run out, never to wait for an
+/// event.
 #[expect(clippy::disallowed_methods, reason = "the tests' clock")]
 pub fn pause(duration: Duration) {
     std::thread::sleep(duration);

@@ -1,4 +1,4 @@
-//! Servers with, if wanted, a router in front of them: what a user's client points at.
+//! A test cluster: cache servers, optionally with a router in front.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ pub enum Layout {
 }
 
 impl Layout {
-    /// With which a router is told.
+    /// The router flag that selects this layout.
     pub fn flag(self) -> &'static str {
         match self {
             Self::Sharded => "--sharded",
@@ -26,16 +26,16 @@ impl Layout {
     }
 }
 
-/// Running servers and the router before them; all end when this is dropped.
+/// Running servers and an optional router in front of them. All are killed on drop.
 #[derive(Debug)]
 pub struct Cluster {
-    // Dropped first: a router that outlives its servers would log about it.
+    // Declared first so that it is dropped first. A router that outlives its servers would log errors.
     pub router: Option<Process>,
     pub servers: Vec<Process>,
 }
 
 impl Cluster {
-    /// One server, spoken to directly.
+    /// Starts a single server without a router.
     #[track_caller]
     pub fn single(program: Program, args: &[&str]) -> Self {
         Self {
@@ -81,13 +81,13 @@ impl Cluster {
         Client::connect(self.addr())
     }
 
-    /// A client of one server, past the router.
+    /// Connects directly to one server, bypassing the router.
     #[track_caller]
     pub fn server_client(&self, index: usize) -> Client {
         Client::connect(self.servers.get(index).expect("a server with this index").addr())
     }
 
-    /// Empties every server, past the router.
+    /// Flushes every server directly, bypassing the router.
     #[track_caller]
     pub fn flush(&self) {
         for server in &self.servers {
@@ -104,7 +104,8 @@ fn server_args(program: Program) -> &'static [&'static str] {
     }
 }
 
-/// `n0=127.0.0.1:1,n1=127.0.0.1:2,…`: names that outlive a restart on another port.
+/// Formats the servers as `n0=127.0.0.1:1,n1=127.0.0.1:2,…`. The names stay the same if a server restarts on
+/// another port.
 pub fn server_list(servers: &[Process]) -> String {
     let named = servers
         .iter()

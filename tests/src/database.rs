@@ -14,10 +14,10 @@ use tempfile::TempDir;
 use crate::eventually;
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
-/// What the client prints when a query has ended.
+/// The marker that the SQL client prints after each query's output.
 const DONE: &str = "=== done";
 
-/// Which database.
+/// The type of database server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Postgres,
@@ -25,7 +25,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Servers refuse to run as root: the user that their package has made.
+    /// The system user that the database package creates. The servers refuse to run as root.
     fn user(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
@@ -45,7 +45,7 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub struct Address {
     kind: Kind,
-    /// The folder of its socket.
+    /// The folder that contains the database's Unix socket.
     folder: PathBuf,
 }
 
@@ -54,7 +54,7 @@ pub struct Address {
 pub struct Database {
     kind: Kind,
     folder: TempDir,
-    /// More arguments of the server.
+    /// Extra command line arguments for the server.
     args: Vec<String>,
     server: Option<Child>,
 }
@@ -89,12 +89,12 @@ fn command(program: &Path, user: &str) -> Command {
 }
 
 impl Database {
-    /// Starts a server on a Unix socket, or says why this machine cannot.
+    /// Starts a database on a Unix socket, or returns why it is not available on this machine.
     pub fn start(kind: Kind) -> Result<Self, String> {
         Self::start_with(kind, &[])
     }
 
-    /// The same with more arguments.
+    /// Starts a database with extra server arguments.
     pub fn start_with(kind: Kind, args: &[&str]) -> Result<Self, String> {
         let mut database = Self::new(kind, args)?;
         let user = kind.user();
@@ -122,7 +122,8 @@ impl Database {
                     "--skip-test-db",
                 ])
                 .arg(format!("--datadir={data}"))
-                // A start removes the temporary tables of others in the same folder.
+                // Use a private temporary folder, because a starting MariaDB deletes other instances'
+                // temporary tables in a shared one.
                 .env("TMPDIR", database.folder.path())
                 .output(),
         };
@@ -132,7 +133,7 @@ impl Database {
         Ok(database)
     }
 
-    /// A server without data.
+    /// Prepares a folder for a database without initializing or starting it.
     fn new(kind: Kind, args: &[&str]) -> Result<Self, String> {
         found(kind.server())?;
         let folder = TempDir::new().map_err(|error| error.to_string())?;
@@ -162,7 +163,7 @@ impl Database {
         Ok(replica)
     }
 
-    /// Carries out all that another MariaDB has logged, as its replica does.
+    /// Applies all binary logs of another MariaDB server to this one, as replication would.
     #[track_caller]
     pub fn replicate(&self, from: &Self) {
         let mut client = self.address().client_command();
@@ -192,7 +193,7 @@ impl Database {
         self.folder.path().join(name).display().to_string()
     }
 
-    /// Ends the server as a crash does, if it runs, and starts it again.
+    /// Kills the server, if it is running, and starts it again.
     #[track_caller]
     pub fn restart(&mut self) {
         self.kill();
@@ -252,14 +253,15 @@ impl Database {
         });
     }
 
-    /// Ends the server as a crash does.
+    /// Kills the server to simulate a crash.
     pub fn kill(&mut self) {
         if let Some(mut server) = self.server.take() {
             let pid = i32::try_from(server.id())
                 .ok()
                 .and_then(Pid::from_raw)
                 .expect("a pid");
-            // PostgreSQL's processes keep its memory until they have all ended: QUIT ends them at once.
+            // Use SIGQUIT for PostgreSQL, which stops all its processes at once. Any surviving process would
+            // keep the shared memory in use.
             let _ = kill_process(
                 pid,
                 if self.kind == Kind::Postgres {
@@ -272,7 +274,7 @@ impl Database {
         }
     }
 
-    /// Where a router finds it.
+    /// The URL for the router's `--database` flag.
     pub fn url(&self) -> String {
         let folder = self.folder.path().display();
         match self.kind {
@@ -285,12 +287,12 @@ impl Database {
         self.kind
     }
 
-    /// The folder of its socket.
+    /// The folder that contains the database's Unix socket.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Where clients find it, also after a restart.
+    /// The database's address, which stays valid across restarts.
     pub fn address(&self) -> Address {
         Address {
             kind: self.kind,
@@ -353,7 +355,7 @@ impl Address {
         }
     }
 
-    /// A client that is connected as soon as the database answers.
+    /// Connects a client, retrying until the database responds.
     #[track_caller]
     pub fn connected(&self, deadline: Duration) -> Sql {
         eventually(deadline, "the database answers", || {
@@ -381,7 +383,7 @@ pub struct Sql {
 }
 
 impl Sql {
-    /// The lines that statements print. An error ends the client, and is `None`.
+    /// Runs SQL and returns the output lines. After an SQL error the client exits and this returns `None`.
     pub fn try_query(&mut self, sql: &str) -> Option<Vec<String>> {
         writeln!(self.input, "{sql};\nSELECT '{DONE}';").ok()?;
         let mut lines = Vec::new();
@@ -397,7 +399,7 @@ impl Sql {
         }
     }
 
-    /// The same where an error is the test's.
+    /// Runs SQL and returns the output lines. Panics on an error.
     #[track_caller]
     pub fn query(&mut self, sql: &str) -> Vec<String> {
         self.try_query(sql).unwrap_or_else(|| panic!("failed: {sql}"))

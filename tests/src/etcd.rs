@@ -1,4 +1,4 @@
-//! An etcd on loopback that ends with who holds it.
+//! Runs an etcd on loopback for a test. It is killed on drop.
 
 use std::{
     io,
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::{eventually, scrape};
 
-/// Linux hands out ports from 32768 on.
+/// Ports for etcd, below Linux's ephemeral range, which starts at 32768.
 const PORTS: Range<u32> = 20_000..32_000;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct Etcd {
     child: Child,
 }
 
-/// Where it takes clients over TLS beside the others.
+/// The address and certificate of etcd's additional TLS listener.
 #[derive(Clone, Debug)]
 struct Secured {
     address: SocketAddr,
@@ -35,7 +35,8 @@ struct Secured {
     key: String,
 }
 
-/// A free address below those that the kernel hands out: nobody takes it before etcd listens there.
+/// Finds a free port below the ephemeral range, so that the kernel cannot assign it to another socket before
+/// etcd binds it.
 fn free() -> io::Result<SocketAddr> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     loop {
@@ -75,12 +76,12 @@ fn start(
 }
 
 impl Etcd {
-    /// An error if there is none on this machine. It may take a moment until it answers.
+    /// Starts etcd without waiting until it is ready. Fails if etcd is not installed.
     pub fn start() -> io::Result<Self> {
         Self::start_as(None)
     }
 
-    /// One that also takes clients over TLS, with this certificate.
+    /// Starts an etcd that also accepts TLS clients, using this certificate.
     pub fn start_secured(cert: String, key: String) -> io::Result<Self> {
         let address = free()?;
         Self::start_as(Some(Secured { address, cert, key }))
@@ -97,11 +98,11 @@ impl Etcd {
         })
     }
 
-    /// Asks it for something in JSON, as soon as it answers.
+    /// Posts a JSON request to etcd, retrying until it succeeds.
     #[track_caller]
     pub fn ask(&self, path: &str, body: &str) {
         eventually(Duration::from_secs(60), "etcd does it", || {
-            // Not before it listens.
+            // Check that etcd is listening first, because `scrape::post` panics if it cannot connect.
             TcpStream::connect(self.client).map_err(|error| error.to_string())?;
             match scrape::post(self.client, path, body) {
                 (200, _) => Ok(()),
@@ -120,21 +121,21 @@ impl Etcd {
         );
     }
 
-    /// What a router's `--coordinator` calls it over TLS.
+    /// The TLS URL for a router's `--coordinator` flag.
     ///
     /// # Panics
-    /// It takes no such clients.
+    /// If etcd was started without TLS.
     pub fn secured_url(&self) -> String {
         let secured = self.secured.as_ref().expect("started so");
         format!("etcds://{}", secured.address)
     }
 
-    /// Where clients find it.
+    /// The address of etcd's client port.
     pub fn addr(&self) -> SocketAddr {
         self.client
     }
 
-    /// What a router's `--coordinator` calls it.
+    /// The URL for a router's `--coordinator` flag.
     pub fn url(&self) -> String {
         format!("etcd://{}", self.client)
     }
@@ -145,13 +146,13 @@ impl Etcd {
         kill_process(Pid::from_child(&self.child), signal).expect("it runs");
     }
 
-    /// `SIGKILL`, and waits for the end.
+    /// Kills etcd with `SIGKILL` and waits for it to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Starts it again with what it had.
+    /// Restarts etcd with its data.
     #[track_caller]
     pub fn restart(&mut self) {
         self.kill();
@@ -159,7 +160,7 @@ impl Etcd {
             start(&self.folder, self.client, self.peer, self.secured.as_ref()).expect("it starts again");
     }
 
-    /// Starts it again without anything.
+    /// Restarts etcd with an empty data folder.
     #[track_caller]
     pub fn restart_empty(&mut self) {
         self.kill();

@@ -1,13 +1,13 @@
-//! Waiting for something another process does, without sleeping and hoping.
+//! Polls for a condition with a deadline, instead of sleeping for a fixed time.
 
 use std::time::Duration;
 
 use crate::clock::{now, pause};
 
-/// How often a condition is looked at.
+/// The interval between attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Tries `attempt` until it gives `Ok` or `deadline` has passed; then panics with `what` and the last thing seen.
+/// Retries `attempt` until it returns `Ok`. After `deadline`, panics with `what` and the last error.
 #[track_caller]
 pub fn eventually<T>(deadline: Duration, what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let started = now();

@@ -1,4 +1,5 @@
-//! A server that answers as it is told to, and remembers what it was asked: for what no real one does on demand.
+//! A scripted fake server that records its requests. It produces behaviour that a real server cannot be made
+//! to show on demand.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -10,7 +11,7 @@ use std::{
     thread,
 };
 
-/// It serves until the test ends.
+/// A running fake server. It runs until the test process exits.
 pub struct FakeServer {
     addr: SocketAddr,
     asked: Arc<Mutex<Vec<String>>>,
@@ -18,7 +19,8 @@ pub struct FakeServer {
 }
 
 impl FakeServer {
-    /// Starts one that has `answer` say something to each line. It knows `version`, which routers ask to see who lives.
+    /// Starts a server that calls `answer` for each request line. It replies to `version`, the router's
+    /// health probe, by itself.
     #[track_caller]
     pub fn start(
         answer: impl Fn(&str, &mut TcpStream) -> std::io::Result<()> + Send + Sync + 'static,
@@ -57,17 +59,17 @@ impl FakeServer {
         fake
     }
 
-    /// Where it listens.
+    /// The server's listening address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// The lines that it was asked, but for `version`.
+    /// The request lines received so far, except `version`.
     pub fn asked(&self) -> Vec<String> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Connections that it has taken.
+    /// The number of connections accepted so far.
     pub fn connections(&self) -> usize {
         self.connections.load(Ordering::Relaxed)
     }

@@ -19,11 +19,11 @@ use crate::clock::pause;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Fault {
-    /// Bytes pass.
+    /// Forward traffic normally.
     None = 0,
-    /// Connections stay open and nothing passes: a frozen host.
+    /// Keep connections open but forward nothing, like a frozen host.
     Stall = 1,
-    /// Connections are closed, new ones too as soon as they are made: a crashed process behind a balancer.
+    /// Close all connections, including new ones, like a crashed process behind a load balancer.
     Cut = 2,
 }
 
@@ -37,18 +37,18 @@ impl Fault {
     }
 }
 
-/// Nothing is to be cut.
+/// The value of `until_cut` when no cut is scheduled.
 const WHOLE: usize = usize::MAX;
 
 #[derive(Debug)]
 struct Shared {
     faults: Mutex<Faults>,
-    /// Bytes that each [`Side`] may still say before its connection is cut, once.
+    /// For each [`Side`], the number of bytes to forward before cutting one connection.
     until_cut: [AtomicUsize; 2],
     over: AtomicBool,
 }
 
-/// What connections suffer, those to come and those that there are.
+/// The faults that apply to open and future connections.
 #[derive(Debug)]
 struct Faults {
     of_all: Fault,
@@ -64,7 +64,7 @@ impl Faults {
     }
 }
 
-/// A client's connection and ours to the server.
+/// A client's connection to the proxy, paired with the proxy's connection to the server.
 #[derive(Debug)]
 struct Link {
     client: TcpStream,
@@ -82,7 +82,7 @@ impl Link {
     }
 }
 
-/// Whether this connection was made by `process`, as the kernel lists its sockets.
+/// Whether `process` opened this connection, according to the socket tables in `/proc`.
 fn is_of(client: &TcpStream, process: u32) -> bool {
     let (Ok(ours), Ok(theirs)) = (client.local_addr(), client.peer_addr()) else {
         return false;
@@ -94,7 +94,7 @@ fn is_of(client: &TcpStream, process: u32) -> bool {
         let is_it = ends
             .iter()
             .all(|end| fields.next().is_some_and(|field| field.ends_with(end)));
-        // Its state, queues, timers, user and timeout are between.
+        // Skip the state, queue, timer, user and timeout columns to reach the inode.
         fields.nth(6).filter(|_| is_it)
     });
     let Some(socket) = inode.map(|inode| format!("socket:[{inode}]")) else {
@@ -121,7 +121,8 @@ impl Shared {
         }
     }
 
-    /// How many of `count` bytes of the server may pass, if the connection is to be cut behind them.
+    /// If the scheduled cut falls within the next `count` bytes from `side`, returns how many of them to
+    /// forward first.
     fn cut_within(&self, side: Side, count: usize) -> Option<usize> {
         let mut cut = None;
         let _ = self.until_cut[side as usize].fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
@@ -166,21 +167,20 @@ impl FaultProxy {
         self.addr
     }
 
-    /// Does this to everybody's traffic.
+    /// Applies a fault to all connections.
     pub fn set(&self, fault: Fault) {
         let mut faults = self.shared.faults.lock().expect("no holder panics");
         (faults.of_all, faults.of_process) = (fault, BTreeMap::new());
         faults.open.iter().for_each(|link| link.suffer(fault));
     }
 
-    /// Passes nothing on any more over the connections that there are, as a firewall does that has forgotten them. New ones are not
-    /// affected.
+    /// Stalls the open connections but not new ones, like a firewall that has dropped its connection state.
     pub fn forget_open(&self) {
         let faults = self.shared.faults.lock().expect("no holder panics");
         faults.open.iter().for_each(|link| link.suffer(Fault::Stall));
     }
 
-    /// Does this to what one process says and hears.
+    /// Applies a fault only to the connections of one process.
     pub fn set_of(&self, process: u32, fault: Fault) {
         let mut faults = self.shared.faults.lock().expect("no holder panics");
         faults.of_process.insert(process, fault);
@@ -188,12 +188,13 @@ impl FaultProxy {
         its.for_each(|link| link.suffer(fault));
     }
 
-    /// Cuts a connection once `side` has said `bytes` more over it and the others, of whatever request or reply.
+    /// Schedules one cut. After `side` has sent `bytes` more bytes in total, the connection that exceeds the
+    /// count is closed.
     pub fn cut_after(&self, side: Side, bytes: usize) {
         self.shared.until_cut[side as usize].store(bytes, Ordering::SeqCst);
     }
 
-    /// Whether the cuts that were asked for have been made.
+    /// Whether all scheduled cuts have happened.
     pub fn has_cut(&self) -> bool {
         let sides = self.shared.until_cut.iter();
         sides
@@ -206,7 +207,7 @@ impl Drop for FaultProxy {
     fn drop(&mut self) {
         self.shared.over.store(true, Ordering::SeqCst);
         self.set(Fault::Cut);
-        // Wakes the accept loop so that it sees that it is over.
+        // Wake the accept loop so that it notices the shutdown.
         let _ = TcpStream::connect(self.addr);
     }
 }
@@ -227,7 +228,7 @@ fn join(shared: &Arc<Shared>, client: TcpStream, upstream: SocketAddr) {
         return;
     }
     let fault = Arc::new(AtomicU8::new(now as u8));
-    // Those whose threads have ended are gone.
+    // Forget the connections whose forwarding threads have exited.
     faults.open.retain(|link| Arc::strong_count(&link.fault) > 1);
     faults.open.push(Link {
         client,
@@ -241,7 +242,7 @@ fn join(shared: &Arc<Shared>, client: TcpStream, upstream: SocketAddr) {
     }
 }
 
-/// Who speaks.
+/// The side of a proxied connection that sends the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Client,

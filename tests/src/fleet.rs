@@ -1,4 +1,5 @@
-//! Servers and routers that may be killed, stopped and cut off from each other, and from what the routers agree by.
+//! A test cluster whose servers and routers can be killed, paused, and cut off from each other or from the
+//! coordinator.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -16,10 +17,10 @@ use crate::{
     scrape,
 };
 
-/// How long a process may take until it is back on its port, on a machine that is busy with other tests.
+/// The time limit for a process to restart on its old port, on a machine that is busy with other tests.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Flags of a router that is quick to give up.
+/// Router flags with short timeouts, so that failures are detected quickly.
 const QUICK: &[&str] = &[
     "--server-timeout",
     "300ms",
@@ -29,30 +30,31 @@ const QUICK: &[&str] = &[
     "2",
 ];
 
-/// By what routers agree on their servers.
+/// The coordinator through which the routers agree on their server list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agreement {
-    /// They do not: there is one, or its servers do not change.
+    /// No coordinator. There is only one router, or the server list never changes.
     None,
-    /// The first one keeps it for all.
+    /// The first router is the coordinator.
     First,
     Etcd,
 }
 
-/// How long a server may take to say that it has a connection left.
+/// How long to wait for a reply on a new connection before assuming that the server is at its connection
+/// limit.
 const FULL_PATIENCE: Duration = Duration::from_millis(300);
 
-/// What a fleet is made of.
+/// The configuration of a test fleet.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub layout: Layout,
     pub server: Program,
-    /// More flags of each server.
+    /// Extra flags for each server.
     pub server_args: Vec<String>,
     pub servers: usize,
     pub routers: usize,
     pub agreement: Agreement,
-    /// More flags of each router.
+    /// Extra flags for each router.
     pub args: Vec<String>,
 }
 
@@ -65,20 +67,20 @@ impl Plan {
     }
 }
 
-/// A server, whose address stays the same whatever becomes of it.
+/// A server behind a fault proxy. The proxy's address stays the same when the server restarts.
 #[derive(Debug)]
 struct Server {
     process: Process,
-    /// Between it and the routers.
+    /// The fault proxy between the routers and this server.
     link: FaultProxy,
 }
 
 #[derive(Debug)]
 struct Router {
     process: Option<Process>,
-    /// Between it and the others' store.
+    /// The fault proxy between this router and the coordinator.
     link: Option<FaultProxy>,
-    /// Where its clients and its operator find it, once it has run.
+    /// The router's client and admin ports. They are assigned at the first start and reused after a restart.
     ports: [u16; 2],
     state: PathBuf,
 }
@@ -94,7 +96,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Starts what `plan` says; its routers use the servers `picked`.
+    /// Starts the fleet that `plan` describes. The routers use the servers `picked`.
     #[track_caller]
     pub fn start(plan: Plan, picked: &[usize]) -> Self {
         let folder = TempDir::new().expect("a scratch folder");
@@ -124,13 +126,14 @@ impl Fleet {
         fleet
     }
 
-    /// `"n0=…", "n1=…"`: these servers as `POST /topology` wants them.
+    /// The servers `picked` as `"n0=…", "n1=…"`, the format of `POST /topology`.
     pub fn listed(&self, picked: &[usize]) -> Vec<String> {
         let one = |server: &usize| format!("n{server}={}", self.servers[*server].link.addr());
         picked.iter().map(one).collect()
     }
 
-    /// Starts a router that does not run, with what it kept; `picked` is on its command line.
+    /// Starts a stopped router with its existing state folder, and with the servers `picked` on its command
+    /// line.
     #[track_caller]
     pub fn start_router(&mut self, router: usize, picked: &[usize]) {
         let list = self.listed(picked).join(",");
@@ -176,7 +179,7 @@ impl Fleet {
         this.process = Some(process);
     }
 
-    /// `SIGKILL`.
+    /// Kills a router with `SIGKILL`.
     pub fn kill_router(&mut self, router: usize) {
         if let Some(mut process) = self.routers[router].process.take() {
             process.kill();
@@ -192,14 +195,14 @@ impl Fleet {
         self.routers.iter().filter_map(|router| router.process.as_ref())
     }
 
-    /// Breaks, or mends, what a router has to what the others agree by.
+    /// Sets or clears a fault on the link between a router and the coordinator.
     pub fn cut_off(&self, router: usize, fault: Fault) {
         if let Some(link) = &self.routers[router].link {
             link.set(fault);
         }
     }
 
-    /// A server of which nobody but its routers knows that it is not reached directly.
+    /// A server's process. Its address is the direct one, which bypasses the routers' fault proxy.
     pub fn server(&self, server: usize) -> &Process {
         &self.servers[server].process
     }
@@ -208,7 +211,7 @@ impl Fleet {
         self.servers[server].process.kill();
     }
 
-    /// Starts a server where a killed one was; it is empty.
+    /// Restarts a killed server, empty, on its old port.
     #[track_caller]
     pub fn restart_server(&mut self, server: usize) {
         let port = self.servers[server].process.addr().port().to_string();
@@ -222,7 +225,8 @@ impl Fleet {
         });
     }
 
-    /// Takes all connections that a server has left, and has everybody else connect anew. It is so until these are dropped.
+    /// Uses up a server's remaining connections and forces the routers to reconnect. The connections stay
+    /// taken until the returned clients are dropped.
     pub fn fill_server(&self, server: usize) -> Vec<Client> {
         const MORE_THAN_ANY: usize = 2000;
         let addr = self.server(server).addr();
@@ -244,7 +248,7 @@ impl Fleet {
         taken
     }
 
-    /// Stops a server, or has it go on.
+    /// Pauses or resumes a server.
     pub fn freeze_server(&self, server: usize, is_frozen: bool) {
         let process = &self.servers[server].process;
         match is_frozen {
@@ -253,19 +257,19 @@ impl Fleet {
         }
     }
 
-    /// Breaks, or mends, what one router has to a server.
+    /// Sets or clears a fault on the link between one router and one server.
     pub fn fault(&self, router: usize, server: usize, fault: Fault) {
         if let Some(router) = self.router(router) {
             self.servers[server].link.set_of(router.pid(), fault);
         }
     }
 
-    /// Mends every link to a server.
+    /// Clears the faults on all links to a server.
     pub fn mend(&self, server: usize) {
         self.servers[server].link.set(Fault::None);
     }
 
-    /// What a router says of the change of servers under way.
+    /// The router's `GET /change` response, which describes the resize in progress.
     #[track_caller]
     pub fn change(router: &Process) -> Value {
         let (_, told) = scrape::get(router.admin(), "/change");

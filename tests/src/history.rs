@@ -1,31 +1,31 @@
-//! What was written to each key and what may therefore be read: the oracle of the staleness checks.
+//! Records the writes to each key and decides whether a value that was read is stale.
 //!
-//! Each key has one writer at a time, so its writes have an order: versions. A value is *stale* if it was read by a get
-//! that began after a later write (set or delete) had been acknowledged. A write whose connection broke may be carried
-//! out at any time from then on; reading it is no staleness, but it is counted.
+//! Each key has one writer at a time, so its writes are ordered by version number. A value is *stale* if the
+//! get that returned it began after a later set or delete was acknowledged. A write whose connection broke
+//! may take effect at any later time. Reading such a write is counted, but it is not stale.
 
 use std::sync::Mutex;
 
-/// What a writer knows of one of its writes.
+/// The status of a write, as seen by the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Pending,
     Acknowledged,
-    /// Answered by an error.
+    /// The write got an error reply.
     Refused,
-    /// Never answered.
+    /// The write got no reply.
     Unknown,
 }
 
 #[derive(Debug, Default)]
 struct Key {
-    /// Per version, counted from 1.
+    /// The status of each version's write. Versions start at 1.
     fates: Vec<Fate>,
     /// The last acknowledged version.
     floor: u64,
 }
 
-/// How a write ended for its writer.
+/// The outcome of a finished write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Acknowledged,
@@ -33,20 +33,20 @@ pub enum End {
     Unknown,
 }
 
-/// A reader's view at the moment its get begins.
+/// The key's latest acknowledged version at the time a get began.
 #[derive(Clone, Copy, Debug)]
 pub struct Since(u64);
 
-/// What a value that was read is.
+/// Whether a value that was read is fresh or stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Fresh,
-    /// Of a write that nobody was told about.
+    /// The value is old, but its write got no reply and may have taken effect late.
     Unanswered,
     Stale(String),
 }
 
-/// All keys.
+/// The write history of all keys.
 #[derive(Debug)]
 pub struct History(Vec<Mutex<Key>>);
 
@@ -63,14 +63,14 @@ impl History {
         self.0.is_empty()
     }
 
-    /// A write begins: its version.
+    /// Records the start of a write and returns its version.
     pub fn begin(&self, key: usize) -> u64 {
         let mut key = self.0[key].lock().expect("no holder panics");
         key.fates.push(Fate::Pending);
         key.fates.len() as u64
     }
 
-    /// A write has ended.
+    /// Records the outcome of a write.
     pub fn end(&self, key: usize, version: u64, end: End) {
         let mut key = self.0[key].lock().expect("no holder panics");
         let fate = match end {
@@ -84,12 +84,12 @@ impl History {
         key.fates[usize::try_from(version - 1).expect("small")] = fate;
     }
 
-    /// A get begins.
+    /// Records the key's latest acknowledged version. Call this before sending a get.
     pub fn look(&self, key: usize) -> Since {
         Since(self.0[key].lock().expect("no holder panics").floor)
     }
 
-    /// What the version read by a get that began at `since` is.
+    /// Decides whether `version` is stale for a get that began at `since`.
     pub fn judge(&self, key: usize, since: Since, version: u64) -> Verdict {
         if version >= since.0 {
             return Verdict::Fresh;

@@ -1,5 +1,5 @@
-//! The part of Kubernetes' API that tells the endpoints of a service, as its documents describe it: `EndpointSlice` objects of
-//! `discovery.k8s.io/v1`, listed and watched. No cluster stands behind it.
+//! A fake Kubernetes API that lists and watches a service's `EndpointSlice` objects (`discovery.k8s.io/v1`),
+//! following the API documentation.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-/// A pod, and what the API says of it.
+/// A pod as the fake API reports it.
 #[derive(Clone, Debug)]
 pub struct Pod {
     pub name: String,
@@ -43,7 +43,7 @@ impl Api {
             state: Arc::clone(&state),
         };
         api.tell(pods);
-        // It ends with the test's process.
+        // The accept thread runs until the test process exits.
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let state = Arc::clone(&state);
@@ -57,7 +57,7 @@ impl Api {
         format!("http://{}", self.address)
     }
 
-    /// These are the pods of the service from now on.
+    /// Replaces the service's pods and notifies watchers.
     pub fn tell(&self, pods: &[Pod]) {
         let (state, changed) = &*self.state;
         let mut state = state.lock().expect("no holder panics");
@@ -68,7 +68,8 @@ impl Api {
 }
 
 impl State {
-    /// A slice has one port for all its endpoints: each pod has one of its own here.
+    /// Builds one `EndpointSlice` per pod, because a slice has a single port and each test pod listens on a
+    /// different one.
     fn slices(&self) -> Vec<Value> {
         let slice = |pod: &Pod| {
             json!({
@@ -91,7 +92,7 @@ impl State {
     }
 }
 
-/// One request a connection.
+/// Serves a single HTTP request and closes the connection.
 fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
     let Ok(clone) = client.try_clone() else { return };
     let mut lines = BufReader::new(clone).lines().map_while(Result::ok);

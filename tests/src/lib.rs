@@ -1,10 +1,10 @@
-//! What the promises to users are checked with: real processes, real sockets, real clients.
+//! Helpers for black-box tests with real processes, sockets and clients.
 //!
-//! Nothing here imports the services: a program is started from its binary, spoken to through its socket and
-//! judged by what it answers, so everything runs unchanged against stock memcached.
+//! This crate does not import the programs under test. It starts their binaries and talks to them over
+//! sockets, so the same tests run against stock memcached.
 //!
-//! Binaries come from `HEARTH_BIN_DIR`, else `target/release`, else `target/debug`; they are never built here.
-//! Threads and blocking sockets with a timeout on every read keep a hang of the program a failure of the test.
+//! Binaries come from `HEARTH_BIN_DIR`, else `target/release`, else `target/debug`. They are never built
+//! here. Every socket read has a timeout, so a hanging program fails the test instead of blocking it.
 
 pub mod client;
 pub mod clock;

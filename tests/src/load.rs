@@ -1,6 +1,7 @@
-//! Load that knows what it may hear: each value carries its key, a version and a checksum, and each hit is verified.
+//! A load generator that verifies every hit. Each value contains its key, a version, and padding derived from
+//! both.
 //!
-//! A worker owns its keys, so it knows every version that was ever sent and the last that was acknowledged.
+//! Each worker owns its keys, so it knows every version that was sent and the last one that was acknowledged.
 
 use std::{
     collections::BTreeMap,
@@ -23,16 +24,16 @@ use crate::{
     eventually,
 };
 
-/// What a worker does.
+/// The settings of the generated load.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub workers: usize,
     pub keys_per_worker: usize,
     /// Share of requests that are sets.
     pub sets: f64,
-    /// The same of deletes.
+    /// Share of requests that are deletes.
     pub deletes: f64,
-    /// The most keys of one `get`.
+    /// The maximum number of keys in one `get`.
     pub keys_per_get: usize,
     /// Share of single gets, sets and deletes that are meta commands.
     pub meta: f64,
@@ -56,7 +57,7 @@ impl Default for Plan {
     }
 }
 
-/// What the workers saw.
+/// The workers' request counts and errors.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub gets: u64,
@@ -64,13 +65,13 @@ pub struct Tally {
     pub sets: u64,
     pub stored: u64,
     pub deletes: u64,
-    /// Error lines, by line.
+    /// The number of error replies, by error text.
     pub errors: BTreeMap<String, u64>,
     /// Connections that the other side closed.
     pub closed: u64,
     /// Requests without an answer within the reply deadline.
     pub hangs: u64,
-    /// Hits that no set can explain.
+    /// Hits with a value that was never set.
     pub wrong: Vec<String>,
     /// Hits older than the last acknowledged set of their key.
     pub stale: u64,
@@ -102,7 +103,7 @@ impl Tally {
         }
     }
 
-    /// Asserts what every run must keep: no value that was never set, no request that hangs.
+    /// Asserts the invariants of every run: no wrong values and no hanging requests.
     #[track_caller]
     pub fn assert_sound(&self) {
         assert!(
@@ -190,7 +191,7 @@ impl Load {
         });
     }
 
-    /// Ends the load and gives what was seen.
+    /// Stops the workers and returns their combined counts.
     #[track_caller]
     pub fn stop(self) -> Tally {
         self.stop.store(true, Ordering::SeqCst);
@@ -202,7 +203,7 @@ impl Load {
     }
 }
 
-/// Versions of one key, a delete being one: the newest sent, and the newest known to be in force.
+/// The newest sent and the newest acknowledged version of one key. A delete also counts as a version.
 #[derive(Clone, Copy, Debug, Default)]
 struct Versions {
     sent: u64,
@@ -296,7 +297,7 @@ impl Worker {
         self.write(client, slot, request.as_bytes()).map(|_| ())
     }
 
-    /// Has a key changed: whether that was acknowledged.
+    /// Sends a set or delete as the key's next version. Returns whether it was acknowledged.
     fn write(&mut self, client: &mut Client, slot: usize, request: &[u8]) -> io::Result<bool> {
         let versions = &mut self.versions[slot];
         versions.sent += 1;

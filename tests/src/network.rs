@@ -1,4 +1,5 @@
-//! Machines on a network of their own: network namespaces, and cables between them that are as long as a test says, or cut.
+//! Simulates several machines with network namespaces. A test can set each machine's link delay or cut its
+//! link.
 
 use std::{
     fs::File,
@@ -19,12 +20,12 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network without machines, or why there can be none here.
+    /// Creates an empty network, or returns why this machine cannot.
     pub fn new() -> Result<Self, String> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/switch.py");
         let switch = Namespace::with(Command::new("unshare").args(["--net", "python3"]).arg(script));
         let mut switch = switch.map_err(|error| format!("unshare: {error}"))?;
-        // Namespaces need root, and some containers let nobody make one.
+        // Check that the switch started. Namespaces need root, and some containers forbid them entirely.
         switch
             .tell("lo cut")
             .map_err(|_ended| "no network namespaces here")?;
@@ -32,7 +33,8 @@ impl Network {
         Ok(Self { switch })
     }
 
-    /// Adds the machine 10.0.0.`number`, also fd00::`number`, at a cable that a packet takes so long for.
+    /// Adds a machine with the addresses 10.0.0.`number` and fd00::`number`. `cable` is the one-way delay of
+    /// its link.
     #[track_caller]
     pub fn machine(&mut self, number: u8, cable: Duration) -> Machine {
         let namespace = Namespace::with(Command::new("unshare").args(["--net", "cat"]));
@@ -51,13 +53,13 @@ impl Network {
         machine
     }
 
-    /// Gives a machine a cable that a packet takes so long for.
+    /// Sets the one-way delay of a machine's link.
     #[track_caller]
     pub fn stretch(&mut self, machine: &Machine, cable: Duration) {
         self.plug(machine, &(cable.as_secs_f64() * 1e3).to_string());
     }
 
-    /// Cuts a machine's cable.
+    /// Disconnects a machine from the network.
     #[track_caller]
     pub fn cut(&mut self, machine: &Machine) {
         self.plug(machine, "cut");
@@ -70,26 +72,28 @@ impl Network {
     }
 }
 
-/// A machine. It has to outlive what runs on it.
+/// A simulated machine. It must outlive the processes that run on it.
 pub struct Machine {
     number: u8,
     namespace: Namespace,
 }
 
 impl Machine {
-    /// Does something there: what it starts runs on that machine, and what it opens is a socket of that machine.
+    /// Runs `act` on this machine. The processes and sockets that it creates belong to the machine's network
+    /// namespace.
     pub fn on<T: Send>(&self, act: impl FnOnce() -> T + Send) -> T {
         self.namespace.on(act)
     }
 
-    /// Runs a line of shell there.
+    /// Runs a shell command on this machine.
     #[track_caller]
     pub fn run(&self, line: &str) {
         self.on(|| shell(line)).unwrap_or_else(|error| panic!("{error}"));
     }
 }
 
-/// A network namespace, and the process that keeps it: it answers each line with a line, and ends with its input.
+/// A network namespace and the helper process that keeps it alive. The helper replies to each input line and
+/// exits when its stdin closes.
 struct Namespace {
     process: Child,
     input: ChildStdin,
@@ -106,7 +110,7 @@ impl Namespace {
         })
     }
 
-    /// Says a line to the process and waits until it has answered.
+    /// Sends a line to the helper process and waits for its reply.
     fn tell(&mut self, line: &str) -> io::Result<()> {
         self.input.write_all(format!("{line}\n").as_bytes())?;
         match self.output.read_line(&mut String::new())? {

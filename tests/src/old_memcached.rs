@@ -1,8 +1,9 @@
-//! What older memcacheds say and understand, before one of today: a proxy that changes the few lines in which they differ.
+//! Imitates old memcached releases with a proxy in front of a current one. The proxy rewrites the few lines
+//! in which they differ.
 //!
-//! - memcached 1.6.0 to 1.6.9 spells `ms` as `ms KEY S<length> …` (its doc/protocol.txt). It refuses today's, and takes the value that
-//!   follows for commands.
-//! - memcached 1.4.31 to 1.5.3 knows no meta commands, and ends a list of keys without `END`.
+//! - memcached 1.6.0 to 1.6.9 uses the syntax `ms KEY S<length> …` (see its doc/protocol.txt). It rejects the
+//!   current syntax and then parses the value as commands.
+//! - memcached 1.4.31 to 1.5.3 has no meta commands, and does not end a key listing with `END`.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -12,12 +13,12 @@ use std::{
 
 use crate::process::{Process, Program};
 
-/// Which one it looks like.
+/// The memcached release to imitate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// 1.6.9
+    /// memcached 1.6.9, which has the old `ms` syntax.
     OtherMeta,
-    /// 1.4.33
+    /// memcached 1.4.33, which has no meta commands.
     NoMeta,
 }
 
@@ -38,7 +39,7 @@ pub struct OldMemcached {
 }
 
 impl OldMemcached {
-    /// Starts one, which needs a memcached on this machine.
+    /// Starts an imitation of `release`. memcached must be installed.
     #[track_caller]
     pub fn start(release: Release) -> Self {
         let process = Process::start(Program::Memcached, &["-m", "64", "-t", "1"]);
@@ -47,7 +48,7 @@ impl OldMemcached {
         let addr = listener.local_addr().expect("a bound address");
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                // Once the process is gone this ends with its last client.
+                // Stop accepting clients once the memcached process is gone.
                 let Ok(server) = TcpStream::connect(upstream) else {
                     return;
                 };
@@ -70,7 +71,8 @@ impl OldMemcached {
     }
 }
 
-/// Passes requests on. What the older one does not know is made unknown to the newer.
+/// Forwards requests. Commands that the old release does not know are garbled, so that the real memcached
+/// rejects them.
 fn requests(release: Release, client: TcpStream, mut server: TcpStream) {
     let mut client = BufReader::new(client);
     let mut line = Vec::new();
@@ -113,7 +115,8 @@ fn requests(release: Release, client: TcpStream, mut server: TcpStream) {
     let _ = server.shutdown(Shutdown::Write);
 }
 
-/// Passes replies on. (No value in these tests has a line that looks like one of these.)
+/// Forwards replies, rewriting the version and the end of key listings. This assumes that no test value
+/// contains such a line.
 fn replies(release: Release, server: TcpStream, mut client: TcpStream) {
     let mut server = BufReader::new(server);
     let (mut line, mut lists) = (Vec::new(), false);

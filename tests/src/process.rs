@@ -1,6 +1,6 @@
-//! One real process: where its binary is, how it is started, how we learn its port, how it ends.
+//! Finds, starts and stops the programs under test, and discovers their ports.
 //!
-//! A process that is dropped is killed, and its stderr is searched for a panic: no test can pass over one.
+//! A process is killed on drop. If its stderr contains a panic, the test fails.
 
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,7 @@ impl Program {
         }
     }
 
-    /// Whether the program is foreign to this repository and may be missing.
+    /// Whether the program is a stock memcached, which may not be installed.
     pub fn is_stock(self) -> bool {
         matches!(self, Self::Memcached | Self::CurrentMemcached)
     }
@@ -81,7 +81,7 @@ fn on_path(name: &str) -> Result<PathBuf, String> {
     found.ok_or_else(|| format!("no {name} on PATH"))
 }
 
-/// Where a process listens, as it said itself.
+/// The addresses that a process printed in its `ready` line.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     pub tcp: Option<SocketAddr>,
@@ -135,7 +135,7 @@ impl Process {
     pub fn start(program: Program, args: &[&str]) -> Self {
         let listen: &[&str] = match program {
             Program::CacheNode | Program::Router => &["-p", "0", "-l", "127.0.0.1", "--admin", "127.0.0.1:0"],
-            // -u: memcached refuses to run as root without being told whom to become.
+            // memcached refuses to run as root without `-u`.
             Program::Memcached | Program::CurrentMemcached => {
                 &["-p", "-1", "-l", "127.0.0.1", "-U", "0", "-u", "root"]
             }
@@ -148,7 +148,7 @@ impl Process {
         }
     }
 
-    /// A router that goes by this configuration, kept as `router.json` in `folder`.
+    /// Writes `config` to `router.json` in `folder` and starts a router with it.
     #[track_caller]
     pub fn start_router(folder: &Path, config: &str, args: &[&str]) -> Self {
         let path = folder.join("router.json");
@@ -191,7 +191,7 @@ impl Process {
     fn ready_from_stdout(&mut self) -> Result<Ready, String> {
         let stdout = self.child.stdout.take().ok_or("stdout was taken")?;
         let (lines, first) = mpsc::channel();
-        // The thread ends with the process: it also keeps the pipe from filling up.
+        // Keep draining stdout so that the pipe never fills up. The thread ends when the process exits.
         thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 let _ = lines.send(line);
@@ -264,7 +264,7 @@ impl Process {
         let _ = kill_process(pid, signal);
     }
 
-    /// `SIGSTOP`, and waits until every thread stands still: one may go on for a while after the signal was sent.
+    /// Sends `SIGSTOP` and waits until every thread has stopped, which can take a moment.
     #[track_caller]
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
@@ -280,7 +280,7 @@ impl Process {
         });
     }
 
-    /// `SIGKILL`, and waits for the end: what a crash or an out-of-memory kill looks like.
+    /// Sends `SIGKILL` and waits for the exit. This simulates a crash or an out-of-memory kill.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -303,7 +303,7 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// A number of `/proc/PID/status` in bytes, such as `VmRSS`.
+    /// Reads a memory field of `/proc/PID/status`, such as `VmRSS`, in bytes.
     #[track_caller]
     pub fn memory(&self, field: &str) -> u64 {
         let path = format!("/proc/{}/status", self.child.id());
@@ -330,7 +330,7 @@ impl Process {
             .count()
     }
 
-    /// The panic in its stderr, if there is one.
+    /// The panic message in the process's stderr, if any.
     fn panic_seen(&self) -> Option<String> {
         let stderr = self.stderr();
         let at = stderr.find("panicked at")?;
@@ -370,7 +370,7 @@ impl Drop for Process {
     }
 }
 
-/// A program that runs to its end: exit code, stdout and stderr.
+/// Runs a program to completion. Returns its exit code, stdout and stderr.
 #[track_caller]
 pub fn run_to_end(program: Program, args: &[&str]) -> (Option<i32>, String, String) {
     let binary = program.locate().unwrap_or_else(|error| panic!("{error}"));

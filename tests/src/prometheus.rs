@@ -1,4 +1,4 @@
-//! A real Prometheus that scrapes what a test started, by the configuration and rules that operators get.
+//! Runs a real Prometheus, with the shipped configuration and rules, that scrapes a test's processes.
 
 use std::{
     fs::{self, File},
@@ -15,7 +15,7 @@ use crate::{eventually, scrape};
 
 const START_DEADLINE: Duration = Duration::from_secs(30);
 
-/// `ops/`, where everything is that operators get.
+/// The path of the repository's `ops/` folder, which has the files shipped to operators.
 pub fn ops() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops")
 }
@@ -25,12 +25,13 @@ pub fn ops() -> PathBuf {
 pub struct Prometheus {
     child: Child,
     address: SocketAddr,
-    // Its configuration, data and log.
+    // The folder with Prometheus's configuration, data and log.
     scratch: TempDir,
 }
 
 impl Prometheus {
-    /// Starts with `ops/prometheus/prometheus.yml`, its pace raised, the rules beside it, and targets of its own.
+    /// Starts Prometheus with `ops/prometheus/prometheus.yml` and its rules, but with shorter intervals and
+    /// the given targets.
     pub fn start(targets: &[(&str, Vec<SocketAddr>)]) -> Result<Self, String> {
         let scratch = TempDir::new().map_err(|error| format!("scratch folder: {error}"))?;
         let from = ops().join("prometheus");
@@ -50,7 +51,7 @@ impl Prometheus {
         for (job, addresses) in targets {
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
             let labels = serde_json::json!({"cluster": "main", "namespace": "cache"});
-            // JSON is YAML.
+            // Write the targets file as JSON, which is valid YAML.
             let told = serde_json::json!([{"targets": addresses, "labels": labels}]).to_string();
             fs::write(folder.join(format!("{job}.yml")), told).map_err(|error| error.to_string())?;
         }
@@ -93,7 +94,7 @@ impl Prometheus {
         fs::read_to_string(self.scratch.path().join("log")).unwrap_or_default()
     }
 
-    /// The `data` of an API call; an error is Prometheus's own words.
+    /// Calls the Prometheus API. Returns the response's `data` field, or Prometheus's error message.
     pub fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value, String> {
         let parameters: Vec<String> = parameters
             .iter()
@@ -117,7 +118,7 @@ impl Prometheus {
         Ok(values.filter(|value| !value.is_nan()).collect())
     }
 
-    /// Names of every metric seen, recorded ones among them.
+    /// The names of all metrics, including those from recording rules.
     pub fn names(&self) -> Vec<String> {
         self.label("__name__", "{__name__!=\"\"}").unwrap_or_default()
     }
@@ -140,7 +141,7 @@ impl Drop for Prometheus {
     }
 }
 
-/// The same, at a pace for tests.
+/// Shortens every interval in a Prometheus configuration to 500 ms.
 fn hurried(text: &str) -> String {
     let hurry = |line: &str| match line.split_once("_interval: ") {
         Some((name, _)) => format!("{name}_interval: 500ms\n"),

@@ -1,4 +1,5 @@
-//! A replicated pool that several routers share, each link between a router and a replica under a proxy of its own.
+//! A replicated pool shared by several routers, with a separate fault proxy on each link between a router and
+//! a replica.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -13,10 +14,11 @@ use crate::{
     scrape,
 };
 
-/// How long a replica may take until it has been paid and is read again, on a machine that is busy with other tests.
+/// The time limit for a replica to get its pending deletes and be read again, on a machine that is busy with
+/// other tests.
 pub const PAID_WITHIN: Duration = Duration::from_secs(60);
 
-/// Flags of a router that is quick to give up and in no hurry to be told so.
+/// Router flags with short timeouts, so that failures are detected quickly.
 const QUICK: &[&str] = &[
     "--server-timeout",
     "300ms",
@@ -30,7 +32,7 @@ const QUICK: &[&str] = &[
 #[derive(Debug)]
 pub struct Replicas {
     pub routers: Vec<Option<Process>>,
-    /// `links[router][replica]`.
+    /// The fault proxies, indexed as `links[router][replica]`.
     pub links: Vec<Vec<FaultProxy>>,
     pub nodes: Vec<Process>,
     addrs: Vec<SocketAddr>,
@@ -40,7 +42,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// `nodes` cache nodes and `routers` routers with a spool each.
+    /// Starts `nodes` cache nodes and `routers` routers, each router with its own state folder.
     #[track_caller]
     pub fn start(nodes: usize, routers: usize, more: &[&str]) -> Self {
         let folder = TempDir::new().expect("a scratch folder");
@@ -50,7 +52,7 @@ impl Replicas {
         Self::start_with(nodes, spools, more, folder)
     }
 
-    /// The same, with spools where the test wants them.
+    /// Starts the nodes, and one router for each state folder in `spools`.
     #[track_caller]
     pub fn start_with(nodes: usize, spools: Vec<PathBuf>, more: &[&str], folder: TempDir) -> Self {
         let nodes: Vec<Process> = (0..nodes)
@@ -84,7 +86,7 @@ impl Replicas {
         &self.spools[router]
     }
 
-    /// Starts a router that does not run, on its own spool.
+    /// Starts a stopped router with its existing state folder.
     #[track_caller]
     pub fn start_router(&mut self, router: usize) {
         let list: Vec<String> = self.links[router]
@@ -99,7 +101,7 @@ impl Replicas {
         self.routers[router] = Some(Process::start(Program::Router, &args));
     }
 
-    /// `SIGKILL`.
+    /// Kills a router with `SIGKILL`.
     pub fn kill_router(&mut self, router: usize) {
         if let Some(mut process) = self.routers[router].take() {
             process.kill();
@@ -116,7 +118,7 @@ impl Replicas {
         Client::connect(self.router(router).addr())
     }
 
-    /// A client of one replica, past everything.
+    /// Connects directly to one replica, bypassing the routers and fault proxies.
     #[track_caller]
     pub fn direct(&self, replica: usize) -> Client {
         Client::connect(self.addrs[replica])
@@ -134,7 +136,7 @@ impl Replicas {
         self.nodes[replica].kill();
     }
 
-    /// Starts a node where a killed one was; it is empty.
+    /// Restarts a killed node, empty, on its old port.
     #[track_caller]
     pub fn restart_node(&mut self, replica: usize) {
         let port = self.addrs[replica].port().to_string();
@@ -159,14 +161,14 @@ impl Replicas {
         self.links[router][replica].set(fault);
     }
 
-    /// A number of a router's /metrics, of one replica.
+    /// The value of a router's metric for one replica.
     #[track_caller]
     pub fn metric(&self, router: usize, name: &str, replica: usize) -> f64 {
         let label = format!("server=\"n{replica}\"");
         scrape::sum(&scrape::metrics(self.router(router).admin()), name, &[&label])
     }
 
-    /// Waits until a router owes a replica nothing and reads it.
+    /// Waits until a router has no pending deletes for a replica and reads from it again.
     #[track_caller]
     pub fn await_paid(&self, router: usize, replica: usize) {
         eventually(PAID_WITHIN, "the replica is paid and read again", || {

@@ -1,4 +1,4 @@
-//! The admin port as an operator's tools see it: HTTP by hand, Prometheus text as a map.
+//! A minimal HTTP client for admin ports, and a parser for Prometheus metrics.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,8 @@ pub fn post(admin: SocketAddr, path: &str, json: &str) -> (u16, String) {
     request(admin, "POST", path, "", json)
 }
 
-/// Any request with headers of one's own, `Name: value\r\n` each; `Host` is the address unless they name one.
+/// Sends a request with extra `headers`, each as `Name: value\r\n`, and returns the status and body. `Host`
+/// defaults to the address.
 #[track_caller]
 pub fn request(admin: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
     let mut stream = ask(admin, method, path, headers, body).expect("the admin port takes a request");
@@ -39,7 +40,7 @@ pub fn request(admin: SocketAddr, method: &str, path: &str, headers: &str, body:
     )
 }
 
-/// Sends a request, and leaves the answer to who holds the connection.
+/// Sends a request and returns the connection without reading the response.
 pub fn ask(admin: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&admin, REPLY_DEADLINE)?;
     stream.set_read_timeout(Some(REPLY_DEADLINE))?;

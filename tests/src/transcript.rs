@@ -1,4 +1,5 @@
-//! Byte exchanges kept as text and replayed against anything that speaks memcached's protocol.
+//! Transcripts are request and reply bytes in text files, replayed against any server that speaks the
+//! memcached protocol.
 //!
 //! ```text
 //! == a stale cas unique is refused
@@ -10,19 +11,21 @@
 //! < EXISTS\r\n
 //! ```
 //!
-//! `\r \n \t \0 \\ \xHH` are escapes. In a reply `${name}` stands for one token (no blank, no line end) and
-//! remembers it, `${_}` for any token, `${new!old}` for one that differs from `old`; in a request `${name}` is what
-//! was heard. `${a*250}` is `a`, 250 times. Directives stand under the title of their case:
+//! `\r \n \t \0 \\ \xHH` are escapes. In a reply, `${name}` matches and captures one token (no space or line
+//! ending), `${_}` matches any token, and `${new!old}` matches a token that differs from `old`. In a request,
+//! `${name}` inserts the captured token. `${a*250}` is `a` repeated 250 times. Directives follow the title of
+//! their case:
 //!
-//! - `! skip WHO: reason` leaves the case out for `cache-node`, `router`, `memcached` or `memcached<1.6.45`;
-//! - `! closes` asserts that the other side closes afterwards; without it, that it says nothing more.
-//! - `! apart` leaves the case out of the pipelined replay (its requests depend on being read one by one).
+//! - `! skip WHO: reason` skips the case for `cache-node`, `router`, `memcached` or `memcached<1.6.45`.
+//! - `! closes` asserts that the server closes the connection afterwards. Without it, the server must send
+//!   nothing more.
+//! - `! apart` skips the pipelined replay, for cases whose requests must be read one at a time.
 
 use std::{collections::BTreeMap, fs, io, iter, path::Path};
 
 use crate::client::{Client, show};
 
-/// One claim and the exchange that shows it.
+/// A transcript test case: a title and a sequence of requests and expected replies.
 #[derive(Clone, Debug, Default)]
 pub struct Case {
     pub title: String,
@@ -44,14 +47,15 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     Bytes(Vec<u8>),
-    /// One token, remembered under `name` unless that is `_`, and different from what `unlike` remembers.
+    /// A token that is captured under `name`, unless that is `_`. It must differ from the token captured
+    /// under `unlike`.
     Token {
         name: String,
         unlike: Option<String>,
     },
 }
 
-/// Who answers: what `! skip` selects by.
+/// The kind of server under test, which a `! skip` directive matches against.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     CacheNode,
@@ -65,15 +69,15 @@ pub enum Subject {
     MemcachedIs(Version),
 }
 
-/// `1.6.18`.
+/// A memcached version, such as `1.6.18`.
 pub type Version = [u32; 3];
 
-/// How the bytes are handed over.
+/// How a transcript's requests are split into writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
     /// Each request in one write, its reply awaited.
     Whole,
-    /// Each byte in a segment of its own (long blocks in many odd ones).
+    /// Each byte in its own write. Long data blocks use writes of an odd length.
     Bytewise,
     /// All requests in one write, then all replies.
     Pipelined,
@@ -191,7 +195,8 @@ fn unescape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Result<&'a str, String>
 }
 
 impl Case {
-    /// Whether the case says anything about somebody who is all of `subjects`.
+    /// Whether the case should run against a server with these `subjects`, that is, whether no `! skip`
+    /// directive matches.
     pub fn concerns(&self, subjects: &[Subject]) -> bool {
         let hit = |skip: &Subject, subject: &Subject| match (skip, subject) {
             (Subject::Memcached, Subject::MemcachedIs(_)) => true,
@@ -248,7 +253,7 @@ impl Case {
     }
 }
 
-/// Sends what has been collected.
+/// Sends the batched requests and clears the batch.
 fn deliver(client: &mut Client, batch: &mut Vec<u8>, pace: Pace) -> Result<(), String> {
     let sent = match pace {
         Pace::Bytewise => client.try_send_bytewise(batch),
@@ -259,7 +264,7 @@ fn deliver(client: &mut Client, batch: &mut Vec<u8>, pace: Pace) -> Result<(), S
     Ok(())
 }
 
-/// The bytes of a request.
+/// Builds a request's bytes, substituting captured tokens.
 fn spell(pieces: &[Piece], heard: &BTreeMap<String, Vec<u8>>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     for piece in pieces {
@@ -273,7 +278,7 @@ fn spell(pieces: &[Piece], heard: &BTreeMap<String, Vec<u8>>) -> Result<Vec<u8>,
     Ok(bytes)
 }
 
-/// Reads a reply and compares; `seen` collects it for the error.
+/// Reads a reply and matches it against `pieces`. `seen` collects the received bytes for the error message.
 fn hear(
     client: &mut Client,
     pieces: &[Piece],
@@ -316,7 +321,7 @@ fn hear(
     Ok(())
 }
 
-/// A reply as the transcript spells it.
+/// Formats an expected reply in transcript syntax.
 fn wanted(pieces: &[Piece]) -> String {
     let spell = |piece: &Piece| match piece {
         Piece::Bytes(bytes) => show(bytes),

@@ -1,4 +1,5 @@
-//! What a router alone can do with a change of servers, routers that agree can do as well.
+//! Routers with a coordinator support the same kinds of server change as a single router: aborted, cold, and
+//! in several pools at once.
 
 use std::fs;
 
@@ -15,7 +16,7 @@ use tests::{
 use super::PATIENCE;
 use crate::returning::{KEYS, list, read, write};
 
-/// Two routers over the servers, the first of which keeps what they agree on.
+/// Starts two routers. The first one is also the coordinator.
 fn routers(args: &[&str]) -> [Process; 2] {
     let start = |coordinator: &str| {
         let args: Vec<&str> = args
@@ -46,7 +47,7 @@ fn post(router: &Process, body: &Value) {
     assert!([200, 202].contains(&status), "{answer}");
 }
 
-/// Waits until a field of what the router says of the change is so.
+/// Waits until a field in the router's `GET /change` response equals `wanted`.
 #[track_caller]
 fn is_at(router: &Process, field: &str, wanted: &Value) {
     eventually(PATIENCE, "the change is so far", || {
@@ -70,9 +71,9 @@ fn agreed(router: &Process) -> usize {
 }
 
 #[test]
-fn a_change_is_taken_back_by_another_router_than_began_it() {
+fn a_change_can_be_aborted_through_another_router() {
     let servers = nodes(4);
-    // Copying all of it takes minutes.
+    // Limit the copy rate so that the resize takes minutes and can be aborted midway.
     let all = server_list(&servers[..3]);
     let routers = routers(&["--sharded", &all, "--migration-rate", "1"]);
     let mut clients = routers.each_ref().map(|router| Client::connect(router.addr()));
@@ -95,14 +96,14 @@ fn a_change_is_taken_back_by_another_router_than_began_it() {
     let found = clients
         .each_mut()
         .map(|client| read(client, "second", "after it was taken back"));
-    // What was written under keys on their way to the new server is gone.
+    // Allow misses, because values written to moving keys during the aborted resize are lost.
     assert!(found.iter().all(|found| *found > KEYS / 3), "{found:?}");
     let (status, answer) = scrape::post(routers[1].admin(), "/change/abort", "");
     assert_eq!(status, 409, "there is nothing to take back: {answer}");
 }
 
 #[test]
-fn keys_move_without_their_values_if_that_is_wanted() {
+fn a_cold_change_moves_keys_without_their_values() {
     let servers = nodes(4);
     let routers = routers(&["--sharded", &server_list(&servers[..3])]);
     let mut clients = routers.each_ref().map(|router| Client::connect(router.addr()));

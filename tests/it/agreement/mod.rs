@@ -1,4 +1,5 @@
-//! Several routers of one cluster: a change of servers at one is a change at all, and nothing old is read through any.
+//! Tests a cluster of several routers. A server list change at one router applies to all of them, and none
+//! returns a stale value.
 
 mod kinds;
 
@@ -16,7 +17,7 @@ use tests::{
 
 use crate::returning::{KEYS, list, read, used, write};
 
-/// A change may have to wait until a router that is gone is given up.
+/// A long timeout, because a resize may have to wait until a killed router is declared dead.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 struct Routers {
@@ -25,7 +26,8 @@ struct Routers {
 }
 
 impl Routers {
-    /// Routers over the first three of `servers`; with `own` the first one keeps what they agree on.
+    /// Starts one router per entry of `coordinators`, each using the first three servers. The entry `first`
+    /// means the first router's built-in coordinator.
     fn start(program: Program, servers: usize, coordinators: &[String], more: &[&str]) -> Self {
         let servers: Vec<Process> = (0..servers)
             .map(|_| Process::start(program, &["-m", "64", "-t", "1"]))
@@ -48,7 +50,7 @@ impl Routers {
         Client::connect(self.routers[router].addr())
     }
 
-    /// Has one router change the servers, and waits until all of `routers` use them.
+    /// Posts a new server list to router `at`, and waits until all of `routers` use it.
     #[track_caller]
     fn change(&self, at: usize, to: &[usize], routers: &[usize]) {
         let body = format!(r#"{{"servers": [{}], "force": true}}"#, list(&self.servers, to));
@@ -65,7 +67,8 @@ impl Routers {
     }
 }
 
-/// Servers come and go, by the word of one router and the other, and each is asked what it has.
+/// Adds and removes servers through two routers in turn. After each change, checks both routers for hits and
+/// stale values.
 fn check(routers: &Routers) {
     let all = [0, 1];
     let mut clients = all.map(|router| routers.client(router));
@@ -99,14 +102,14 @@ fn two_routers_agree_through_etcd_which_may_be_killed() {
     let mut routers = Routers::start(Program::Memcached, 4, &coordinators, &more);
     check(&routers);
 
-    // One that is killed holds up a change until it is given up, and nothing else.
+    // A killed router only delays a resize until it is declared dead.
     write(&mut routers.client(2), "fifth");
     routers.routers[2].kill();
     read(&mut routers.client(0), "fifth", "after a router was killed");
     routers.change(0, &[0, 1, 2], &[0, 1]);
     read(&mut routers.client(1), "fifth", "after a change without it");
 
-    // Without a coordinator everything goes on but changes.
+    // While the coordinator is down, reads and writes still work. Only resizes must wait.
     etcd.kill();
     write(&mut routers.client(0), "sixth");
     read(&mut routers.client(1), "sixth", "while etcd is down");
@@ -135,7 +138,7 @@ fn a_router_in_touch_with_its_coordinator_never_stops_answering() {
                 _ => Err(reply),
             })
     });
-    // Its session is renewed every two seconds.
+    // Keep reading across several renewals of the router's session, which happen every two seconds.
     let began = now();
     while began.elapsed() < Duration::from_secs(7) {
         assert!(client.get("key").is_some(), "a miss after {:?}", began.elapsed());

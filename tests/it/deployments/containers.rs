@@ -1,4 +1,5 @@
-//! Containers whose manifests name another image: the program gets the same words, as a user who exists nowhere.
+//! Hearth's image as a drop-in replacement in existing container manifests. The program gets the old image's
+//! arguments and runs under a user ID with no passwd entry.
 
 use std::{
     fs,
@@ -35,14 +36,15 @@ const GRAFANA: [&[&str]; 3] = [
     &["-m 64", "-o modern", "-I 1m", "-c 1024", "-v"],
 ];
 
-/// A folder that every user may read, as an image is.
+/// Creates a world-readable folder that stands in for the container image.
 fn image() -> TempDir {
     let folder = TempDir::new().expect("a scratch folder");
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).expect("set");
     folder
 }
 
-/// The program under a name of the image. No link: other users may not see the folder that it is built in.
+/// Installs the binary in the image folder under `name`. A symlink would not work, because other users may
+/// not be able to read the build folder.
 fn named(image: &TempDir, name: &str) -> String {
     let path = image.path().join(name);
     let program = Program::Loadtest.locate().expect("a program");
@@ -51,7 +53,7 @@ fn named(image: &TempDir, name: &str) -> String {
     path.display().to_string()
 }
 
-/// Exit code and what was said, as the user of a container.
+/// Runs a program as a container's unprivileged user. Returns its exit code and output.
 fn run(program: &str, args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
     let mut command = Command::new(program);
     command.args(args).envs(variables.iter().copied());
@@ -80,7 +82,7 @@ fn the_caches_of_loki_mimir_and_tempo_start_with_the_arguments_of_their_charts()
 }
 
 #[test]
-fn a_container_starts_a_server_by_the_words_for_other_images() {
+fn a_container_accepts_the_commands_of_other_memcached_images() {
     let folder = image();
     let hearth = named(&folder, "hearth");
     let memcached = named(&folder, "memcached");
@@ -96,7 +98,8 @@ fn a_container_starts_a_server_by_the_words_for_other_images() {
         let (code, told) = run(program, args, &[("MEMCACHED_CACHE_SIZE", "128")]);
         assert_eq!(code, Some(0), "{args:?}: {told}");
     }
-    // Bitnami's variables count: a size that is none is refused, and a password is never ignored.
+    // Bitnami's environment variables are honoured: an invalid size is refused, and a password is never
+    // silently ignored.
     for variable in [("MEMCACHED_CACHE_SIZE", "much"), ("MEMCACHED_PASSWORD", "secret")] {
         let (code, told) = run(&hearth, &["memcached", check], &[variable]);
         assert_eq!(code, Some(2), "{variable:?}: {told}");
@@ -128,7 +131,7 @@ fn a_router_says_what_to_do_with_the_volume_of_another_user() {
 #[test]
 fn the_names_in_the_image_are_links_to_its_program() {
     let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docker/root");
-    // What health checks and hooks of manifests call.
+    // The image must have the shell tools that health checks and lifecycle hooks in manifests call.
     for name in ["sh", "echo", "nc", "grep", "sleep", "timeout"] {
         let target =
             fs::read_link(image.join("bin").join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));

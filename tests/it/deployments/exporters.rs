@@ -1,5 +1,5 @@
-//! Exporters for Prometheus that read `stats`: prometheus/memcached_exporter and mcrouter_exporter, at their former address. The
-//! dashboards made for them are in `dashboards`; here, a router answers what each reads.
+//! The router provides the `stats` that prometheus/memcached_exporter and mcrouter_exporter read. The
+//! `dashboards` module tests the dashboards made for these exporters.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use tests::process::Program;
 
 use crate::ops::EXPORTER_STATS;
 
-/// What mcrouter_exporter reads of `stats all`, beside counters that it takes for 0 when they are absent.
+/// The names that mcrouter_exporter requires in `stats all`. It treats other missing counters as 0.
 const MCROUTER_STATS: &str = "version cmd_get_count cmd_set_count cmd_delete_count dev_null_requests duration_us \
     proxy_reqs_processing proxy_reqs_waiting config_failures config_last_attempt config_last_success num_servers_up \
     num_servers_down num_servers_new num_servers_closed ps_rss";
@@ -38,7 +38,7 @@ fn exporters_of_memcached_and_mcrouter_read_a_router() {
             .get("maxconns")
             .is_some_and(|value| value.parse::<u64>().is_ok())
     );
-    // SERVER NAME:VALUE …; RESULT:COUNT …
+    // Each line of `stats servers` has the form `SERVER NAME:VALUE …; RESULT:COUNT …`.
     let servers = client.stats("servers");
     assert_eq!(servers.len(), 2, "{servers:?}");
     for (server, told) in &servers {

@@ -1,10 +1,11 @@
-//! The Helm chart beside what clusters bring: the Prometheus operator, Argo CD, and addresses of IPv6.
+//! Checks that the Helm chart works with the Prometheus operator, Argo CD and IPv6.
 
 use std::{fs, process::Command};
 
 use tests::prometheus::ops;
 
-/// The chart with these settings; `None`, said as skipped, where there is no helm.
+/// Renders the chart with these settings. If helm is not installed, reports the test as skipped and returns
+/// `None`.
 fn render(settings: &str) -> Option<String> {
     let mut helm = Command::new("helm");
     helm.args(["template", "try"]).arg(ops().join("helm/hearth"));
@@ -16,14 +17,14 @@ fn render(settings: &str) -> Option<String> {
     Some(String::from_utf8(output.stdout).expect("text"))
 }
 
-/// The object of this kind.
+/// Finds the Kubernetes object of this `kind` in the rendered chart.
 fn object<'r>(rendered: &'r str, kind: &str) -> &'r str {
     let mut objects = rendered.split("\n---\n");
     let found = objects.find(|object| object.lines().any(|line| line == format!("kind: {kind}")));
     found.unwrap_or_else(|| panic!("no {kind}"))
 }
 
-/// The number behind `start`, and its unit.
+/// Parses the number and unit that follow `start` in the rendered chart.
 fn amount<'r>(rendered: &'r str, start: &str) -> (u64, &'r str) {
     let (_, rest) = rendered.split_once(start).unwrap_or_else(|| panic!("no {start}"));
     let end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
@@ -57,7 +58,7 @@ fn alerts_come_with_the_series_that_they_ask_for() {
     for name in asked.into_iter().flat_map(series) {
         assert!(recorded.contains(&name), "nobody records {name}");
     }
-    // The operator takes what Prometheus takes.
+    // Validate the rules with promtool, because the Prometheus operator accepts the same syntax.
     let folder = tempfile::TempDir::new().expect("a scratch folder");
     let file = folder.path().join("rules.yml");
     fs::write(&file, spec).expect("written");
@@ -93,7 +94,8 @@ fn clients_of_a_router_may_hold_less_memory_than_its_pod_has() {
 
 #[test]
 fn the_chart_is_the_same_each_time_it_is_rendered() {
-    // Argo CD and Flux render it at each sync, and apply what differs.
+    // Argo CD and Flux render the chart at every sync and apply any difference, so the output must be
+    // deterministic.
     let settings = "monitoring.alerts=true";
     let Some(rendered) = render(settings) else {
         return;

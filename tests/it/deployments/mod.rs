@@ -1,5 +1,6 @@
-//! What people run with memcached goes on when only the image or the address changes. Each deployment is tried with its real
-//! client, at a node and through a router. `clients` holds what other tests cover: Rails and Dalli, and the clients alone.
+//! Real applications that use memcached keep working when only the image or the address changes. Each is
+//! tested with its real client, against a node and through a router. The `clients` module covers Rails, Dalli
+//! and the plain client libraries.
 
 mod containers;
 mod exporters;

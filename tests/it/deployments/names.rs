@@ -1,4 +1,5 @@
-//! Thanos finds its caches by the SRV records of a headless service. A router takes the same name, as Thanos writes it.
+//! Thanos finds its caches through the SRV records of a headless service. The router accepts the same
+//! `dnssrv+` address syntax.
 
 use crate::names::{Dns, has_servers, pods};
 

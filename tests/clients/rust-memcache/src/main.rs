@@ -1,4 +1,5 @@
-//! Rust's `memcache`: the binary protocol unless its URL says otherwise, and VERSION before every command.
+//! Tests the Rust `memcache` client. It uses the binary protocol unless its URL says otherwise, and sends
+//! VERSION before every command.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
