@@ -9,7 +9,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use crate::against::Against;
+use crate::targets::Against;
 
 /// The title prefix of test vectors that record memcached quirks. Hearth does not copy these, so they are
 /// skipped.

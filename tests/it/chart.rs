@@ -14,8 +14,8 @@ use tests::{
     scrape,
 };
 
-use crate::names::{PATIENCE, has_servers};
-use crate::returning::{read, write};
+use crate::dns::{PATIENCE, has_servers};
+use crate::rejoining_servers::{read, write};
 
 const NODES: usize = 3;
 

@@ -14,7 +14,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use crate::against::Against;
+use crate::targets::Against;
 
 /// The exit code of `clients/run` for a client that is not installed.
 const NOT_INSTALLED: i32 = 3;

@@ -13,8 +13,8 @@ use tests::{
     scrape,
 };
 
-use crate::names::{Dns, has_servers, pods};
-use crate::returning::{read, write};
+use crate::dns::{Dns, has_servers, pods};
+use crate::rejoining_servers::{read, write};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 

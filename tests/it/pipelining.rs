@@ -6,7 +6,7 @@ use std::{fmt::Write, io::Write as _, thread};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tests::client::Client;
 
-use crate::against::Against;
+use crate::targets::Against;
 
 /// Generates a pipeline of mixed requests and the expected replies.
 fn exchange_of(count: usize, seed: u64) -> (String, String) {

@@ -32,7 +32,7 @@ use tests::{
     scrape,
 };
 
-use crate::returning::used;
+use crate::rejoining_servers::used;
 
 const WRITERS: usize = 3;
 const READERS: usize = 3;

@@ -9,7 +9,7 @@ use tests::{
     transcript::{self, Case, Pace, Subject},
 };
 
-use crate::against::{Against, stock_memcached};
+use crate::targets::{Against, stock_memcached};
 
 /// The properties of a cluster that a transcript's `! skip` directive can match.
 fn subjects(cluster: &Cluster) -> Vec<Subject> {

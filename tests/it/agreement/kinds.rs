@@ -14,7 +14,7 @@ use tests::{
 };
 
 use super::PATIENCE;
-use crate::returning::{KEYS, list, read, write};
+use crate::rejoining_servers::{KEYS, list, read, write};
 
 /// Starts two routers. The first one is also the coordinator.
 fn routers(args: &[&str]) -> [Process; 2] {

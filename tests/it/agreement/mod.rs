@@ -15,7 +15,7 @@ use tests::{
     scrape,
 };
 
-use crate::returning::{KEYS, list, read, used, write};
+use crate::rejoining_servers::{KEYS, list, read, used, write};
 
 /// A long timeout, because a resize may have to wait until a killed router is declared dead.
 const PATIENCE: Duration = Duration::from_secs(90);

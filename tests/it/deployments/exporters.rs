@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tests::cluster::{Cluster, Layout};
 use tests::process::Program;
 
-use crate::ops::EXPORTER_STATS;
+use crate::cli_and_metrics::EXPORTER_STATS;
 
 /// The names that mcrouter_exporter requires in `stats all`. It treats other missing counters as 0.
 const MCROUTER_STATS: &str = "version cmd_get_count cmd_set_count cmd_delete_count dev_null_requests duration_us \

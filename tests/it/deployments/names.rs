@@ -1,7 +1,7 @@
 //! Thanos finds its caches through the SRV records of a headless service. The router accepts the same
 //! `dnssrv+` address syntax.
 
-use crate::names::{Dns, has_servers, pods};
+use crate::dns::{Dns, has_servers, pods};
 
 #[test]
 fn a_router_takes_the_address_that_thanos_has_in_its_configuration() {

@@ -17,7 +17,7 @@ use tests::{
     process::{Program, run_to_end},
 };
 
-use crate::against::stock_memcached;
+use crate::targets::stock_memcached;
 
 #[test]
 fn the_built_ins_are_listed_and_one_is_simulated_without_a_cluster() {

@@ -12,8 +12,8 @@ use tests::{
     scrape,
 };
 
-use crate::names::has_servers;
-use crate::returning::{read, write};
+use crate::dns::has_servers;
+use crate::rejoining_servers::{read, write};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 /// A gossip seed address on which nothing listens.

@@ -10,8 +10,8 @@ use tests::{
     process::{Process, Program},
 };
 
-use crate::members::{has_state, told};
-use crate::names::has_servers;
+use crate::dns::has_servers;
+use crate::gossip_membership::{has_state, told};
 
 /// The test timeout. It is shorter than the time for which a member's network coordinates are remembered.
 const PATIENCE: Duration = Duration::from_secs(60);

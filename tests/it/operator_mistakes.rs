@@ -14,7 +14,7 @@ use tests::{
     scrape,
 };
 
-use crate::returning::{KEYS, list, read, used, write};
+use crate::rejoining_servers::{KEYS, list, read, used, write};
 use crate::router_tls::cert;
 
 const PATIENCE: Duration = Duration::from_secs(60);
