@@ -392,7 +392,7 @@ impl Invalidations {
         finish_deletes(ready);
     }
 
-    /// The oldest invalidations, to be replayed now; [`Invalidations::end_replay`] has to follow.
+    /// The oldest invalidations, to be replayed now; `Invalidations::end_replay` has to follow.
     pub fn take(&self, replica: &ServerBacklog, count: usize) -> ReplayBatch {
         self.state.lock().held[replica.number].pending.take(count)
     }

@@ -6,8 +6,8 @@
 //! are asked, one of them was both: when the write is acknowledged, every router has stopped reading the replica.
 //!
 //! With most of a pool's servers gone, those that are left are told and asked. Then two routers that see different
-//! servers may not hear of each other. That is the hole, and it is counted: [`LeaseEnd::with_quorum`],
-//! [`EffectiveFlag::most`].
+//! servers may not hear of each other. That is the hole, and it is counted: `LeaseEnd::with_quorum`,
+//! `EffectiveFlag::most`.
 
 /// A server of the pool, as it answered last.
 #[derive(Debug, Clone, Default)]

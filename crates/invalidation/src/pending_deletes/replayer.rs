@@ -1,4 +1,4 @@
-//! One server's replayer: the shell around [`ReadLease`] and what is pending for it. It replays that over a connection of its
+//! One server's replayer: the shell around `ReadLease` and what is pending for it. It replays that over a connection of its
 //! own. Where several routers share a replicated pool, it also looks for the others' stale flags, and sets ours.
 
 use std::cell::{Cell, RefCell};

@@ -1,7 +1,7 @@
 //! Stale flags: how routers that share a replicated pool tell each other which replica has invalidations pending. Sans-io.
 //!
 //! Each server of the pool holds one item, [`KEY`], with a line per router and stale replica: `ROUTER SERVER`. A router
-//! changes only its own lines, and only by compare-and-swap, or under [`LOCK`]; so the item says what all of them have to say.
+//! changes only its own lines, and only by compare-and-swap, or under `LOCK`; so the item says what all of them have to say.
 
 use protocol::Key;
 
