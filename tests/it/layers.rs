@@ -80,8 +80,8 @@ fn upward_imports(root: &Path, prefix: &str, tests: TestCode) -> Vec<String> {
             let code = code_of(&file, tests);
             imported.extend(names_after(&code, prefix));
             let is_top = file == path.with_extension("rs") || file == path.join("mod.rs");
-            if is_top && tests == TestCode::Skipped {
-                imported.extend(names_after(&code, "super::"));
+            if is_top {
+                imported.extend(names_after(&code_of(&file, TestCode::Skipped), "super::"));
             }
         }
         let others = modules

@@ -1,5 +1,5 @@
-//! The TLS server configuration and its reloading at runtime. This module must not depend on tasks: the
-//! server wraps its sockets with the result of [`Tls::server_config`].
+//! The TLS server configuration and its reloading at runtime. This module has no async code. The
+//! workers wrap their sockets with the result of [`Tls::server_config`].
 
 mod ciphers;
 mod farewell;

@@ -12,12 +12,13 @@
 
 pub mod error;
 mod from_yaml;
+mod yaml;
+
 mod jsonm;
 mod outline;
 pub mod runtime_vars;
 mod serde_error;
 pub mod twemproxy;
-mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

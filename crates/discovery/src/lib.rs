@@ -20,13 +20,15 @@
 //! }
 //! ```
 
-mod dns;
-mod key;
-mod kubernetes;
-pub mod members;
-pub mod membership_damping;
 pub mod round_trips;
 pub mod table;
+
+mod dns;
+pub mod members;
+pub mod membership_damping;
+
+mod key;
+mod kubernetes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -75,7 +75,7 @@ pub enum Outcome {
     Refused,
 }
 
-/// The gate's metrics.
+/// Metrics of the limit for misses, as [`Gate::figures`] reports them.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Figures {
     /// The number of misses whose values clients are now reading from the database.

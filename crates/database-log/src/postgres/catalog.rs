@@ -35,7 +35,8 @@ JOIN pg_namespace cn ON cn.oid = c.relnamespace
 JOIN pg_class p ON p.oid = part.parent
 JOIN pg_namespace pn ON pn.oid = p.relnamespace";
 
-/// Returns two numbers that change when a table is attached to a parent, or when either is renamed.
+/// A query for a fingerprint of all partitions and their parent tables. If the result changes, the reader
+/// loads the catalog again.
 const VERSION: &str = "
 SELECT count(*), coalesce(sum(i.xmin::text::bigint + c.xmin::text::bigint + p.xmin::text::bigint), 0)
 FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class p ON p.oid = i.inhparent";

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::route::config::check::Checker;
+use crate::route::config::routing_prefix::routing_prefix;
 use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::RequestRef;
@@ -47,7 +48,7 @@ pub(crate) fn build(settings: ModifyKey, checker: &mut Checker<'_>) -> Built {
     let routing_prefix = match settings.set_routing_prefix.as_deref() {
         Some("") => Some(Vec::new()),
         Some(prefix) => {
-            let read = crate::route::tree::routing_prefix(prefix);
+            let read = routing_prefix(prefix);
             Some(read.map_err(|why| checker.error_in("set_routing_prefix", why))?)
         }
         None => None,

@@ -48,7 +48,7 @@ struct WrittenSplit {
 pub(crate) struct Split {
     before: usize,
     after: usize,
-    /// Seconds of the day of days between which hosts go from `before` to `after`, one after the other.
+    /// The period, in Unix seconds, in which router hosts switch from `before` to `after` one by one.
     change: Range<u64>,
     /// Deletes are for all copies.
     fanout_deletes: bool,

@@ -29,6 +29,7 @@ use super::pool::checked::PoolView;
 use super::pool::cut_off;
 use super::pool::hash::ring::KeyRing;
 use crate::args::Options;
+use crate::route::config::routing_prefix::routing_prefix;
 use crate::route::config::{check, read};
 
 /// A validated configuration, from which each worker can build its routes.
@@ -340,19 +341,6 @@ fn read_routes(routes: &Value, checker: &mut Checker<'_>) -> Result<Routes, Conf
         .map(|(_, route)| route.clone())
         .ok_or_else(|| ConfigError::here("needs at least one route"))?;
     Ok((default, prefixed))
-}
-
-/// Normalizes a routing prefix to `/region/cluster/`. The outer slashes are optional in the input.
-pub(crate) fn routing_prefix(prefix: &str) -> Result<Vec<u8>, String> {
-    let parts: Vec<&str> = prefix.trim_matches('/').split('/').collect();
-    match parts.as_slice() {
-        [region, cluster] if !region.is_empty() && !cluster.is_empty() => {
-            Ok(format!("/{region}/{cluster}/").into_bytes())
-        }
-        _ => Err(format!(
-            "{prefix:?} is not a routing prefix of the form /region/cluster/"
-        )),
-    }
 }
 
 /// Builds the configuration document for a server list given on the command line.
