@@ -153,7 +153,7 @@ pub(super) struct Settings {
     /// Example: --idle-timeout 10m
     #[arg(long, value_name = "TIME", help_heading = heading::NETWORK, hide_short_help = true)]
     pub(super) idle_timeout: Option<String>,
-    /// Expire items up to this share early; 0 for deny lists [default: 10%]
+    /// Expire items up to this much early [default: 10%]
     ///
     /// The node shortens each relative TTL at random. Items that were stored together then expire at different times, and
     /// the database does not get all their reads at once. At most 50%.

@@ -218,6 +218,7 @@ const EXAMPLES: &str = "\
 Examples:
   cache-node -m 1024 -l 127.0.0.1       1 GiB of memory, for local clients only
   cache-node -m 1024 -e /dev/shm/cache  keep the items over a restart
+  cache-node --ttl-jitter 0             exact times to live, as deny lists need
   cache-node --config node.toml -v      read options from a file, log the start";
 
 /// The help text of `-o`. Its lines have at most 70 characters, so that they fit in a terminal of 80 columns.
@@ -336,14 +337,14 @@ mod tests {
     }
 
     #[test]
-    fn short_help_has_twenty_options_and_full_help_has_all_in_80_columns() {
+    fn short_help_has_few_options_and_full_help_has_all_in_80_columns() {
         let short = command().render_help().to_string();
         let full = command().render_long_help().to_string();
         let visible = command()
             .get_arguments()
             .filter(|flag| !flag.is_hide_set())
             .count();
-        assert_eq!(options(&short), 20, "{short}");
+        assert_eq!(options(&short), 21, "{short}");
         assert_eq!(options(&full), visible, "{full}");
         for line in short.lines().chain(full.lines()) {
             assert!(line.chars().count() <= 80, "{line}");
