@@ -22,7 +22,7 @@ pub enum FailureReply {
     Miss,
     /// SERVER_ERROR with the reason.
     Error,
-    /// Only for a failed set that left a pending delete. See [`Server::set_failure`].
+    /// Only for a failed set or delete that left a pending delete. See [`Server::set_failure`].
     #[serde(skip)]
     NotStored,
 }
@@ -84,7 +84,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// How a failed set is reported. The caller must have added the pending delete of its key.
+    /// How a failed set or delete is reported. The caller must have added the pending delete of its key.
     pub const fn set_failure(&self) -> FailureReply {
         match self.set_errors {
             SetErrors::Error => FailureReply::Error,

@@ -25,8 +25,9 @@ use invalidation::pending_deletes::{BacklogConfig, Invalidations, Marks, writer}
 use login::Users;
 use parking_lot::Mutex;
 use running::{Running, Signals, Stop, Vital};
+use servers::server::SetErrors;
 use service::admin::{Access, Token};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::args::{Coordinator, Options};
 use crate::control::{Change, ConfigFile, ControlPlane};
@@ -91,6 +92,12 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, StartError> {
     let warn_of_file_limit = sockets::raise_file_limit(&mut options);
     options.notes.iter().for_each(|note| info!("{note}"));
+    if options.set_errors == SetErrors::NotStored && options.spool.is_none() && options.coordinator.is_none()
+    {
+        warn!(
+            "--set-errors not-stored has no effect, because the router cannot save pending deletes: add --state DIR"
+        );
+    }
     let threads = workers::count(&options);
     let nodes = embedded_nodes(&options)?;
     let settings = Arc::new(Settings::new(&options, threads, options.load_tls()?));

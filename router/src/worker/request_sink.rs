@@ -209,7 +209,7 @@ fn refused(
         invalidations.miss(server, request.key);
     }
     match request.op {
-        Op::Set => Err((error, server.set_failure())),
+        Op::Set | Op::Delete => Err((error, server.set_failure())),
         _ => Err((error, server.get_errors)),
     }
 }
@@ -526,7 +526,7 @@ impl Core {
                     core.line_failed((id, part), (error, gets));
                 } else {
                     let gets = match entry.tag.op {
-                        Op::Set => server.set_failure(),
+                        Op::Set | Op::Delete => server.set_failure(),
                         _ => gets,
                     };
                     walk::deliver(core, &target(entry, note), ReplyRef::Failed { error, gets });

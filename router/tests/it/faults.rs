@@ -211,6 +211,9 @@ fn only_a_plain_set_with_a_saved_pending_delete_is_answered_not_stored() {
         let line = client.line();
         assert!(line.starts_with(reply), "{request}: {line}");
     }
+    // Django sends this after NOT_STORED.
+    client.send(b"delete k\r\n");
+    assert_eq!(client.line().trim_end(), "NOT_FOUND");
     let without_state = router(&args[..4]);
     let line = Client::of(without_state.addr()).set("k", b"x");
     assert!(line.starts_with("SERVER_ERROR"), "{line}");
@@ -240,5 +243,30 @@ fn key_lists_leave_out_the_routers_keys_and_no_setting_is_empty() {
                 break;
             }
         }
+    }
+}
+
+#[test]
+fn every_write_is_answered_while_all_replicas_are_down() {
+    let servers = format!("{},{}", fake_server(drop), fake_server(drop));
+    let state = tempfile::tempdir().expect("a folder");
+    let state = state.path().display().to_string();
+    let router = router(&[
+        "--replicated",
+        &servers,
+        "--set-errors",
+        "not-stored",
+        "--state",
+        &state,
+    ]);
+    let requests = ["set a 0 0 1\r\nx", "delete b", "add c 0 0 1\r\nx", "touch d 1"];
+    let clients = requests.map(|request| {
+        let mut client = Client::of(router.addr());
+        client.send(format!("{request}\r\n").as_bytes());
+        (request, client)
+    });
+    for (request, mut client) in clients {
+        let line = client.line();
+        assert!(line.starts_with("SERVER_ERROR"), "{request}: {line}");
     }
 }

@@ -18,6 +18,11 @@ use super::read_lease::ReadLease;
 use super::replayer::{ReplayContext, Replayer};
 use super::{Invalidations, ServerBacklog};
 
+/// How long a request waits for its pending delete to be saved and announced, beyond the read lease.
+const ANNOUNCE_MAX: Duration = Duration::from_secs(5);
+/// Poll interval for requests that have waited longer.
+const LATE_ACK_TICK: Duration = Duration::from_secs(1);
+
 /// A replicated pool of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicatedPool {
@@ -121,6 +126,9 @@ async fn serve(context: Arc<ReplayContext>, mut told: mpsc::UnboundedReceiver<Re
     let mut pool_replayers: Vec<PoolReplayers> = Vec::new();
     let mut servers: AHashMap<Address, Arc<Server>> = AHashMap::new();
     let mut replaying: AHashMap<Address, (Arc<Server>, Vec<AbortHandle>)> = AHashMap::new();
+    if let Some(lease) = context.invalidations.limits.lease {
+        tokio::task::spawn_local(refuse_late_acks(Arc::clone(&context.invalidations), lease));
+    }
     loop {
         tokio::select! {
             recipients = told.recv() => {
@@ -145,6 +153,14 @@ async fn serve(context: Arc<ReplayContext>, mut told: mpsc::UnboundedReceiver<Re
                 replaying.insert(replica.address.clone(), (Arc::clone(server), started));
             }
         }
+    }
+}
+
+/// Answers requests whose pending delete no replica could announce, because all replicas are down.
+async fn refuse_late_acks(invalidations: Arc<Invalidations>, lease: Duration) {
+    loop {
+        tokio::time::sleep(LATE_ACK_TICK).await;
+        invalidations.give_up_waiting(lease + ANNOUNCE_MAX);
     }
 }
 

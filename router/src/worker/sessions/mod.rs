@@ -230,9 +230,10 @@ impl Sessions {
             }));
             return true;
         }
+        // Django deletes the key after NOT_STORED, and raises an exception if that fails.
         let is_kept = target.expect == ReplyFormat::Delete
             && error.leaves_pending()
-            && invalidations.stand_for_deletes();
+            && (invalidations.stand_for_deletes() || gets == FailureReply::NotStored);
         if is_kept {
             invalidations.when_kept(ack_queue.ack_for(Waiter::Client {
                 to: target.to,
