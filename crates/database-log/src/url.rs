@@ -157,7 +157,7 @@ impl DatabaseUrl {
         let address = url.host.split('%').next().unwrap_or_default();
         let is_host =
             !address.contains(':') || address.starts_with('/') || address.parse::<Ipv6Addr>().is_ok();
-        if !is_host || url.user.contains(':') {
+        if !is_host || url.user.contains([':', ';']) {
             return Err(format!(
                 "expected {scheme}USER:PASSWORD@HOST:PORT/DATABASE. {ENCODE}"
             ));
@@ -369,6 +369,7 @@ mod tests {
             "postgres://u@h/d&Password=Xk9".to_owned(),
             "postgres://u@h;pwd=Xk9".to_owned(),
             "postgres://u:Xk9".to_owned(),
+            "postgres://u;Xk9@h/d".to_owned(),
             "postgres://u:Xk9:h:1/d".to_owned(),
             "postgres://u%3AXk9@h/d".to_owned(),
             "postgre://u:Xk9@h/d".to_owned(),
