@@ -123,7 +123,10 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
 /// Extracts and percent-decodes the key from a line such as `key=a%20b exp=-1 …`.
 pub fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
     let written = line.strip_prefix(b"key=")?.split(|byte| *byte == b' ').next()?;
-    Some(percent_encoding::percent_decode(written).collect())
+    let key: Vec<u8> = percent_encoding::percent_decode(written).collect();
+    // The decoder keeps a broken escape as text. Each good one makes the key two bytes shorter.
+    let escapes = written.iter().filter(|byte| **byte == b'%').count();
+    (key.len() + 2 * escapes == written.len()).then_some(key)
 }
 
 /// Returns the number of items on a server, from its `curr_items` statistic.
