@@ -165,7 +165,7 @@ mod tests {
             ),
             (
                 r#"{"servers": [{"address": "a:1", "port": 1}]}"#,
-                "servers[0]: unknown field `port`",
+                "servers[0]: port: unknown field `port`",
             ),
             (r#"{"servers": ["a:1"], "how": "hot"}"#, "`cold`"),
             (&deep, &format!("{NESTING_MAX} levels")),
