@@ -203,7 +203,7 @@ fn every_event_is_in_a_watchers_buffer_or_counted_as_lost() {
                         len: 1,
                     };
                     for _ in 0..3 {
-                        watchers.tell(&event);
+                        watchers.publish(&event);
                     }
                 })
             });
