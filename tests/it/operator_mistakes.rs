@@ -1,7 +1,7 @@
 //! Operator mistakes such as wrong server lists, wrong cluster names and lost coordinators. Each gets a
 //! message that says what to do, and none loses data.
 
-use std::{fs, net::TcpListener, time::Duration};
+use std::{fs, time::Duration};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -61,8 +61,7 @@ fn post(router: &Process, servers: &str, more: &str) -> u16 {
 #[test]
 fn a_server_that_is_not_running_joins_once_it_starts() {
     let servers = nodes(2);
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-    let late = free.expect("a free port");
+    let late = tests::ports::unused_address();
     let folder = TempDir::new().expect("a scratch folder");
     let file = folder.path().join("router.json");
     let config = |servers: &str| {

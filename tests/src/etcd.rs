@@ -2,10 +2,8 @@
 
 use std::{
     io,
-    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
-    ops::Range,
+    net::{SocketAddr, TcpStream},
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
 
@@ -13,10 +11,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::{eventually, scrape};
-
-/// Ports for etcd, below Linux's ephemeral range, which starts at 32768.
-const PORTS: Range<u32> = 20_000..32_000;
+use crate::{eventually, ports, scrape};
 
 #[derive(Debug)]
 pub struct Etcd {
@@ -33,22 +28,6 @@ struct Secured {
     address: SocketAddr,
     cert: String,
     key: String,
-}
-
-/// Finds a free port below the ephemeral range, so that the kernel cannot assign it to another socket before
-/// etcd binds it.
-fn free() -> io::Result<SocketAddr> {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let tried = TRIED.fetch_add(1, Ordering::Relaxed);
-        let port =
-            PORTS.start + std::process::id().wrapping_mul(64).wrapping_add(tried) % (PORTS.end - PORTS.start);
-        let port = u16::try_from(port).expect("within its range");
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-            listener => return listener?.local_addr(),
-        }
-    }
 }
 
 fn start(
@@ -83,12 +62,12 @@ impl Etcd {
 
     /// Starts an etcd that also accepts TLS clients, using this certificate.
     pub fn start_secured(cert: String, key: String) -> io::Result<Self> {
-        let address = free()?;
+        let address = ports::unused_address();
         Self::start_as(Some(Secured { address, cert, key }))
     }
 
     fn start_as(secured: Option<Secured>) -> io::Result<Self> {
-        let (folder, client, peer) = (TempDir::new()?, free()?, free()?);
+        let (folder, client, peer) = (TempDir::new()?, ports::unused_address(), ports::unused_address());
         Ok(Self {
             child: start(&folder, client, peer, secured.as_ref())?,
             folder,

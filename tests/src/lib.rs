@@ -20,6 +20,7 @@ pub mod kubernetes;
 pub mod load;
 pub mod network;
 pub mod old_memcached;
+pub mod ports;
 pub mod process;
 pub mod prometheus;
 pub mod replicas;

@@ -17,7 +17,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::eventually;
+use crate::{eventually, ports};
 
 /// How long a program may take until it accepts connections, on a machine that is busy with other tests.
 const START_DEADLINE: Duration = Duration::from_secs(20);
@@ -133,11 +133,13 @@ impl Process {
     /// Starts `program` on a free port of 127.0.0.1 with `args` added, and waits until it accepts connections.
     #[track_caller]
     pub fn start(program: Program, args: &[&str]) -> Self {
+        let port = ports::unused().to_string();
+        let admin = format!("127.0.0.1:{}", ports::unused());
         let listen: &[&str] = match program {
-            Program::CacheNode | Program::Router => &["-p", "0", "-l", "127.0.0.1", "--admin", "127.0.0.1:0"],
+            Program::CacheNode | Program::Router => &["-p", &port, "-l", "127.0.0.1", "--admin", &admin],
             // memcached refuses to run as root without `-u`.
             Program::Memcached | Program::CurrentMemcached => {
-                &["-p", "-1", "-l", "127.0.0.1", "-U", "0", "-u", "root"]
+                &["-p", &port, "-l", "127.0.0.1", "-U", "0", "-u", "root"]
             }
             Program::Loadtest => &[],
         };

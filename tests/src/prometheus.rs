@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
@@ -55,8 +55,7 @@ impl Prometheus {
             let told = serde_json::json!([{"targets": addresses, "labels": labels}]).to_string();
             fs::write(folder.join(format!("{job}.yml")), told).map_err(|error| error.to_string())?;
         }
-        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
-        let address = free.map_err(|error| format!("a free port: {error}"))?;
+        let address = crate::ports::unused_address();
         let log = File::create(scratch.path().join("log")).map_err(|error| error.to_string())?;
         let child = Command::new("prometheus")
             .arg(format!("--config.file={}", config.display()))
