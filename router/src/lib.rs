@@ -22,6 +22,8 @@ mod old_values;
 
 mod settings;
 
+mod shared;
+
 mod stats;
 
 mod metrics;

@@ -1,41 +1,18 @@
-//! Process-wide state: the command-line settings, and what the workers and the admin server share.
+//! The settings from the command line. They never change while the router runs.
 
-use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
-use cluster::transition::Phase;
 use config_file::BuildContext;
-use coordination::link::Cluster;
-use coordination::records::{Delay, OnPartition};
-use discovery::Resolver;
-use discovery::round_trips::RoundTrips;
-use invalidation::pending_deletes::{Invalidations, PendingStatus};
-use login::Users;
-use parking_lot::Mutex;
+use coordination::records::OnPartition;
 use protocol::RequestLimits;
 use servers::clock;
-use servers::health::eject::Ejected;
 use servers::tls::{ServerTls, Tls, Verification};
-use tokio::runtime::Handle;
 
 use crate::args::{FlushPolicy, Options};
-use crate::counters::Registry;
-use crate::database::Database;
-use crate::net::timer::TimerThread;
-use crate::old_values::OldValues;
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, UnknownPrefix};
-use crate::route::config::live_state::LiveState;
 use crate::route::config::timeouts::LocalityTimeouts;
-use crate::route::engine::gutter_writes::GutterWrites;
-use crate::route::pool::transition::MovingCounters;
-use crate::route::state::miss_guard::Guards;
-use crate::route::tree::Config;
-use crate::server_lists::ServerLists;
 use crate::upstream::connection;
 
 /// Settings from the command line. They never change.
@@ -158,21 +135,6 @@ fn defaults(options: &Options, tls: &Tls) -> Defaults {
             threshold: options.big_value_split_threshold.max(THRESHOLD_MIN),
             batch: options.big_value_batch_size.max(1),
         }),
-        live: LiveState {
-            names: Arc::default(),
-            ejected: Arc::default(),
-            is_cut_off: options.coordinator.is_some(),
-            transitions: Arc::default(),
-            secure: tls.clone(),
-            leases: Arc::default(),
-            guards: Guards::new(
-                options.protect_database,
-                Some(options.serve_stale).filter(|time| !time.is_zero()),
-            ),
-            near_caches: Arc::default(),
-            round_trips: RoundTrips::default(),
-            positions: options.database.as_ref().map(|_| Arc::default()),
-        },
     }
 }
 
@@ -234,97 +196,4 @@ fn shown_path(path: Option<&Path>) -> String {
 /// The system's host name, for routes that choose by host.
 fn host_id() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-/// The result of the last configuration load.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct ConfigStatus {
-    /// The configuration's source: a file path, or "command line".
-    pub origin: String,
-    pub last_attempt_unix: u64,
-    pub last_success_unix: u64,
-    pub failures: u64,
-    /// The files that the configuration was read from, and the MD5 of each.
-    pub sources: Vec<(String, String)>,
-    /// Why the last attempt to load the configuration failed, if it did.
-    pub last_error: Option<String>,
-}
-
-impl Shared {
-    /// The pending deletes of each server in the current configuration.
-    pub(crate) fn pending(&self) -> Vec<PendingStatus> {
-        self.invalidations.statuses(self.config.load().servers())
-    }
-}
-
-/// The progress of a server change.
-pub(crate) struct ChangeStatus {
-    pub phase: Mutex<Phase>,
-    /// Why this router has postponed a change, if it has.
-    pub delay: Mutex<Option<Delay>>,
-    /// Counters for keys that move between servers.
-    pub moving: Arc<MovingCounters>,
-}
-
-impl Default for ChangeStatus {
-    fn default() -> Self {
-        Self {
-            phase: Mutex::new(Phase::Steady),
-            delay: Mutex::default(),
-            moving: Arc::default(),
-        }
-    }
-}
-
-/// State shared by the workers, the admin server and the main thread. It is not touched on the request path.
-pub(crate) struct Shared {
-    pub settings: Arc<Settings>,
-    pub registry: Arc<Registry>,
-    /// The users that may log in. `None` if no login is required.
-    pub users: Option<Users>,
-    /// The configuration in use.
-    pub config: ArcSwap<Config>,
-    pub status: Mutex<ConfigStatus>,
-    /// The names of the servers that an operator has drained.
-    pub drained: Mutex<BTreeSet<String>>,
-    /// The pending deletes for replicas.
-    pub invalidations: Arc<Invalidations>,
-    /// The number of client connections of all workers.
-    pub clients: AtomicUsize,
-    /// Servers ejected from their pools' hash rings, and the total number of ejections.
-    pub ejected: ArcSwap<Ejected>,
-    pub ejections: AtomicU64,
-    /// The cluster that this router belongs to, if any.
-    pub cluster: Option<Arc<Cluster>>,
-    /// The status of the change of servers that is in progress.
-    pub change: ChangeStatus,
-    /// Stale values that servers may still hold from before a server change.
-    pub old_values: OldValues,
-    /// The server lists published to clients and other routers.
-    pub server_lists: ServerLists,
-    /// Resolves host names and discovery sources.
-    pub names: Resolver,
-    /// The timer thread, which wakes workers at their deadlines.
-    pub timer: TimerThread,
-    /// Incremented when a flush of all servers begins, and again when it ends.
-    pub flushes: Arc<AtomicU64>,
-    /// Writes that failover left on fallback servers.
-    pub strays: Arc<GutterWrites>,
-    /// Deletes the keys of changed database rows. It is set if there are invalidation rules.
-    pub database: Option<Arc<Database>>,
-    /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
-    pub background: OnceLock<Handle>,
-}
-
-impl Shared {
-    /// Why server changes are delayed, in this router and in its cluster.
-    pub(crate) fn delays(&self) -> BTreeSet<Delay> {
-        let view = self
-            .cluster
-            .as_ref()
-            .map(|cluster| Arc::clone(&cluster.view.lock()));
-        let mut delays = view.map(|view| view.delays()).unwrap_or_default();
-        delays.extend(self.change.delay.lock().clone());
-        delays
-    }
 }

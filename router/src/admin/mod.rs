@@ -27,7 +27,7 @@ use crate::control::ControlPlane;
 use crate::counters::ServerCounters;
 use crate::metrics;
 use crate::route::pool::checked::PoolView;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use body::Posted;

@@ -51,11 +51,10 @@ use tracing::{error, info, warn};
 
 use crate::old_values::{OldValues, Renames, Safety};
 use crate::route::config::check::ConfigError;
-use crate::route::config::defaults::Defaults;
 use crate::route::config::definition::Definition;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::worker::WorkerHandle;
 use alone::Record;
 pub(crate) use change::Change;
@@ -280,17 +279,20 @@ impl ControlPlane {
         ejected: &Arc<Ejected>,
         change: Option<&Change>,
     ) -> Result<Config, ConfigError> {
-        let defaults = Defaults {
-            live: LiveState {
-                ejected: Arc::clone(ejected),
-                is_cut_off: self.is_cut_off.load(Relaxed),
-                transitions: Arc::new(change.map(Change::transitions).unwrap_or_default()),
-                ..self.shared.settings.defaults.live.clone()
-            },
-            ..self.shared.settings.defaults.clone()
+        let live = LiveState {
+            ejected: Arc::clone(ejected),
+            is_cut_off: self.is_cut_off.load(Relaxed),
+            transitions: Arc::new(change.map(Change::transitions).unwrap_or_default()),
+            ..self.shared.live.clone()
         };
         let epoch = self.shared.config.load().epoch + 1;
-        Config::check_with_names(definition, &defaults, &self.shared.names, epoch)
+        Config::check_with_names(
+            definition,
+            &self.shared.settings.defaults,
+            &live,
+            &self.shared.names,
+            epoch,
+        )
     }
 
     /// If `config` changes servers while another change does, waits for that one to end: there is one at a time.

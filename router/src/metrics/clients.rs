@@ -5,7 +5,7 @@ use service::metrics;
 
 use super::by::names_of_value;
 use crate::counters::{WORKER_COUNTERS, WorkerCounters};
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::Op;
@@ -21,9 +21,9 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
     }
     let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.registry.sum(of);
     let settings = &shared.settings;
-    let (near_bytes, near_limit) = settings.defaults.live.near_caches.bytes();
-    let (tokens, rerouted) = settings.defaults.live.leases.counts();
-    let misses = settings.defaults.live.guards.figures();
+    let (near_bytes, near_limit) = shared.live.near_caches.bytes();
+    let (tokens, rerouted) = shared.live.leases.counts();
+    let misses = shared.live.guards.figures();
     let failures = UpstreamError::ALL.into_iter().flat_map(|error| {
         let count = sum(&|worker| worker.failures.get(error));
         names_of_value("error", error.name()).map(move |name| (name, count))

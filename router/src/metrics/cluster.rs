@@ -5,7 +5,7 @@ use std::sync::Arc;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::settings::Shared;
+use crate::shared::Shared;
 
 pub(super) fn cluster(page: &mut Exposition, shared: &Shared) {
     let Some(cluster) = &shared.cluster else { return };

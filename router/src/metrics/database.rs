@@ -6,7 +6,7 @@ use service::histogram::Totals;
 use service::metrics;
 
 use super::latency::histogram;
-use crate::settings::Shared;
+use crate::shared::Shared;
 
 pub(super) fn database(page: &mut Exposition, shared: &Shared) {
     let database = shared.database.as_ref();

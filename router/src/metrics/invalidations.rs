@@ -7,7 +7,7 @@ use servers::clock;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::settings::Shared;
+use crate::shared::Shared;
 
 pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
     type Of = fn(&PendingStatus) -> u64;

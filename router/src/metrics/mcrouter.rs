@@ -6,7 +6,7 @@ use service::metrics;
 
 use super::by::By;
 use crate::counters::ConnectionCounters;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::stats;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;

@@ -16,7 +16,7 @@ mod servers;
 use service::exposition::Exposition;
 
 use crate::counters::ConnectionCounters;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use by::By;
 
 /// Renamed metrics, as pairs of old and new name. `/metrics` reports both names.

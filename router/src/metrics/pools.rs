@@ -9,7 +9,7 @@ use super::by::By;
 use super::latency::histogram;
 use crate::counters::ConnectionCounters;
 use crate::route::pool::checked::PoolView;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::stats;
 use crate::wire::reply::Kind;
 use crate::wire::request::LatencyClass;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::stats::process::Process;
 
 pub(super) fn process(page: &mut Exposition, shared: &Shared) {

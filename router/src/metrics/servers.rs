@@ -7,7 +7,7 @@ use service::metrics;
 
 use super::by::By;
 use super::latency::histogram;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::stats;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;

@@ -90,19 +90,16 @@ mod tests {
             let found = Answer::addresses([(*address).into()]);
             table.learn(Query::Host((*name).to_owned()), found);
         }
-        let defaults = Defaults {
-            live: LiveState {
-                names: Arc::new(table),
-                ..LiveState::default()
-            },
-            ..Defaults::default()
+        let live = LiveState {
+            names: Arc::new(table),
+            ..LiveState::default()
         };
         let servers: Vec<&str> = servers.split(' ').collect();
         let source = serde_json::json!({
             "pools": {"main": {"servers": servers, "hash": "Ch3"}},
             "route": "PoolRoute|main",
         });
-        Config::check(source, &defaults, 1).unwrap()
+        Config::check(source, &Defaults::default(), &live, 1).unwrap()
     }
 
     #[test]

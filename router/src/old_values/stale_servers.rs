@@ -412,7 +412,6 @@ mod tests {
     use servers::server::Server;
 
     use super::{Ended, LEFT_MAX, Needs, StaleServers};
-    use crate::route::config::defaults::Defaults;
     use crate::route::tree::Config;
 
     /// `pool: servers` of each pool, hashed by rendezvous.
@@ -440,7 +439,7 @@ mod tests {
             text.join(", "),
             routes.join(", ")
         );
-        Config::check(config_file::parse(&text).unwrap(), &Defaults::default(), 1).unwrap()
+        Config::for_tests(config_file::parse(&text).unwrap()).unwrap()
     }
 
     /// What each of these configurations needs before it takes the place of the one before it: `name` for a server that is

@@ -21,7 +21,8 @@ use super::running::{Signals, Stop};
 use crate::admin::{self, Admin};
 use crate::control::ControlPlane;
 use crate::control::cluster_loop::{Joined, Joining};
-use crate::settings::Shared;
+use crate::shared::Shared;
+use crate::worker::common::Common;
 
 /// The background thread's inputs.
 pub(crate) struct Background {
@@ -31,6 +32,7 @@ pub(crate) struct Background {
     /// Signals changes in name resolution since the first configuration was checked.
     pub name_changes: watch::Receiver<u64>,
     pub shared: Arc<Shared>,
+    pub workers: Arc<Common>,
     pub control: Arc<ControlPlane>,
     /// What the router needs to join its cluster, if it has one.
     pub joining: Option<Joining>,
@@ -50,7 +52,7 @@ impl Background {
                 return;
             }
         };
-        let _ = self.shared.background.set(runtime.handle().clone());
+        let _ = self.workers.background.set(runtime.handle().clone());
         runtime.block_on(self.serve(hears));
         runtime.shutdown_timeout(Duration::from_secs(1));
     }

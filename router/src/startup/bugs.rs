@@ -85,7 +85,7 @@ impl Router {
     fn configure(&self, root: impl FnOnce(Blueprint) -> Blueprint) {
         let node = self.0.nodes[0].addr();
         let source = serde_json::json!({"pools": {"p": {"servers": [format!("node1={node}")]}}, "route": "PoolRoute|p"});
-        let config = Config::check(source, &crate::route::config::defaults::Defaults::default(), 1);
+        let config = Config::for_tests(source);
         let mut config = config.expect("a good configuration");
         config.root = root(config.root);
         let (tell, told) = mpsc::channel();

@@ -18,12 +18,12 @@ use super::error::StartError;
 use crate::args::{Coordinator, Options};
 use crate::control::cluster_loop::{Joining, Keeper};
 use crate::control::participant::ClusterConfig;
-use crate::settings::Settings;
+use crate::route::config::live_state::LiveState;
 
 /// Creates the resolver for host names and discovery sources.
 pub(super) fn resolver(
     options: &Options,
-    settings: &Settings,
+    live: &LiveState,
     etcd: Option<Arc<Etcd>>,
 ) -> Result<Resolver, StartError> {
     Ok(Resolver::new(Sources {
@@ -34,9 +34,9 @@ pub(super) fn resolver(
             seeds: options.join.clone(),
             key: cluster_key(options)?,
             port: options.port,
-            round_trips: settings.defaults.live.round_trips.clone(),
+            round_trips: live.round_trips.clone(),
         },
-        tls: settings.tls.clone(),
+        tls: live.secure.clone(),
     }))
 }
 

@@ -11,10 +11,12 @@ use tracing::error;
 use super::error::StartError;
 use crate::args::Options;
 use crate::route::config::check::ConfigError;
+use crate::route::config::live_state::LiveState;
 use crate::route::tree as config;
 use crate::route::tree::Config;
 use crate::server_lists::config_history::ConfigHistory;
-use crate::settings::{ConfigStatus, Settings};
+use crate::settings::Settings;
+use crate::shared::ConfigStatus;
 
 /// The source of the initial configuration, and the files to watch for changes.
 pub(super) struct ConfigOrigin {
@@ -95,7 +97,8 @@ pub(super) fn check(options: &Options) -> Result<Config, StartError> {
         .collect();
     let settings = Settings::new(options, 1, options.load_tls()?);
     let origin = origin(options, &settings, &embedded)?;
-    Config::check(origin.source, &settings.defaults, 1)
+    let live = LiveState::new(options, &settings.tls);
+    Config::check(origin.source, &settings.defaults, &live, 1)
         .map_err(|error| place(error, origin.file.as_ref()).into())
 }
 
@@ -134,6 +137,7 @@ fn usable(
 pub(super) fn find(
     options: &Options,
     settings: &Settings,
+    live: &LiveState,
     names: &Resolver,
     nodes: &[Handle],
 ) -> Result<(ConfigOrigin, Config, ConfigStatus), StartError> {
@@ -143,7 +147,7 @@ pub(super) fn find(
         .collect();
     let named = origin(options, settings, &embedded);
     let (origin, config, refused) = usable(options, named, |source| {
-        Config::check_with_names(&source.clone().into(), &settings.defaults, names, 1)
+        Config::check_with_names(&source.clone().into(), &settings.defaults, live, names, 1)
     })?;
     config.log_ignored();
     names.want(&config.queries);

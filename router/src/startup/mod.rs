@@ -10,8 +10,8 @@ pub(crate) mod takeover;
 mod workers;
 
 use std::io;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -32,29 +32,26 @@ use tracing::{info, warn};
 use crate::args::{Coordinator, Options};
 use crate::control::{Change, ConfigFile, ControlPlane};
 use crate::database::Database;
-use crate::net::timer::TimerThread;
 use crate::old_values::{OldValues, OwnKeys};
-use crate::route::config::defaults::Defaults;
 use crate::route::config::live_state::LiveState;
 use crate::route::engine::gutter_writes::GutterWrites;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::server_lists::config_history::ConfigHistory;
-use crate::settings::{ChangeStatus, Settings, Shared};
+use crate::settings::Settings;
+use crate::shared::{ChangeStatus, Shared};
+use crate::worker::common::Common;
 pub(crate) use error::StartError;
 
 /// Deletes stale values from the servers, based on this router's earlier configurations. Returns the
 /// configuration to start with, and any server change that the previous process left unfinished.
 fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), StartError> {
     let config = shared.config.load_full();
-    let defaults = Defaults {
-        live: LiveState {
-            names: shared.names.table(),
-            ..shared.settings.defaults.live.clone()
-        },
-        ..shared.settings.defaults.clone()
+    let live = LiveState {
+        names: shared.names.table(),
+        ..shared.live.clone()
     };
-    let before = |saved: serde_json::Value| Config::check(saved, &defaults, 0).ok();
+    let before = |saved: serde_json::Value| Config::check(saved, &shared.settings.defaults, &live, 0).ok();
     shared.server_lists.publish(&config);
     // Use a new thread, because the caller may be inside a runtime, where blocking on another runtime panics.
     let cleaned = std::thread::scope(|threads| {
@@ -66,14 +63,17 @@ fn clean_servers(shared: &Shared) -> Result<(Arc<Config>, Option<Change>), Start
         .map_err(StartError::Clean)?;
     let change = before_last.and_then(|old| Change::left_behind(old, &config, &shared.change.moving));
     if let Some(change) = &change {
-        let defaults = Defaults {
-            live: LiveState {
-                transitions: Arc::new(change.transitions()),
-                ..shared.settings.defaults.live.clone()
-            },
-            ..shared.settings.defaults.clone()
+        let live = LiveState {
+            transitions: Arc::new(change.transitions()),
+            ..shared.live.clone()
         };
-        let config = Config::check_with_names(&config.definition, &defaults, &shared.names, 1)?;
+        let config = Config::check_with_names(
+            &config.definition,
+            &shared.settings.defaults,
+            &live,
+            &shared.names,
+            1,
+        )?;
         shared.config.store(Arc::new(config));
         *shared.change.phase.lock() = change.phase();
     }
@@ -101,12 +101,13 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     let threads = workers::count(&options);
     let nodes = embedded_nodes(&options)?;
     let settings = Arc::new(Settings::new(&options, threads, options.load_tls()?));
-    let database = Database::new(&options, settings.defaults.live.positions.clone())?;
+    let live = LiveState::new(&options, &settings.tls);
+    let database = Database::new(&options, live.positions.clone())?;
     let users = users(&options)?;
     let etcd = cluster::etcd(&options, &settings.tls)?;
-    let names = cluster::resolver(&options, &settings, etcd.clone())?;
+    let names = cluster::resolver(&options, &live, etcd.clone())?;
     let name_changes = names.changes();
-    let (origin, config, status) = configuration::find(&options, &settings, &names, &nodes)?;
+    let (origin, config, status) = configuration::find(&options, &settings, &live, &names, &nodes)?;
 
     let access = Access {
         token: options.admin_token.as_deref().map(Token::new).transpose()?,
@@ -129,6 +130,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     let own_keys = OwnKeys::beginning_with(options.own_keys.clone());
     let shared = Arc::new(Shared {
         settings,
+        live,
         registry: Arc::default(),
         users,
         config: ArcSwap::from(Arc::new(config)),
@@ -142,18 +144,14 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         server_lists: ServerLists::new(history, options.rollout_time),
         cluster: joining.as_ref().map(|joining| Arc::clone(&joining.cluster)),
         names,
-        clients: AtomicUsize::new(0),
-        timer: TimerThread::start().map_err(StartError::Thread)?,
-        flushes: Arc::default(),
-        strays,
         database,
-        background: OnceLock::new(),
     });
+    let common = Arc::new(Common::start(strays).map_err(StartError::Thread)?);
     let (config, change) = clean_servers(&shared)?;
     let (replayers, replaying) = replayers(&shared, &config)?;
     delete_threads.push(replaying);
     let vital = Vital::default();
-    let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &vital)?;
+    let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;
     let stop = Stop::new(handles.clone(), options.drain_timeout);
     vital.end_with(&stop);
     let file = origin.file.map(|file| ConfigFile::new(file, origin.files));
@@ -165,6 +163,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         name_changes,
         control: Arc::new(control),
         shared,
+        workers: common,
         stop: stop.clone(),
         signals,
         config_poll: (!options.disable_reload_configs).then_some(options.config_poll),

@@ -10,7 +10,8 @@ use super::error::StartError;
 use super::running::Vital;
 use crate::args::Options;
 use crate::route::tree::Config;
-use crate::settings::Shared;
+use crate::shared::Shared;
+use crate::worker::common::Common;
 use crate::worker::listener::Listeners;
 use crate::worker::{Worker, WorkerHandle};
 
@@ -19,10 +20,12 @@ pub(super) fn start(
     listeners: Vec<Listeners>,
     config: &Arc<Config>,
     shared: &Arc<Shared>,
+    common: &Arc<Common>,
     vital: &Vital,
 ) -> Result<(Vec<JoinHandle<()>>, Vec<WorkerHandle>), StartError> {
     let threads = listeners.into_iter().enumerate();
-    let started = threads.map(|(number, listeners)| worker_thread(number, listeners, config, shared, vital));
+    let started =
+        threads.map(|(number, listeners)| worker_thread(number, listeners, config, shared, common, vital));
     let started: Vec<_> = started.collect::<Result<_, _>>()?;
     Ok(started.into_iter().unzip())
 }
@@ -32,9 +35,11 @@ fn worker_thread(
     listeners: Listeners,
     config: &Arc<Config>,
     shared: &Arc<Shared>,
+    common: &Arc<Common>,
     vital: &Vital,
 ) -> Result<(JoinHandle<()>, WorkerHandle), StartError> {
     let (config, shared, vital) = (Arc::clone(config), Arc::clone(shared), vital.clone());
+    let common = Arc::clone(common);
     let (tell, told) = mpsc::channel();
     let thread = std::thread::Builder::new()
         .name(format!("router-{number}"))
@@ -51,7 +56,7 @@ fn worker_thread(
                 }
             };
             let work = async move {
-                let worker = match Worker::new(number, listeners, config, shared) {
+                let worker = match Worker::new(number, listeners, config, shared, common) {
                     Ok((worker, worker_handle)) => {
                         let _ = tell.send(Ok(worker_handle));
                         worker

@@ -12,7 +12,7 @@ use service::histogram::Totals;
 use crate::args::FlushPolicy;
 use crate::counters::{ConnectionCounters, ServerCounters, WORKER_COUNTERS, WorkerCounters};
 use crate::route::tree::Config;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
@@ -133,7 +133,7 @@ fn fleet(stats: &mut Stats, shared: &Shared) {
     let counted: Vec<&ConnectionCounters> = destinations.iter().flat_map(|(_, counted)| counted).collect();
     let over = |of: fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
     let inflight = over(ServerCounters::inflight);
-    let (leases_kept, leases_redirected) = shared.settings.defaults.live.leases.counts();
+    let (leases_kept, leases_redirected) = shared.live.leases.counts();
     tell! { stats;
         "config_age" = clock::unix().as_secs().saturating_sub(status.last_success_unix);
         "config_last_attempt" = status.last_attempt_unix;

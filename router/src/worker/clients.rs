@@ -30,7 +30,7 @@ impl Core {
     /// Registers a new client, or rejects it at the connection limit.
     pub(super) fn accept_client(&mut self, socket: Socket, peer: Option<IpAddr>) {
         let counters = &self.sessions.counters;
-        if self.shared.clients.load(Ordering::Relaxed) >= self.settings.conn_limit {
+        if self.common.clients.load(Ordering::Relaxed) >= self.settings.conn_limit {
             counters.connections_rejected.add(1);
             if let Socket::Tcp(stream) = &socket {
                 // Best effort: the connection closes whether or not the message is sent.
@@ -54,7 +54,7 @@ impl Core {
 
     fn admit(&mut self, socket: Socket, peer: Option<IpAddr>) -> ClientId {
         let counters = &self.sessions.counters;
-        self.shared.clients.fetch_add(1, Ordering::Relaxed);
+        self.common.clients.fetch_add(1, Ordering::Relaxed);
         counters.connections_accepted.add(1);
         counters.connections_open.add(1);
         let ready = &self.ready;
@@ -331,7 +331,7 @@ impl Core {
             self.sessions.counters.client_memory.sub(client.counted as u64);
             self.sessions.flight.end(client.queue.expected());
             self.sessions.counters.connections_open.sub(1);
-            self.shared.clients.fetch_sub(1, Ordering::Relaxed);
+            self.common.clients.fetch_sub(1, Ordering::Relaxed);
         }
     }
 

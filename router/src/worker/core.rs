@@ -18,11 +18,13 @@ use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
 use crate::route::tree::Config;
-use crate::settings::{Settings, Shared};
+use crate::settings::Settings;
+use crate::shared::Shared;
 use crate::upstream::ServerConnection;
 use crate::upstream::connection::AdminState;
 use crate::wire::arena::Arena;
 use crate::wire::ids::{ClientId, ServerId, ServerTag};
+use crate::worker::common::Common;
 use crate::worker::sessions::Sessions;
 use crate::worker::sessions::multiget_keys::Batch;
 
@@ -35,6 +37,7 @@ pub(crate) struct Core {
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
     pub shared: Arc<Shared>,
+    pub common: Arc<Common>,
     /// The time at the start of the current event loop iteration.
     pub now: Micros,
     pub calls: RequestTable,
@@ -67,13 +70,14 @@ impl Core {
         number: usize,
         config: Arc<Config>,
         shared: Arc<Shared>,
+        common: Arc<Common>,
         ready: Arc<Readiness>,
     ) -> Self {
         let inbox_waker = SocketWaker::new(Token::Invalidations, &ready);
         let mut worker = WorkerContext::new(
             &shared.registry,
-            Arc::clone(&shared.flushes),
-            Arc::clone(&shared.strays),
+            Arc::clone(&common.flushes),
+            Arc::clone(&common.strays),
             shared.settings.shadow_requests_max,
         );
         worker.mailbox = Arc::new(Mailbox::new(Waker::from(Arc::clone(&inbox_waker))));
@@ -89,6 +93,7 @@ impl Core {
             settings: Arc::clone(&shared.settings),
             batch_delay: BatchDelay::new(shared.settings.batch_delay),
             shared,
+            common,
             now: Micros(0),
             batch: None,
             lines: Vec::new(),

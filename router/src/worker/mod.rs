@@ -9,6 +9,7 @@ mod acks;
 mod backpressure;
 mod batch_delay;
 mod clients;
+pub(crate) mod common;
 pub(crate) mod config_barrier;
 mod core;
 pub(crate) mod crowding;
@@ -36,10 +37,11 @@ use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::net::socket::Socket;
 use crate::net::timer::Timer;
 use crate::route::tree::Config;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use crate::worker::sessions::admin_gets;
+use common::Common;
 use config_barrier::BarrierSlot;
 pub(crate) use core::Core;
 use core::nearer;
@@ -134,18 +136,19 @@ impl Worker {
         listeners: Listeners,
         config: Arc<Config>,
         shared: Arc<Shared>,
+        common: Arc<Common>,
     ) -> io::Result<(Self, WorkerHandle)> {
         let ready = Arc::new(Readiness::default());
         let (sender, control) = mpsc::channel();
         let control_waker = SocketWaker::new(Token::Control, &ready);
         let listener_waker = SocketWaker::new(Token::Listener, &ready);
         let timer_waker = SocketWaker::new(Token::Timer, &ready);
-        let timer = shared.timer.timer(Waker::from(Arc::clone(&timer_waker)));
+        let timer = common.timer.timer(Waker::from(Arc::clone(&timer_waker)));
         let worker_handle = WorkerHandle {
             sender,
             waker: Waker::from(Arc::clone(&control_waker)),
         };
-        let core = Core::new(number, config, shared, ready);
+        let core = Core::new(number, config, shared, common, ready);
         let began_unix_us = u64::try_from(clock::unix().as_micros()).unwrap_or_default();
         core.calls.worker.began_unix_us.set(began_unix_us);
         let worker = Self {

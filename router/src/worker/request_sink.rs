@@ -15,7 +15,7 @@ use super::panics::Panicked;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::PendingWrite;
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId};

@@ -22,7 +22,7 @@ use service::charts::{Page, dashboard};
 use super::Admin;
 use crate::counters::ConnectionCounters;
 use crate::route::pool::checked::PoolView;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 use forecast::Keys;

@@ -23,7 +23,7 @@ use super::events::{ServerLook, Snapshot, between};
 use super::forecast;
 use crate::counters::ConnectionCounters;
 use crate::route::tree::Config;
-use crate::settings::Shared;
+use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 

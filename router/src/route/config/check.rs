@@ -20,6 +20,7 @@ use discovery::table::Query;
 use invalidation::pending_deletes::replayers::ReplicatedPool;
 
 use super::handle_table::HandleTable;
+use super::live_state::LiveState;
 use crate::route::engine::Blueprint;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::hash::settings::HashSettings;
@@ -32,6 +33,7 @@ pub(crate) struct Checker<'v> {
     /// The raw JSON of the pools, used to resolve `inherit`.
     pub(crate) written_pools: Option<&'v Map<String, Value>>,
     pub(crate) defaults: &'v Defaults,
+    pub(crate) live: &'v LiveState,
     handles: &'static HandleTable,
     /// The JSON path being validated, such as `.route.children[1]`.
     pub(crate) path: String,
@@ -104,6 +106,7 @@ impl<'v> Checker<'v> {
     pub(crate) fn new(
         definition: &'v Definition,
         defaults: &'v Defaults,
+        live: &'v LiveState,
         handles: &'static HandleTable,
         epoch: u64,
     ) -> Result<Self, ConfigError> {
@@ -113,6 +116,7 @@ impl<'v> Checker<'v> {
             epoch,
             written_pools: source.get("pools").and_then(Value::as_object),
             defaults,
+            live,
             handles,
             path: String::new(),
             pools: BTreeMap::new(),

@@ -1,5 +1,4 @@
-//! The inputs of configuration validation besides the file: command line options and the running router's
-//! state.
+//! What the command line says about all pools and routes.
 
 use std::time::Duration;
 
@@ -7,10 +6,9 @@ use servers::server::{FailureReply, SetErrors};
 use servers::tls::ServerTls;
 
 use super::big_values::BigValues;
-use super::live_state::LiveState;
 use super::timeouts::LocalityTimeouts;
 
-/// Default settings and runtime state used to validate a configuration.
+/// The settings that apply where the configuration file says nothing else.
 #[derive(Debug, Clone)]
 pub(crate) struct Defaults {
     pub server_timeout: Duration,
@@ -38,8 +36,6 @@ pub(crate) struct Defaults {
     pub log_requests: bool,
     /// If set, large values are split into chunks on all routes.
     pub big_values: Option<BigValues>,
-    /// The state of the running router that the new routes share.
-    pub live: LiveState,
 }
 
 impl Default for Defaults {
@@ -60,7 +56,6 @@ impl Default for Defaults {
             only_gets: false,
             log_requests: false,
             big_values: None,
-            live: LiveState::default(),
         }
     }
 }

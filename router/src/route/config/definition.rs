@@ -191,7 +191,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::{Definition, ServerList};
-    use crate::route::config::defaults::Defaults;
     use crate::route::tree::Config;
 
     fn definition(pool: &Value) -> Definition {
@@ -246,8 +245,8 @@ mod tests {
             saved["pools"]["A"]["hash"],
             json!({"hash_func": "ketama", "salt": "s"})
         );
-        let [used, reread] = [changed, saved.into()]
-            .map(|definition| Config::check(definition, &Defaults::default(), 1).expect("good"));
+        let [used, reread] =
+            [changed, saved.into()].map(|definition| Config::for_tests(definition).expect("good"));
         let servers: Vec<_> = used
             .servers()
             .map(|(pool, server)| format!("{pool} {}", server.name))

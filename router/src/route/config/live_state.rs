@@ -8,6 +8,7 @@ use discovery::table::Table;
 use servers::health::eject::Ejected;
 use servers::tls::Tls;
 
+use crate::args::Options;
 use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
@@ -36,4 +37,18 @@ pub(crate) struct LiveState {
     pub round_trips: RoundTrips,
     /// The position up to which the database log has been applied, if the router follows one.
     pub positions: Option<Arc<Positions>>,
+}
+
+impl LiveState {
+    /// The state of a router that has just started.
+    pub(crate) fn new(options: &Options, tls: &Tls) -> Self {
+        let serve_stale = Some(options.serve_stale).filter(|time| !time.is_zero());
+        Self {
+            secure: tls.clone(),
+            is_cut_off: options.coordinator.is_some(),
+            guards: Guards::new(options.protect_database, serve_stale),
+            positions: options.database.as_ref().map(|_| Arc::default()),
+            ..Self::default()
+        }
+    }
 }

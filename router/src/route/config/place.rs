@@ -114,12 +114,7 @@ impl<'v> Checker<'v> {
         }
         self.placed.insert(pool.name.clone(), settings.clone());
         // Keep connections to ejected servers, so that a probe can bring them back.
-        let out = self
-            .defaults
-            .live
-            .ejected
-            .get(&pool.name)
-            .filter(|_| pool.eject.is_some());
+        let out = self.live.ejected.get(&pool.name).filter(|_| pool.eject.is_some());
         let is_out = |place: &usize| out.is_some_and(|out| out.contains(&pool.servers[*place].name));
         let (away, here): (Vec<usize>, Vec<usize>) = (0..pool.servers.len()).partition(is_out);
         let probed = picked(&pool.blueprints, &away);
@@ -142,7 +137,7 @@ impl<'v> Checker<'v> {
             pool.blueprints(),
             probed,
         );
-        Ok(match self.defaults.live.transitions.get(&pool.name) {
+        Ok(match self.live.transitions.get(&pool.name) {
             Some((phase, moving)) => transition::blueprint(placed, ring, *phase, moving),
             None => placed,
         })

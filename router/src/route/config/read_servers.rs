@@ -158,7 +158,7 @@ impl<'v> Checker<'v> {
                     Source::Addresses { host, .. } => Some(host.clone()),
                     _ => None,
                 };
-                let members = self.defaults.live.names.members(&source).iter();
+                let members = self.live.names.members(&source).iter();
                 let members = members.filter(|member| !member.is_leaving);
                 let found = members.map(|member| ServerEntry {
                     name: member.name.clone(),
@@ -189,10 +189,7 @@ impl<'v> Checker<'v> {
                 Some((host, port)) => {
                     self.want_address(host);
                     // The port has been validated already.
-                    self.defaults
-                        .live
-                        .names
-                        .addresses(host, port.parse().unwrap_or_default())
+                    self.live.names.addresses(host, port.parse().unwrap_or_default())
                 }
                 None => Vec::new(),
             },
@@ -211,7 +208,7 @@ impl<'v> Checker<'v> {
                 let why = "TLS to servers needs CA certificates that verify them: add --tls-ca FILE, or \"tls_ca\" in the pool";
                 return Err(ConfigError::here(why));
             }
-            let prepared = self.defaults.live.secure.prepare(&tls.files);
+            let prepared = self.live.secure.prepare(&tls.files);
             prepared.map_err(ConfigError::here)?;
         }
         Ok(Server {
@@ -252,7 +249,7 @@ impl<'v> Checker<'v> {
         tls.files.key = given.tls_key.or(tls.files.key);
         if let Some(key) = named {
             // Load the files now, so that an error points to the setting that names them.
-            let prepared = self.defaults.live.secure.prepare(&tls.files);
+            let prepared = self.live.secure.prepare(&tls.files);
             prepared.map_err(|why| self.error_in(key, why.to_string()))?;
         }
         Ok((wanted.then(|| tls.clone()), tls))

@@ -96,7 +96,7 @@ fn blueprint(
     name: &str,
     checker: &Checker<'_>,
 ) -> Blueprint {
-    let guard = checker.defaults().live.guards.at(name, limit.settings());
+    let guard = checker.live.guards.at(name, limit.settings());
     let is_outermost = matches!(checker.path(), "" | ".route");
     let last_values = limit.serve_stale().map(|_| guard.last_values());
     let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);

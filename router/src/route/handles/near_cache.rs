@@ -79,7 +79,7 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         },
         max_bytes,
     });
-    checker.defaults().live.near_caches.add(&store);
+    checker.live.near_caches.add(&store);
     Ok(Blueprint::new(move |builder| {
         Rc::new(NearCacheRoute {
             target: builder.once(&settings.target),

@@ -151,11 +151,7 @@ mod tests {
         let with_default = route.replacen('{', r#"{"default_policy": "ErrorRoute|other", "#, 1);
         assert_eq!(tree(&with_default).goes("gets k~"), "SERVER_ERROR other~");
         let source = config_file::parse(&format!("{{{POOLS}, \"route\": {route}}}")).expect("JSON");
-        let config = crate::route::tree::Config::check(
-            source,
-            &crate::route::config::defaults::Defaults::default(),
-            1,
-        );
+        let config = crate::route::tree::Config::for_tests(source);
         let told = config.expect("a good configuration").ignored.join("\n");
         assert!(
             told.contains("route.operation_policies: no route for cas"),

@@ -94,21 +94,17 @@ mod tests {
 
     use database_log::positions::{Position, Positions};
 
-    use crate::route::config::defaults::Defaults;
     use crate::route::config::live_state::LiveState;
     use crate::route::tree::testing::{POOLS, Recording};
 
     #[test]
     fn a_get_is_a_miss_until_the_position_is_applied() {
         let positions = Arc::new(Positions::default());
-        let defaults = Defaults {
-            live: LiveState {
-                positions: Some(Arc::clone(&positions)),
-                ..LiveState::default()
-            },
-            ..Defaults::default()
+        let live = LiveState {
+            positions: Some(Arc::clone(&positions)),
+            ..LiveState::default()
         };
-        let tree = Recording::with(&format!(r#"{{{POOLS}, "route": "PoolRoute|A"}}"#), &defaults);
+        let tree = Recording::in_state(&format!(r#"{{{POOLS}, "route": "PoolRoute|A"}}"#), &live);
         positions.finish(Position::Offset(0x100));
         for (line, goes) in [
             ("get k~", "a"),

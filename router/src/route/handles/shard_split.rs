@@ -330,10 +330,7 @@ mod tests {
                 crate::route::tree::testing::POOLS
             );
             let source = config_file::parse(&config).expect("JSON");
-            let defaults = crate::route::config::defaults::Defaults::default();
-            let error = crate::route::tree::Config::check(source, &defaults, 1)
-                .err()
-                .expect("odd");
+            let error = crate::route::tree::Config::for_tests(source).err().expect("odd");
             assert!(error.to_string().contains(complaint), "{splits}: {error}");
         }
     }

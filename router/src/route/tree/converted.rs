@@ -4,7 +4,6 @@ use config_file::twemproxy::{HASH, convert};
 use serde::Deserialize;
 
 use super::{Config, explain};
-use crate::route::config::defaults::Defaults;
 use crate::wire::request::Op;
 
 #[test]
@@ -16,7 +15,7 @@ fn converted_files_of_twemproxy_start() {
         "b:\n  distribution: random\n  servers: [h:2:1]\n",
     ] {
         let converted = convert(text, None).expect("a good file");
-        Config::check(converted.config, &Defaults::default(), 1).expect("it starts");
+        Config::for_tests(converted.config).expect("it starts");
     }
 }
 
@@ -52,7 +51,7 @@ fn keys_stay_where_twemproxy_put_them() {
             };
         }
         let converted = convert(&text, None).expect("a good file").config;
-        let config = Config::check(converted, &Defaults::default(), 1).expect("it starts");
+        let config = Config::for_tests(converted).expect("it starts");
         for (number, pick) in line.picks.iter().enumerate().take(50) {
             let plan = explain::plan(&config, Op::Get, &format!("key:{}:user", number * 7919));
             assert_eq!(plan.servers()[0].name, line.servers[*pick].0, "{}", line.hash);

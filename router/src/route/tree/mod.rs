@@ -23,6 +23,7 @@ use tracing::warn;
 use super::config::check::{Checker, ConfigError};
 use super::config::defaults::Defaults;
 use super::config::definition::{Definition, ServerList};
+use super::config::live_state::LiveState;
 use super::engine::Blueprint;
 use super::handles::{TABLE, big_value, lease, logging, operation, read_after, root};
 use super::pool::checked::PoolView;
@@ -76,12 +77,13 @@ impl Config {
     pub(crate) fn check(
         definition: impl Into<Definition>,
         defaults: &Defaults,
+        live: &LiveState,
         epoch: u64,
     ) -> Result<Self, ConfigError> {
         let definition = definition.into();
-        let mut checker = Checker::new(&definition, defaults, &TABLE, epoch)?;
+        let mut checker = Checker::new(&definition, defaults, live, &TABLE, epoch)?;
         let root = checker.within("", |checker| read_root(definition.written(), checker))?;
-        let root = match defaults.live.is_cut_off {
+        let root = match live.is_cut_off {
             true => cut_off::blueprint(root),
             false => root,
         };
@@ -126,21 +128,28 @@ impl Config {
         })
     }
 
+    /// Like `check`, for a router that has just started without options.
+    #[cfg(test)]
+    pub(crate) fn for_tests(definition: impl Into<Definition>) -> Result<Self, ConfigError> {
+        Self::check(definition, &Defaults::default(), &LiveState::default(), 1)
+    }
+
     /// Like `check`, but first resolves DNS names. A name that is not resolved in time counts as having no
     /// servers until its answer arrives.
     pub(crate) fn check_with_names(
         definition: &Definition,
         defaults: &Defaults,
+        live: &LiveState,
         names: &Resolver,
         epoch: u64,
     ) -> Result<Self, ConfigError> {
-        let mut defaults = defaults.clone();
+        let mut live = live.clone();
         let deadline = clock::now() + NAMES_PATIENCE;
         let mut rounds = 0..NAMES_ROUNDS;
         loop {
-            defaults.live.names = names.table();
-            let config = Self::check(definition.clone(), &defaults, epoch)?;
-            let known = |query| defaults.live.names.knows(query);
+            live.names = names.table();
+            let config = Self::check(definition.clone(), defaults, &live, epoch)?;
+            let known = |query| live.names.knows(query);
             if config.queries.iter().all(known) || rounds.next().is_none() {
                 return Ok(config);
             }
@@ -284,9 +293,9 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
         }
         (None, None) => return Err(ConfigError::here("needs \"route\" or \"routes\"")),
     };
-    let defaults = checker.defaults();
+    let (defaults, live) = (checker.defaults(), checker.live);
     let mut route = root::blueprint(default, prefixed, defaults.unknown_prefix);
-    if let Some(limit) = defaults.live.guards.of_all_routes() {
+    if let Some(limit) = live.guards.of_all_routes() {
         route = lease::protect(route, limit, checker);
     }
     if let Some(terms) = defaults.big_values {
@@ -295,7 +304,7 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     if defaults.only_gets {
         route = operation::only_gets(&route);
     }
-    if let Some(positions) = &defaults.live.positions {
+    if let Some(positions) = &live.positions {
         route = read_after::blueprint(route, Arc::clone(positions));
     }
     if defaults.log_requests {

@@ -10,7 +10,7 @@ use crate::route::config::live_state::LiveState;
 /// Parses and validates `text`. Returns the pool names or the error message.
 fn check(text: &str) -> Result<String, String> {
     let source = parse(text).map_err(|error| error.to_string())?;
-    let config = Config::check(source, &Defaults::default(), 1).map_err(|error| error.to_string())?;
+    let config = Config::for_tests(source).map_err(|error| error.to_string())?;
     let pools: Vec<&str> = config.pools.iter().map(|view| view.pool.name.as_str()).collect();
     Ok(pools.join(" "))
 }
@@ -281,13 +281,13 @@ fn another_list_of_servers_changes_that_pool_and_nothing_else() {
                           "route": "PoolRoute|A"}"#,
     )
     .expect("good");
-    let config = Config::check(source, &Defaults::default(), 1).expect("good");
+    let config = Config::for_tests(source).expect("good");
     let list = crate::route::config::definition::ServerList {
         servers: vec!["h:1".to_owned(), "n2=h:2".to_owned()],
         weights: None,
     };
     let changed = config.with_servers("A", list.clone()).expect("there is a pool A");
-    let changed = Config::check(changed, &Defaults::default(), 2).expect("still good");
+    let changed = Config::check(changed, &Defaults::default(), &LiveState::default(), 2).expect("still good");
     let names: Vec<&str> = changed.pools[0]
         .pool
         .servers
@@ -305,7 +305,7 @@ fn another_list_of_servers_changes_that_pool_and_nothing_else() {
 
 /// Returns the server that owns each of 300 test keys under the configuration `text`.
 fn owners(text: &str) -> Vec<String> {
-    let config = Config::check(parse(text).expect("JSON"), &Defaults::default(), 1).expect("good");
+    let config = Config::for_tests(parse(text).expect("JSON")).expect("good");
     let owner = |key: usize| {
         let told = super::explain::explain(&config, "get", &format!("key-{key}")).expect("told");
         told.lines().last().unwrap_or_default().to_owned()
@@ -329,7 +329,7 @@ fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
         "app:",
     ];
     let options = crate::args::Options::read(line).expect("a good line");
-    let config = |source| Config::check(source, &Defaults::default(), 1).expect("good");
+    let config = |source| Config::for_tests(source).expect("good");
     let config = config(super::from_servers(&options, &servers));
     // The expected servers come from `pymemcache-five` in `crates/cluster/src/hash/vectors/clients.jsonl`.
     for (key, server) in [("key:0", 3), ("key:4", 0), ("key:22", 2), ("key:28", 4)] {
@@ -390,17 +390,14 @@ fn the_ring_without_an_ejected_server_moves_its_keys_and_no_others() {
         )
         .expect("good")
     };
-    let whole = Config::check(source(), &Defaults::default(), 1).expect("good");
+    let whole = Config::for_tests(source()).expect("good");
     let out = |names: &[&str]| {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
-        let defaults = Defaults {
-            live: LiveState {
-                ejected: std::sync::Arc::new([("A".to_owned(), names)].into()),
-                ..LiveState::default()
-            },
-            ..Defaults::default()
+        let live = LiveState {
+            ejected: std::sync::Arc::new([("A".to_owned(), names)].into()),
+            ..LiveState::default()
         };
-        Config::check(source(), &defaults, 2).expect("good")
+        Config::check(source(), &Defaults::default(), &live, 2).expect("good")
     };
     let owner = |config: &Config, key: &str| super::explain::explain(config, "get", key).expect("told");
     let owner = |config: &Config, key: &str| owner(config, key).lines().last().unwrap_or_default().to_owned();
@@ -435,8 +432,8 @@ fn lenient_mode_skips_what_mcrouter_ignores_and_rejects_the_rest() {
             {"target": "PoolRoute|none"},
         ]},
     });
-    assert!(Config::check(source.clone(), &Defaults::default(), 1).is_err());
-    let config = Config::check(source, &lenient, 1).map_err(|error| error.to_string());
+    assert!(Config::for_tests(source.clone()).is_err());
+    let config = Config::check(source, &lenient, &LiveState::default(), 1).map_err(|error| error.to_string());
     let ignored = config.expect("what is left is good").ignored;
     for part in [
         "pools[\"a b\"].regional",
@@ -457,7 +454,7 @@ fn lenient_mode_skips_what_mcrouter_ignores_and_rejects_the_rest() {
         json!({"route": "PoolRoute|A"}),
     ] {
         assert!(
-            Config::check(wrong, &lenient, 1).is_err(),
+            Config::check(wrong, &lenient, &LiveState::default(), 1).is_err(),
             "it would mean another thing"
         );
     }
@@ -485,8 +482,7 @@ fn numbers_and_switches_in_quotes_are_what_they_say() {
     let text = r#"{"pools": {"A": {"servers": ["h:1", "h:2"], "server_timeout": "250", "connect_timeout": " 2s ", "weights": ["1", "0.5"],
                                      "auto_eject_hosts": "true", "port_override": "7", "connections_per_server": "2"}},
                    "route": {"type": "ModifyExptimeRoute", "target": "PoolRoute|A", "exptime": "60"}}"#;
-    let config =
-        Config::check(parse(text).expect("JSON"), &Defaults::default(), 1).expect("a good configuration");
+    let config = Config::for_tests(parse(text).expect("JSON")).expect("a good configuration");
     let server = &config.pools[0].pool.servers[0];
     assert_eq!(server.server_timeout, std::time::Duration::from_millis(250));
     assert_eq!(server.connect_timeout, std::time::Duration::from_secs(2));
@@ -499,8 +495,7 @@ fn numbers_and_switches_in_quotes_are_what_they_say() {
 #[test]
 fn blanks_around_names_mean_nothing() {
     let servers = |text: &str| {
-        let config =
-            Config::check(parse(text).expect("JSON"), &Defaults::default(), 1).expect("a good configuration");
+        let config = Config::for_tests(parse(text).expect("JSON")).expect("a good configuration");
         config.pools[0].pool.servers.clone()
     };
     let plain = r#"{"pools": {"A": {"servers": ["n1=h:1", "h:2"]}}, "route": "PoolRoute|A"}"#;

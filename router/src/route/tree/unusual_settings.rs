@@ -4,7 +4,6 @@
 use serde_json::{Value, json};
 
 use super::Config;
-use crate::route::config::defaults::Defaults;
 use crate::route::handles::HANDLES;
 
 /// One handle of every kind with all its settings. Pool `A` has two servers and pool `E` has none.
@@ -135,7 +134,7 @@ fn places(value: &Value, at: &str, into: &mut Vec<String>) {
 
 /// Validates a configuration and explains a few requests with it. Returns the validation error, if any.
 fn tried(source: &Value) -> Option<String> {
-    match Config::check(source.clone(), &Defaults::default(), 1) {
+    match Config::for_tests(source.clone()) {
         Ok(config) => {
             for (op, key) in [
                 ("get", "p:1:k"),

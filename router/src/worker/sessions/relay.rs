@@ -66,7 +66,7 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let runtime = match self.shared.background.get() {
+        let runtime = match self.common.background.get() {
             Some(runtime) if client.queue.is_empty() => runtime,
             _ => {
                 return self.sessions.answer_now(id, |out| {

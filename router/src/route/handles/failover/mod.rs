@@ -89,7 +89,7 @@ pub(crate) fn build_salted(
 
 /// Builds a FailoverRoute over `children`.
 pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<'_>) -> Built {
-    let leases = &checker.defaults().live.leases;
+    let leases = &checker.live.leases;
     let pairing = match given.name {
         _ if !given.enable_lease_pairing => None,
         Some(name) => Some(LeasePairing::new(&name, children.len(), leases)),

@@ -88,13 +88,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
         ));
     }
     let read_others = settings.read_others.map_or(READ_OTHERS, |share| share.0);
-    let round_trip = |server: &Arc<Server>| {
-        checker
-            .defaults()
-            .live
-            .round_trips
-            .to(&server.address.to_string())
-    };
+    let round_trip = |server: &Arc<Server>| checker.live.round_trips.to(&server.address.to_string());
     let round_trips: Vec<RoundTrip> = pool.servers.iter().map(round_trip).collect();
     let replicated = pool.replicated();
     for (index, server) in pool.servers.iter().enumerate() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::route::config::defaults::Defaults;
+use crate::route::config::live_state::LiveState;
 use crate::route::tree::testing::{Recording, tree};
 
 /// Returns the pool and its server names in the preference order of key `k`.
@@ -389,12 +389,12 @@ fn servers_that_do_not_know_claims_are_given_no_copies() {
 
 #[test]
 fn a_pool_may_be_read_nearby() {
-    let defaults = Defaults::default();
+    let live = LiveState::default();
     let config = r#"{
         "pools": {"P": {"servers": ["far=a:1", "here=b:1", "there=c:1"]}},
         "route": {"type": "ReplicatedPoolRoute", "pool": "P", "read": "nearest"}
     }"#;
-    let tree = Recording::with(config, &defaults);
+    let tree = Recording::in_state(config, &live);
     let asked = || -> BTreeSet<String> {
         let first = (0..50).map(|key| tree.goes(&format!("get k{key}~")));
         first.map(|name| name.trim_end_matches('?').to_owned()).collect()
@@ -407,7 +407,7 @@ fn a_pool_may_be_read_nearby() {
     );
     let told = [("a:1", 30_000), ("b:1", 300), ("c:1", 600)];
     let told = told.map(|(at, micros)| (at.to_owned(), Some(Duration::from_micros(micros))));
-    defaults.live.round_trips.learn(told.into_iter());
+    live.round_trips.learn(told.into_iter());
     assert_eq!(
         asked(),
         names(&["here", "there"]),

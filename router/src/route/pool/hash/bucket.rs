@@ -140,9 +140,7 @@ mod tests {
             let config =
                 format!(r#"{{{POOLS}, "route": {{"type": "PoolRoute", "pool": "AB", {settings}}}}}"#);
             let source = config_file::parse(&config).expect("JSON");
-            let error = crate::route::tree::Config::check(source, &Default::default(), 1)
-                .err()
-                .expect("odd");
+            let error = crate::route::tree::Config::for_tests(source).err().expect("odd");
             assert!(error.to_string().contains(complaint), "{settings}: {error}");
         }
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use cluster::transition::Phase;
 
 use super::Moving;
-use crate::route::config::defaults::Defaults;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::route::tree::testing::Recording;
@@ -16,16 +15,13 @@ fn tree(phase: Phase) -> Recording {
         format!(r#"{{"pools": {{"main": {{"servers": ["{server}"]}}}}, "route": "PoolRoute|main"}}"#)
     };
     let source = config_file::parse(&config("a=h:1")).unwrap();
-    let old = Config::check(source, &Defaults::default(), 1).unwrap();
+    let old = Config::for_tests(source).unwrap();
     let moving = Moving::new(&old.pools[0], &Arc::default()).unwrap();
-    let defaults = Defaults {
-        live: LiveState {
-            transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, moving))])),
-            ..LiveState::default()
-        },
-        ..Defaults::default()
+    let live = LiveState {
+        transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, moving))])),
+        ..LiveState::default()
     };
-    Recording::with(&config("b=h:2"), &defaults)
+    Recording::in_state(&config("b=h:2"), &live)
 }
 
 /// The server replies that show our own claim and another request's claim.

@@ -15,6 +15,7 @@ use super::Config;
 use crate::counters::{Registry, ServerCounters};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::config::defaults::Defaults;
+use crate::route::config::live_state::LiveState;
 use crate::route::engine::task::WorkerContext;
 use crate::route::engine::walk::{RequestTable, begin};
 use crate::route::engine::{Builder, Explanation, Handle};
@@ -42,8 +43,17 @@ impl Recording {
 
     /// Like `of`, with custom command line defaults.
     pub(crate) fn with(config: &str, defaults: &Defaults) -> Self {
+        Self::build(config, defaults, &LiveState::default())
+    }
+
+    /// Like `of`, in a router that has the state `live`.
+    pub(crate) fn in_state(config: &str, live: &LiveState) -> Self {
+        Self::build(config, &Defaults::default(), live)
+    }
+
+    fn build(config: &str, defaults: &Defaults, live: &LiveState) -> Self {
         let source = config_file::parse(config).expect("JSON");
-        let config = Config::check(source, defaults, 1).expect("a good configuration");
+        let config = Config::check(source, defaults, live, 1).expect("a good configuration");
         let ready = Arc::new(Readiness::default());
         let mut servers = Arena::new();
         let mut destinations: Vec<(ServerId, Arc<Server>)> = Vec::new();
