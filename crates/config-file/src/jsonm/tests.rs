@@ -54,6 +54,10 @@ fn what_every_built_in_makes() {
         (json!("@select(@split(a.b,.),@int(-1))"), json!("b")),
         (json!("@slice(abcd,@int(1),@int(2))"), json!("bc")),
         (
+            json!("@slice(abcd,@int(1),@int(9223372036854775807))"),
+            json!("bcd"),
+        ),
+        (
             json!({"type": "select", "dictionary": {"a": 1}, "key": "b", "default": 2}),
             json!(2),
         ),

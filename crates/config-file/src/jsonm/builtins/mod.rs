@@ -258,7 +258,9 @@ fn slice(a: &Arguments) -> Result<Value, String> {
     let len = size(&a.0[0])?;
     let (from, to) = (a.int(1)?.max(0), a.int(2)?);
     let from = usize::try_from(from).unwrap_or(len).min(len);
-    let to = usize::try_from(to + 1).unwrap_or(0).clamp(from, len);
+    let to = usize::try_from(to)
+        .map_or(0, |last| last.saturating_add(1))
+        .clamp(from, len);
     match &a.0[0] {
         Value::Array(list) => Ok(list[from..to].iter().cloned().collect()),
         Value::String(text) => Ok(json!(text.get(from..to).ok_or("cuts a character in two")?)),
