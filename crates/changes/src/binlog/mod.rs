@@ -365,6 +365,7 @@ impl Rows {
         };
         let mut changes = Vec::new();
         while !bytes.0.is_empty() {
+            let left = bytes.0.len();
             let (old, new) = match self.kind {
                 RowsKind::Write => (None, Some(self.row(&mut bytes, after, columns)?)),
                 RowsKind::Delete => (Some(self.row(&mut bytes, before, columns)?), None),
@@ -373,6 +374,10 @@ impl Rows {
                     (Some(old), Some(self.row(&mut bytes, after, columns)?))
                 }
             };
+            // A row without columns takes no bytes, so the loop would never end.
+            if bytes.0.len() == left {
+                return None;
+            }
             let table = self.map.table.clone();
             changes.push(Change::Row { table, old, new });
         }
@@ -480,6 +485,22 @@ mod tests {
             "7/new/b/a421a93c-ff9a-11f1-bde7-02fc00000001/1.50",
         ];
         assert_eq!(keys, expected.map(|key| key.as_bytes().to_vec()));
+    }
+
+    #[test]
+    fn rows_without_a_column_are_refused() {
+        let id = [18, 0, 0, 0, 0, 0, 1, 0];
+        let table = [&id[..], b"\x01s\0\x01t\0\x01\x03\0\0"].concat();
+        // An insert, an update and a delete. Their bitmaps list no column, so a row would take no bytes.
+        for (kind, bitmaps) in [(23, &[0][..]), (24, &[0, 0]), (25, &[0])] {
+            let mut decoder = Decoder::default();
+            decoder.event(&event(19, &table)).expect("a table");
+            let rows = [&id[..], &[1], bitmaps, &[7]].concat();
+            let Some((_, Event::Rows(rows))) = decoder.event(&event(kind, &rows)) else {
+                panic!("no rows")
+            };
+            assert!(rows.changes(&[]).is_none(), "{kind}");
+        }
     }
 
     #[test]
