@@ -3,9 +3,6 @@
 
 use std::fs;
 
-/// Linux reports memory in pages. We assume this page size on all platforms.
-const PAGE_BYTES: u64 = 4096;
-
 /// Returns the CPU time of a process's live threads in nanoseconds, from `schedstat` (the ticks in `stat` are
 /// too coarse to divide by requests). Exited threads are not counted, so sample only long-lived servers.
 #[must_use]
@@ -25,12 +22,23 @@ pub fn cpu_nanos(pid: u32) -> Option<u64> {
 #[must_use]
 pub fn rss_bytes(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
-    Some(statm.split(' ').nth(1)?.parse::<u64>().ok()? * PAGE_BYTES)
+    resident_bytes(&statm, rustix::param::page_size() as u64)
+}
+
+/// Reads the second number of `statm`, which counts pages. Some ARM systems have pages of 16 or 64 KiB.
+fn resident_bytes(statm: &str, page_bytes: u64) -> Option<u64> {
+    Some(statm.split(' ').nth(1)?.parse::<u64>().ok()? * page_bytes)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{cpu_nanos, rss_bytes};
+    use super::{cpu_nanos, resident_bytes, rss_bytes};
+
+    #[test]
+    fn memory_is_counted_in_pages_of_the_systems_size() {
+        assert_eq!(resident_bytes("900 10 3 1 0 80 0\n", 4096), Some(40_960));
+        assert_eq!(resident_bytes("900 10 3 1 0 80 0\n", 65_536), Some(655_360));
+    }
 
     #[test]
     fn this_process_uses_cpu_and_memory() {
