@@ -25,7 +25,9 @@ fn every_command_fails_over_from_a_region_without_servers() {
                 "replicas": "ReplicatedPoolRoute|both"}}}}}}"#
     );
     let folder = TempDir::new().expect("a scratch folder");
-    let router = Process::start_router(folder.path(), &config, &["-t", "1"]);
+    // Without a state folder, a delete that misses a replica is an error.
+    let state = folder.path().join("state").display().to_string();
+    let router = Process::start_router(folder.path(), &config, &["-t", "1", "--state", &state]);
     let mut client = Client::connect(router.addr());
     for key in ["failover", "replicas"] {
         client.set(key, "before");
@@ -35,7 +37,7 @@ fn every_command_fails_over_from_a_region_without_servers() {
         Some(&b"before"[..])
     );
     nodes[0].kill();
-    for key in ["failover"] {
+    for key in ["failover", "replicas"] {
         for (request, reply) in [
             ("set KEY 5 0 2\r\n10\r\n", "STORED\r\n"),
             ("get KEY\r\n", "VALUE KEY 5 2\r\n10\r\nEND\r\n"),
