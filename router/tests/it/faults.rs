@@ -247,6 +247,30 @@ fn key_lists_leave_out_the_routers_keys_and_no_setting_is_empty() {
 }
 
 #[test]
+fn a_key_list_ends_with_an_error_while_a_server_is_down() {
+    let nodes = Nodes::start(1);
+    // Nothing listens on port 1.
+    for servers in [
+        "down=127.0.0.1:1".to_owned(),
+        format!("{},down=127.0.0.1:1", nodes.list()),
+    ] {
+        let router = router(&["--sharded", &servers]);
+        let mut client = Client::of(router.addr());
+        eventually("the server is marked down", || {
+            (0..20).for_each(|key| drop(client.get(&format!("k{key}"))));
+            client.send(b"stats suspect_servers\r\n");
+            let lines = std::iter::repeat_with(|| client.line()).take_while(|line| line != "END");
+            lines.last().ok_or_else(|| "no suspect server".to_owned())
+        });
+        for dump in ["metadump", "mgdump"] {
+            client.send(format!("lru_crawler {dump} all\r\n").as_bytes());
+            let line = client.line();
+            assert!(line.starts_with("SERVER_ERROR"), "{servers}, {dump}: {line}");
+        }
+    }
+}
+
+#[test]
 fn every_write_is_answered_while_all_replicas_are_down() {
     let servers = format!("{},{}", fake_server(drop), fake_server(drop));
     let state = tempfile::tempdir().expect("a folder");

@@ -51,18 +51,18 @@ fn dump_end(args: &[u8]) -> Option<&'static [u8]> {
 }
 
 impl Core {
-    /// Sends the command to every server that is not TKO and streams the replies to the client.
+    /// Sends the command to every server that is not TKO and streams the replies to the client. A key dump that
+    /// lacks a server ends with an error.
     pub(super) fn relay(&mut self, id: ClientId, admin: &Admin<'_>) {
         let mut seen = ahash::AHashSet::new();
         let upstreams = self.servers.iter().map(|(_, upstream)| upstream);
-        let servers: Vec<Arc<Server>> = upstreams
+        let (servers, down): (Vec<Arc<Server>>, Vec<_>) = upstreams
             .filter(|upstream| !upstream.retired && seen.insert(&upstream.destination.address))
             .map(|upstream| Arc::clone(&upstream.destination))
-            .filter(|server| {
+            .partition(|server| {
                 let state = self.shared.registry.state(&server.name);
                 !matches!(state, ServerState::SoftTko | ServerState::HardTko)
-            })
-            .collect();
+            });
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
@@ -77,23 +77,27 @@ impl Core {
         let mut line = BytesMut::new();
         encode::request::admin(&mut line, admin);
         let (line, tls) = (line.freeze(), self.settings.tls.clone());
-        let (tell, told) = mpsc::channel(CHUNKS_MAX);
+        let (chunks, received) = mpsc::channel(CHUNKS_MAX);
         client.relay = Some(Relay {
-            chunks: told,
+            chunks: received,
             is_endless: admin.verb == AdminVerb::Watch,
         });
         client.ready.queue();
         while self.relays.try_join_next().is_some() {}
         match dump_end(admin.args) {
             Some(end) => {
-                self.relays.spawn_on(dump(servers, tls, line, end, tell), runtime);
+                let failed = down
+                    .first()
+                    .map(|server| format!("SERVER_ERROR {}: the server is down\r\n", server.name));
+                self.relays
+                    .spawn_on(dump(servers, failed, tls, line, end, chunks), runtime);
             }
             None => {
                 for server in servers {
-                    let watched = watch(server, tls.clone(), line.clone(), tell.clone());
+                    let watched = watch(server, tls.clone(), line.clone(), chunks.clone());
                     self.relays.spawn_on(watched, runtime);
                 }
-                let _ = tell.try_send(Bytes::from_static(lines::OK));
+                let _ = chunks.try_send(Bytes::from_static(lines::OK));
             }
         }
     }
@@ -117,17 +121,18 @@ impl Core {
     }
 }
 
-/// Dumps the keys of each server in turn, as one list.
+/// Dumps the keys of each server in turn, as one list. If a server is missing from it, the line `failed` replaces
+/// the end marker.
 async fn dump(
     servers: Vec<Arc<Server>>,
+    mut failed: Option<String>,
     tls: Tls,
     line: Bytes,
     end: &'static [u8],
-    tell: mpsc::Sender<Bytes>,
+    chunks: mpsc::Sender<Bytes>,
 ) {
-    let mut failed = None;
     for server in &servers {
-        match until_client_leaves(&tell, relay(server, &tls, &line, Some(end), &tell)).await {
+        match until_client_leaves(&chunks, relay(server, &tls, &line, Some(end), &chunks)).await {
             None => return,
             Some(Ok(())) => {}
             Some(Err(error)) => failed = Some(format!("SERVER_ERROR {}: {error}\r\n", server.name)),
@@ -135,25 +140,25 @@ async fn dump(
     }
     let last = failed.map_or_else(|| [end, encode::CRLF].concat(), String::into_bytes);
     // A send error, here and below, only means that the client is gone.
-    let _ = tell.send(last.into()).await;
+    let _ = chunks.send(last.into()).await;
 }
 
-async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, tell: mpsc::Sender<Bytes>) {
-    if let Some(Err(error)) = until_client_leaves(&tell, relay(&server, &tls, &line, None, &tell)).await {
+async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, chunks: mpsc::Sender<Bytes>) {
+    if let Some(Err(error)) = until_client_leaves(&chunks, relay(&server, &tls, &line, None, &chunks)).await {
         let end = format!("SERVER_ERROR {}: {error}\r\n", server.name);
-        let _ = tell.send(end.into()).await;
+        let _ = chunks.send(end.into()).await;
     }
 }
 
 /// Runs `conversation` until it ends or the client disconnects. Otherwise a silent server could keep its
 /// connection open for hours.
 async fn until_client_leaves<T>(
-    tell: &mpsc::Sender<Bytes>,
+    chunks: &mpsc::Sender<Bytes>,
     conversation: impl Future<Output = T>,
 ) -> Option<T> {
     tokio::select! {
         biased;
-        () = tell.closed() => None,
+        () = chunks.closed() => None,
         end = conversation => Some(end),
     }
 }
@@ -164,7 +169,7 @@ async fn relay(
     tls: &Tls,
     line: &[u8],
     end: Option<&[u8]>,
-    tell: &mpsc::Sender<Bytes>,
+    chunks: &mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
     // Use no read timeout, because a watched server may be silent for hours.
     let mut connection = connection(server, tls, Duration::MAX).await?;
@@ -191,7 +196,7 @@ async fn relay(
         begun = true;
         // Forward `watch` lines immediately instead of filling a chunk.
         let full = chunk.len() >= CHUNK_LEN_BYTES || end.is_none() || over;
-        if full && !chunk.is_empty() && tell.send(chunk.split().freeze()).await.is_err() || over {
+        if full && !chunk.is_empty() && chunks.send(chunk.split().freeze()).await.is_err() || over {
             return Ok(());
         }
     }
