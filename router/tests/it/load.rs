@@ -69,6 +69,28 @@ fn a_value_over_the_limit_is_refused_and_the_old_one_is_gone() {
 }
 
 #[test]
+fn a_meta_set_over_the_limit_removes_the_old_value_of_any_key() {
+    let nodes = Nodes::start(2);
+    let router = router(&["--sharded", &nodes.list(), "-I", "64KiB"]);
+    let mut client = Client::of(router.addr());
+    // A plain key, the key `k` in base64, and the key `a b`, which only base64 can express.
+    for (key, flag) in [("plain", ""), ("aw==", " b"), ("YSBi", " b")] {
+        let large = "x".repeat(100_000);
+        for (request, reply) in [
+            (format!("ms {key} 3{flag}\r\nold\r\n"), "HD"),
+            (
+                format!("ms {key} 100000{flag}\r\n{large}\r\n"),
+                "SERVER_ERROR object too large for cache",
+            ),
+            (format!("mg {key}{flag}\r\n"), "EN"),
+        ] {
+            client.send(request.as_bytes());
+            assert_eq!(client.line(), reply, "{key}");
+        }
+    }
+}
+
+#[test]
 fn a_client_that_does_not_read_is_not_read_and_disturbs_nobody() {
     let nodes = Nodes::start(2);
     let router = router(&["--sharded", &nodes.list()]);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use protocol::meta::KeyScratch;
-use protocol::{AdminVerb, Delete, Key, ProtocolError, Request, Step};
+use protocol::{AdminVerb, ProtocolError, Request, Step};
 
 use super::flight::is_large;
 use super::session::ClientProtocol;
@@ -200,14 +200,6 @@ impl Core {
         self.serving = None;
         if single.noreply() && self.has_much_silent() {
             self.hold_up(id);
-        }
-    }
-
-    /// Deletes the key after a `set` with an oversized value, so that the old value does not survive the
-    /// failed write.
-    fn forget(&mut self, key: Key<'_>) {
-        if key.is_text() {
-            self.detach(&KeyRequest::Delete(Delete { key, noreply: true }), key.as_bytes());
         }
     }
 

@@ -13,7 +13,7 @@ use std::sync::Once;
 use bytes::Bytes;
 use login::{Exchange, Verdict};
 use protocol::binary::{Command, Request, Status, Step, Tag, encode};
-use protocol::{FlushAll, Get, Key, Keys};
+use protocol::{Delete, FlushAll, Get, Key, Keys};
 use tracing::{info, warn};
 
 use super::dispatch::ReadOutcome;
@@ -26,6 +26,7 @@ use crate::wire::request::{KeyRequest, Op, RequestRef};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
 use conversation::{Conversation, PendingFrame};
+use request::Spelling;
 
 /// Whether a client's connection stays open after a frame.
 enum After {
@@ -96,14 +97,7 @@ impl Core {
                     used += consumed;
                     self.sessions.counters.protocol_errors.add(1);
                     if let Some(key) = outdated {
-                        let delete = Request {
-                            tag,
-                            cas: None,
-                            command: Command::Delete { key },
-                        };
-                        if let Some(delete) = talk.spelling.translate(&delete) {
-                            self.detach(&delete, key.as_bytes());
-                        }
+                        self.forget(key);
                     }
                     self.sessions
                         .answer_now(id, |out| encode::error(out, tag, status));
@@ -128,6 +122,17 @@ impl Core {
         };
         self.end_quiet_gets(gets);
         outcome
+    }
+
+    /// Deletes the key after a `set` with an oversized value, so that the old value does not survive the
+    /// failed write.
+    #[cold]
+    pub(super) fn forget(&mut self, key: Key<'_>) {
+        if key.is_text() {
+            self.detach(&KeyRequest::Delete(Delete { key, noreply: true }), key.as_bytes());
+        } else if let Some(delete) = Spelling::default().delete(key) {
+            self.detach(&delete, key.as_bytes());
+        }
     }
 
     /// Whether a binary command must wait for an earlier write of the same client. See [`Core::has_to_wait`].

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use protocol::binary::{Command, Request};
 use protocol::encode::meta as encode;
 use protocol::meta::{self, Base64Scratch, MetaKey, SetMode};
-use protocol::{ArithVerb, Exptime, RequestDecoder, RequestLimits, Step};
+use protocol::{ArithVerb, Exptime, Key, RequestDecoder, RequestLimits, Step};
 
 use crate::wire::request::KeyRequest;
 
@@ -21,8 +21,18 @@ impl Spelling {
     /// Translates a frame into a single-key request. Returns `None` if the frame has no key, or a binary key
     /// that is too long for base64.
     pub(super) fn translate<'a>(&'a mut self, request: &Request<'a>) -> Option<KeyRequest<'a>> {
-        let key = request.command.key()?;
-        let (with_cas, touch) = match request.command {
+        self.of(request.command, request.cas)
+    }
+
+    /// Builds an `md` of `key`. Returns `None` for a binary key that is too long for base64.
+    pub(super) fn delete<'a>(&'a mut self, key: Key<'a>) -> Option<KeyRequest<'a>> {
+        self.of(Command::Delete { key }, None)
+    }
+
+    #[inline]
+    fn of<'a>(&'a mut self, command: Command<'a>, cas: Option<u64>) -> Option<KeyRequest<'a>> {
+        let key = command.key()?;
+        let (with_cas, touch) = match command {
             Command::Get { .. } => (true, None),
             Command::GetAndTouch { exptime, .. } => (true, Some(sendable(exptime))),
             _ => (false, None),
@@ -33,7 +43,8 @@ impl Spelling {
         self.0.clear();
         spell(
             &mut self.0,
-            request,
+            command,
+            cas,
             MetaKey::sendable(key, &mut Base64Scratch::new()).ok()?,
         );
         let Step::Request { request: line, .. } = RequestDecoder::new(RequestLimits::default()).next(&self.0)
@@ -41,7 +52,7 @@ impl Spelling {
             debug_assert!(false, "what we spell is a request");
             return None;
         };
-        match (KeyRequest::of(&line)?, request.command) {
+        match (KeyRequest::of(&line)?, command) {
             (KeyRequest::MetaSet(set), Command::Store(store)) => Some(KeyRequest::MetaSet(meta::Set {
                 data: store.data,
                 ..set
@@ -52,14 +63,14 @@ impl Spelling {
 }
 
 /// Writes the meta command for a frame. A store is written without its data, which avoids a copy.
-fn spell(line: &mut BytesMut, request: &Request<'_>, key: MetaKey<'_>) {
-    match request.command {
+fn spell(line: &mut BytesMut, command: Command<'_>, cas: Option<u64>, key: MetaKey<'_>) {
+    match command {
         Command::Store(_) => encode::begin_set(line, key, 0),
         Command::Delete { .. } => encode::begin_delete(line, key),
         Command::Arith(_) => encode::begin_arith(line, key),
         _ => encode::begin_get(line, key),
     }
-    match request.command {
+    match command {
         Command::Delete { .. } => {}
         Command::Store(store) => {
             encode::flag(line, b'c');
@@ -73,8 +84,8 @@ fn spell(line: &mut BytesMut, request: &Request<'_>, key: MetaKey<'_>) {
                 SetMode::Append => encode::flag_bytes(line, b'M', b"A"),
                 SetMode::Prepend => encode::flag_bytes(line, b'M', b"P"),
                 // With a cas unique, set, add and replace are all the same compare-and-swap.
-                SetMode::Add if request.cas.is_none() => encode::flag_bytes(line, b'M', b"E"),
-                SetMode::Replace if request.cas.is_none() => encode::flag_bytes(line, b'M', b"R"),
+                SetMode::Add if cas.is_none() => encode::flag_bytes(line, b'M', b"E"),
+                SetMode::Replace if cas.is_none() => encode::flag_bytes(line, b'M', b"R"),
                 SetMode::Set | SetMode::Add | SetMode::Replace => {}
             }
         }
@@ -104,16 +115,16 @@ fn spell(line: &mut BytesMut, request: &Request<'_>, key: MetaKey<'_>) {
             }
         }
     }
-    if let Some(cas) = request.cas
+    if let Some(cas) = cas
         && !matches!(
-            request.command,
+            command,
             Command::Get { .. } | Command::GetAndTouch { .. } | Command::Touch { .. }
         )
     {
         encode::flag_number(line, b'C', cas);
     }
     encode::end(line);
-    if matches!(request.command, Command::Store(_)) {
+    if matches!(command, Command::Store(_)) {
         encode::end(line);
     }
 }
