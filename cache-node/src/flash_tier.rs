@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flash::{Flash, Settings};
-use protocol::UnixSeconds;
 use tracing::{error, info, warn};
 
 use crate::clock::Stopwatch;
@@ -46,21 +45,12 @@ pub(crate) fn settings(file: &FlashFile, config: &Config) -> Settings {
     }
 }
 
-/// Opens the flash tier. Without a usable drive the node serves from memory only. `saved_at` is the save time
-/// of the items that were restored into memory.
-pub(crate) fn open(config: &Config, saved_at: Option<UnixSeconds>) -> Option<Arc<Flash>> {
+/// Opens the flash tier. Without a usable drive the node serves from memory only.
+pub(crate) fn open(config: &Config) -> Option<Arc<Flash>> {
     let file = config.flash.as_ref()?;
     let watch = Stopwatch::start();
     match Flash::open(settings(file, config)) {
         Ok(flash) => {
-            if let (Some(saved_at), Some(mark)) = (saved_at, flash.mark())
-                && mark != saved_at.0
-            {
-                // The node has run without the flash tier since the tier was saved, so the items on flash may
-                // be stale.
-                warn!("the items in memory are newer than those on flash: the flash tier starts empty");
-                flash.remove_all();
-            }
             let items = flash.figures().items;
             let seconds = watch.elapsed().as_secs_f64();
             info!(file = %file.path.display(), items, seconds, "opened the flash tier");
@@ -95,13 +85,15 @@ pub(crate) fn take_all(store: &Store, now: Seconds) {
     }
 }
 
-/// Saves the flash index for the next start. The saved memory store carries the same timestamp `now`.
-pub(crate) fn close(flash: &Flash, now: UnixSeconds) {
-    match flash.close(now.0) {
+/// Saves the flash index for the next start, and returns whether that worked.
+pub(crate) fn close(flash: &Flash, mark: u64) -> bool {
+    let closed = flash.close(mark);
+    match &closed {
         Ok(()) => info!(
             items = flash.figures().items,
             "saved the flash tier for the next start"
         ),
         Err(error) => warn!(%error, "the index of the flash tier was not saved: it will start empty"),
     }
+    closed.is_ok()
 }

@@ -23,6 +23,7 @@ mod persist;
 mod reuse;
 mod tls;
 
+mod folders;
 mod watch;
 
 #[cfg(all(test, feature = "shuttle"))]

@@ -19,8 +19,9 @@ use crate::config::{Config, Gossip};
 use crate::counters::{Counters, Totals};
 use crate::discovery::Discovery;
 use crate::flash_tier;
+use crate::folders::{self, FolderError, Identity, Opened};
 use crate::latency::Latency;
-use crate::persist::{self, PersistDir, PersistError};
+use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
 use crate::reuse::{Forecast, Reuse};
 use crate::store::{EvictionListener, Store, StoreConfig};
@@ -35,6 +36,8 @@ pub(crate) struct Node {
     pub(crate) flash: Option<Arc<Flash>>,
     /// The `--persist` folder, where the store survives a restart.
     pub(crate) folder: Option<PersistDir>,
+    /// The contents id and the generation.
+    pub(crate) identity: Identity,
     /// Read only by [`Node::refresh_clock`]. Other code uses the cached time.
     clock: Clock,
     now: AtomicU64,
@@ -110,6 +113,9 @@ pub enum NodeError {
     /// The `--persist` folder cannot be used.
     #[error(transparent)]
     Persist(#[from] PersistError),
+    /// A folder with saved items cannot be used.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
 }
 
 /// The part of a worker's state that other threads can read.
@@ -178,26 +184,19 @@ impl Node {
             threads: config.threads,
         };
         // This must be the last step that can fail, because restoring consumes the saved store.
-        let (mut store, folder) = match &config.persist {
-            Some(path) => {
-                let (store, folder) = persist::open(path, &store_config, now)?;
-                (store, Some(folder))
-            }
-            None => (Store::new(store_config, now), None),
-        };
-        let flash = flash_tier::open(
-            &config,
-            folder.as_ref().and_then(|folder| folder.restored.saved_at),
-        );
-        if let Some(flash) = &flash {
-            store.use_flash(flash);
-        }
+        let Opened {
+            mut store,
+            flash,
+            persist,
+            identity,
+        } = folders::open::<NodeError>(&config, &store_config, now)?;
         store.report_evictions_to(&(Arc::clone(&watchers) as Arc<dyn EvictionListener>));
         let workers = (0..config.threads).map(|_| WorkerState::default()).collect();
         let node = Self {
             store,
             flash,
-            folder,
+            folder: persist,
+            identity,
             clock,
             now: AtomicU64::new(now.0),
             started: now,
@@ -230,21 +229,9 @@ impl Node {
     /// Saves the store to the `--persist` folder or to flash, if configured. The store must no longer be in
     /// use.
     pub(crate) fn save(&self) -> Result<(), NodeError> {
-        let wall = Clock::system().now();
-        if let Some(flash) = &self.flash {
-            // With `--persist`, the items in memory are saved there and not on flash.
-            if self.folder.is_none() && self.store.awaits_flush() {
-                // A delayed `flush_all` is pending, and the next process would not know about it.
-                flash.remove_all();
-            } else if self.folder.is_none() {
-                flash_tier::take_all(&self.store, self.store.seconds(self.now()));
-            }
-            flash_tier::close(flash, wall);
-        }
-        if let Some(folder) = &self.folder {
-            folder.save(&self.store, self.clock.now(), wall)?;
-        }
-        Ok(())
+        let items = (&self.store, self.flash.as_deref(), self.folder.as_ref());
+        let times = (self.clock.now(), Clock::system().now());
+        folders::save(&self.config, items, self.identity, times)
     }
 
     /// Items in memory and on flash. Routers drop the pending deletes of a restarted node that reports 0.

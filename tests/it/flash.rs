@@ -117,6 +117,36 @@ fn items_on_flash_are_counted_from_the_start() {
     assert_eq!(client.stat("curr_items"), 2);
 }
 
+/// The contents id, the generation, and whether items were restored.
+fn identity(node: &Process) -> [u64; 3] {
+    let mut client = Client::connect(node.addr());
+    ["contents_id", "contents_generation", "contents_restored"].map(|name| client.stat(name))
+}
+
+#[test]
+fn the_contents_id_stays_exactly_as_long_as_the_items() {
+    let folder = tempfile::tempdir().unwrap();
+    let [persist, flash] = ["one", "both"].map(|name| folder.path().join(name).display().to_string());
+    let [ssd, file] = ["a", "b"].map(|name| format!("ext_path={}/{name}:16m", folder.path().display()));
+    let options: [&[&str]; 3] = [
+        &["--persist", &persist],
+        &["-o", &ssd],
+        &["--persist", &flash, "-o", &file],
+    ];
+    for options in options {
+        let mut node = Process::start(Program::CacheNode, options);
+        let [id, generation, restored] = identity(&node);
+        assert!(id != 0 && (generation, restored) == (1, 0), "{options:?}");
+        Client::connect(node.addr()).set("key", "value");
+        stop(&mut node);
+        let mut node = Process::start(Program::CacheNode, options);
+        assert_eq!(identity(&node), [id, 3, 1], "{options:?}");
+        node.kill();
+        let [other, generation, restored] = identity(&Process::start(Program::CacheNode, options));
+        assert!(other != id && (generation, restored) == (1, 0), "{options:?}");
+    }
+}
+
 #[test]
 fn an_unusable_drive_falls_back_to_memory_only() {
     let folder = tempfile::tempdir().unwrap();

@@ -14,6 +14,7 @@ use tracing::{error, info, warn};
 
 pub use crate::config::{Config, ConfigError, Listen, UnixSocket};
 use crate::config::{Detach, Invocation, parse_args};
+pub use crate::folders::FolderError;
 use crate::log;
 pub use crate::net::StartError;
 use crate::net::{self, Bound};

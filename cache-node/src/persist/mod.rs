@@ -101,6 +101,8 @@ pub enum PersistError {
 pub(crate) enum Refusal {
     #[error("the node did not stop cleanly, so its items were not saved")]
     Unclean,
+    #[error("the folder is not from the node's last stop")]
+    Outdated,
     #[error(
         "the files have format {found}, and this release reads formats up to {FORMAT}; \
          to use these items, start the release that saved them"
@@ -145,6 +147,7 @@ impl Refusal {
     fn word(&self) -> &'static str {
         match self {
             Self::Unclean => "unclean",
+            Self::Outdated => "outdated",
             Self::Format { .. } | Self::ImageError(ImageError::Hashing) => "version",
             Self::ImageError(_) => "config",
             Self::FromTheFuture { .. } => "clock",
@@ -157,6 +160,14 @@ impl Refusal {
     fn keeps_files(&self) -> bool {
         matches!(self.word(), "version" | "damaged")
     }
+}
+
+/// What the caller knows about the saved store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Saved {
+    Valid,
+    /// A node may have served since the store was saved.
+    Outdated,
 }
 
 /// Whether this is the first attempt to restore the saved files, or an earlier start was interrupted while
@@ -173,7 +184,7 @@ enum Attempt {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Restored {
     /// The restore result: `warm` (items loaded), `first` (nothing was saved), or why the node started empty:
-    /// `unclean`, `version`, `config`, `clock` or `damaged`.
+    /// `unclean`, `outdated`, `version`, `config`, `clock` or `damaged`.
     pub(crate) outcome: &'static str,
     pub(crate) items: u64,
     pub(crate) bytes: u64,
@@ -218,61 +229,37 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
         .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
 }
 
-/// Opens or creates the `--persist` folder and returns the saved store, or an empty one. The process must
-/// already have dropped root privileges.
-pub(crate) fn open(
-    path: &Path,
-    config: &StoreConfig,
-    now: UnixSeconds,
-) -> Result<(Store, PersistDir), PersistError> {
-    let failed = |what| move |source| PersistError::new(path, what, source);
-    let mut folder = PersistDir::lock(path)?;
-    // Check write access first: a node that cannot save must not consume the saved store.
-    let probed = folder.dir.create(SUPERBLOCK_NEW);
-    let probed = probed.and_then(|_file| folder.dir.remove(SUPERBLOCK_NEW));
-    probed.map_err(failed("write to the folder"))?;
-    let restored = folder.read_superblock().and_then(|found| {
-        let Some(superblock) = found else {
-            return Ok(None);
-        };
-        let attempt = folder.begin_opening()?;
-        folder.restore(&superblock, attempt, config, now)
-    });
-    if restored.as_ref().is_err_and(Refusal::keeps_files) {
-        folder
-            .set_files_aside()
-            .map_err(failed("move the old files aside"))?;
-    }
-    // Invalidate the saved store, so that it cannot be restored twice, even after a crash.
-    folder.begin_serving().map_err(failed("write to the folder"))?;
-    let used_up = if folder.in_memory && matches!(restored, Ok(Some(_))) {
-        &shard_files::PREFIXES[..1]
-    } else {
-        &shard_files::PREFIXES[..]
-    };
-    folder
-        .dir
-        .remove_all(used_up)
-        .map_err(failed("delete the old files"))?;
-    let store = match restored {
-        Ok(Some(store)) => store,
-        Ok(None) => {
-            info!(path = %path.display(), "the folder has no saved items: starting empty");
-            folder.empty_store(config, now)
+/// Reads a folder's superblock and its time without using up the saved store. Returns `None` if no node has used
+/// the folder.
+pub(crate) fn peek(path: &Path) -> Result<Option<(Vec<u8>, Option<UnixSeconds>)>, Refusal> {
+    Ok(superblock_bytes(&Dir::open(path)?)?.map(|bytes| {
+        let saved_at = Superblock::from_bytes(&bytes).ok().map(|found| found.saved_at);
+        (bytes, saved_at)
+    }))
+}
+
+fn superblock_bytes(dir: &Dir) -> Result<Option<Vec<u8>>, Refusal> {
+    let file = match dir.open_file(SUPERBLOCK) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return if dir.has(SERVING) {
+                Err(Refusal::Unclean)
+            } else if dir.names(&shard_files::PREFIXES)?.is_empty() {
+                Ok(None)
+            } else {
+                Err(Refusal::Damaged("the superblock"))
+            };
         }
-        Err(refusal) => {
-            warn!(path = %path.display(), why = %refusal, "cannot restore the saved items: starting empty");
-            folder.restored.outcome = refusal.word();
-            folder.empty_store(config, now)
-        }
+        Err(error) => return Err(error.into()),
     };
-    folder.warn_if_small(config, &store);
-    Ok((store, folder))
+    let mut bytes = Vec::new();
+    file.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
 }
 
 impl PersistDir {
-    /// Creates the folder if it is missing, and locks it.
-    fn lock(path: &Path) -> Result<Self, PersistError> {
+    /// Creates the folder if it is missing, and locks it. The process must already have dropped root privileges.
+    pub(crate) fn lock(path: &Path) -> Result<Self, PersistError> {
         let failed = |what| move |source| PersistError::new(path, what, source);
         if path.metadata().is_ok_and(|there| !there.is_dir()) {
             return Err(PersistError::NotAFolder {
@@ -289,6 +276,10 @@ impl PersistDir {
             });
         }
         let in_memory = is_in_memory(dir.handle()).map_err(failed("read the type of its file system"))?;
+        // A node that cannot save must not use up the saved store.
+        let probed = dir.create(SUPERBLOCK_NEW);
+        let probed = probed.and_then(|_file| dir.remove(SUPERBLOCK_NEW));
+        probed.map_err(failed("write to the folder"))?;
         Ok(Self {
             path: path.to_owned(),
             dir,
@@ -301,6 +292,55 @@ impl PersistDir {
                 saved_at: None,
             },
         })
+    }
+
+    /// Returns the saved store, or an empty one. The saved store cannot be loaded a second time.
+    pub(crate) fn load(
+        &mut self,
+        saved: Saved,
+        config: &StoreConfig,
+        now: UnixSeconds,
+    ) -> Result<Store, PersistError> {
+        let restored = self.read_superblock().and_then(|found| {
+            let Some(superblock) = found else {
+                return Ok(None);
+            };
+            if saved == Saved::Outdated {
+                return Err(Refusal::Outdated);
+            }
+            let attempt = self.begin_opening()?;
+            self.restore(&superblock, attempt, config, now)
+        });
+        let path = &self.path;
+        let failed = |what| move |source| PersistError::new(path, what, source);
+        if restored.as_ref().is_err_and(Refusal::keeps_files) {
+            self.set_files_aside()
+                .map_err(failed("move the old files aside"))?;
+        }
+        // Invalidate the saved store, so that it cannot be restored twice, even after a crash.
+        self.begin_serving().map_err(failed("write to the folder"))?;
+        let used_up = if self.in_memory && matches!(restored, Ok(Some(_))) {
+            &shard_files::PREFIXES[..1]
+        } else {
+            &shard_files::PREFIXES[..]
+        };
+        self.dir
+            .remove_all(used_up)
+            .map_err(failed("delete the old files"))?;
+        let store = match restored {
+            Ok(Some(store)) => store,
+            Ok(None) => {
+                info!(path = %path.display(), "the folder has no saved items: starting empty");
+                self.empty_store(config, now)
+            }
+            Err(refusal) => {
+                warn!(path = %path.display(), why = %refusal, "cannot restore the saved items: starting empty");
+                self.restored.outcome = refusal.word();
+                self.empty_store(config, now)
+            }
+        };
+        self.warn_if_small(config, &store);
+        Ok(store)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -335,22 +375,8 @@ impl PersistDir {
 
     /// Reads the superblock of the saved store. Returns `None` if no node has used the folder yet.
     fn read_superblock(&self) -> Result<Option<Superblock>, Refusal> {
-        let file = match self.dir.open_file(SUPERBLOCK) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return if self.dir.has(SERVING) {
-                    Err(Refusal::Unclean)
-                } else if self.dir.names(&shard_files::PREFIXES)?.is_empty() {
-                    Ok(None)
-                } else {
-                    Err(Refusal::Damaged("the superblock"))
-                };
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let mut bytes = Vec::new();
-        file.take(BYTES_MAX).read_to_end(&mut bytes)?;
-        Superblock::from_bytes(&bytes).map(Some)
+        let bytes = superblock_bytes(&self.dir)?;
+        bytes.map(|bytes| Superblock::from_bytes(&bytes)).transpose()
     }
 
     /// Records another restore attempt in the `opening` file, and fails if there have been too many.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use protocol::UnixSeconds;
 use tempfile::TempDir;
 
-use super::{PersistDir, PersistError, is_in_memory, open};
+use super::{PersistDir, PersistError, Saved, is_in_memory};
 use crate::store::{Change, NewItem, Read, Store, StoreConfig};
 
 const START: UnixSeconds = UnixSeconds(1_750_000_000);
@@ -16,6 +16,11 @@ const ITEMS: u32 = 5000;
 
 fn later(seconds: u64) -> UnixSeconds {
     UnixSeconds(START.0 + seconds)
+}
+
+fn open(path: &Path, config: &StoreConfig, now: UnixSeconds) -> Result<(Store, PersistDir), PersistError> {
+    let mut folder = PersistDir::lock(path)?;
+    Ok((folder.load(Saved::Valid, config, now)?, folder))
 }
 
 fn config() -> StoreConfig {

@@ -44,7 +44,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub use device::Device;
 use index::Part;
 use log::{Log, SEGMENT_BYTES, SEGMENT_UNITS};
-pub use open::{OpenError, SIZES_BYTES};
+pub use open::{OpenError, SIZES_BYTES, saved_mark};
 pub use place::Place;
 use place::{UNIT_BYTES, units_max};
 use readers::{Job, Readers};

@@ -219,6 +219,12 @@ impl Drop for Flash {
     }
 }
 
+/// The marker in the saved index of this flash file, if it has one. The index stays as it is.
+#[must_use]
+pub fn saved_mark(file: &Path) -> Option<u64> {
+    saved::mark(&File::open(index_path(file)).ok()?)
+}
+
 fn slots_of(settings: &Settings) -> u64 {
     settings.size_bytes / SEGMENT_BYTES as u64
 }

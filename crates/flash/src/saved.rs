@@ -133,6 +133,13 @@ pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, 
     fs::rename(new, path)
 }
 
+/// Reads the marker of a saved index, without verifying it.
+pub(crate) fn mark(file: &File) -> Option<u64> {
+    let mut bytes = [0; FIXED_BYTES];
+    file.read_exact_at(&mut bytes, 0).ok()?;
+    eights(&bytes).last()
+}
+
 /// Loads a saved index for a flash file of `slots` segments. Returns `None` if it is damaged or was saved for
 /// another size.
 pub(crate) fn load(mut file: &File, slots: u64, tables: usize) -> Option<(Head, Vec<Mutex<Part>>)> {

@@ -1,0 +1,142 @@
+//! The file that says whose items a folder holds, and which other folders were saved with it.
+
+use std::fs::OpenOptions;
+use std::io::{self, Read as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use atomic_file::Survives;
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+const FORMAT: u32 = 1;
+/// Longer files are not read. This fits the paths of all drives.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// A place where a node saves items.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Folder {
+    /// The folder of `--persist`.
+    Persist(PathBuf),
+    /// The file of one flash drive.
+    Flash(PathBuf),
+}
+
+impl Folder {
+    fn stamp_path(&self) -> PathBuf {
+        match self {
+            Self::Persist(folder) => folder.join("contents"),
+            Self::Flash(file) => file.with_added_extension("contents"),
+        }
+    }
+}
+
+/// What a node writes into each of its folders when it starts, and again when it stops.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stamp {
+    pub(super) id: u64,
+    pub(super) generation: u64,
+    /// `None` while the node serves, and so after a crash.
+    pub(super) saved: Option<Saved>,
+}
+
+/// One folder's part of an orderly stop.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Saved {
+    /// Identifies the saved files. An earlier release replaces them and leaves the stamp.
+    pub(super) fingerprint: u64,
+    /// This folder's place in `stop.folders`.
+    pub(super) member: usize,
+    pub(super) stop: Stop,
+}
+
+/// An orderly stop. All folders that it saved have the same.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stop {
+    /// A random number. Two copies of a folder can reach the same generation, but not the same stop.
+    pub(super) nonce: u64,
+    pub(super) folders: Vec<Folder>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sealed {
+    format: u32,
+    checksum: u64,
+    #[serde(flatten)]
+    stamp: Stamp,
+}
+
+/// A stamp that exists, but is damaged or has a later format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Unreadable;
+
+impl Stamp {
+    pub(super) fn read(folder: &Folder) -> Result<Option<Self>, Unreadable> {
+        // Without `O_NONBLOCK`, opening a FIFO could block.
+        let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+        let file = OpenOptions::new()
+            .read(true)
+            .custom_flags(flags)
+            .open(folder.stamp_path());
+        let mut bytes = Vec::new();
+        match file.and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes)) {
+            Ok(_len) => Self::from_bytes(&bytes).map(Some).ok_or(Unreadable),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(_other) => Err(Unreadable),
+        }
+    }
+
+    pub(super) fn write(&self, folder: &Folder) -> io::Result<()> {
+        atomic_file::replace(&folder.stamp_path(), &self.to_bytes()?, Survives::PowerFailure)
+    }
+
+    fn checksum(&self) -> serde_json::Result<u64> {
+        serde_json::to_vec(self).map(|bytes| xxh3_64(&bytes))
+    }
+
+    fn to_bytes(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&Sealed {
+            format: FORMAT,
+            checksum: self.checksum()?,
+            stamp: self.clone(),
+        })
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let sealed: Sealed = serde_json::from_slice(bytes).ok()?;
+        (sealed.format == FORMAT && sealed.stamp.checksum().ok()? == sealed.checksum).then_some(sealed.stamp)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flipped_bit_never_gives_another_stamp() {
+        let stamp = Stamp {
+            id: u64::MAX,
+            generation: 12,
+            saved: Some(Saved {
+                fingerprint: 5,
+                member: 0,
+                stop: Stop {
+                    folders: vec![Folder::Flash("/ssd/items".into())],
+                    ..Stop::default()
+                },
+            }),
+        };
+        let bytes = stamp.to_bytes().unwrap();
+        assert_eq!(Stamp::from_bytes(&bytes).as_ref(), Some(&stamp));
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(
+                Stamp::from_bytes(&flipped).is_none_or(|read| read == stamp),
+                "bit {bit}"
+            );
+        }
+    }
+}

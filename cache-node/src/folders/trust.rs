@@ -1,0 +1,237 @@
+//! Decides whether saved items may be served. They may if the folders show that no node has served since.
+//!
+//! A node that serves has replaced the stamp in each of its folders, and has used up their saved files. So all
+//! folders of the last stop must still have its stamp and its files, and no other folder may show later use.
+
+use super::stamp::{Folder, Saved, Stamp, Stop};
+
+/// What a folder holds when the node starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Found {
+    /// No node has used the folder.
+    Blank,
+    /// A node has used the folder, and it has no saved items: there was a crash, or the stop did not save it.
+    Used(Option<(u64, u64)>),
+    /// Items of a release that wrote no stamps, with the time of its stop.
+    Unstamped(Option<u64>),
+    Stamped {
+        id: u64,
+        generation: u64,
+        saved: Saved,
+    },
+}
+
+/// The saved files of a folder, as far as they can be told without loading them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Files {
+    /// The folder has no files of a node.
+    None,
+    /// The folder has files of a node, but not those of an orderly stop.
+    Unsaved,
+    /// `fingerprint` identifies the files. `saved_at` is the time of the stop in Unix seconds, if it is readable.
+    Saved { fingerprint: u64, saved_at: Option<u64> },
+    /// As `Saved`, in a format that no release writes without a stamp.
+    NeedStamp { fingerprint: u64 },
+}
+
+impl Found {
+    pub(super) fn new(stamp: Option<Stamp>, files: Files) -> Self {
+        let known = stamp.as_ref().map(|stamp| (stamp.id, stamp.generation));
+        let saved = stamp.and_then(|stamp| stamp.saved);
+        match (files, known, saved) {
+            (
+                Files::Saved { fingerprint, .. } | Files::NeedStamp { fingerprint },
+                Some((id, generation)),
+                Some(saved),
+            ) if saved.fingerprint == fingerprint => Self::Stamped {
+                id,
+                generation,
+                saved,
+            },
+            (Files::Saved { saved_at, .. }, _, _) => Self::Unstamped(saved_at),
+            (Files::None, None, _) => Self::Blank,
+            (Files::None | Files::Unsaved | Files::NeedStamp { .. }, known, _) => Self::Used(known),
+        }
+    }
+
+    fn member_of(&self, stop: &Stop) -> Option<usize> {
+        match self {
+            Self::Stamped { saved, .. } if saved.stop == *stop => Some(saved.member),
+            _other => None,
+        }
+    }
+
+    /// Whether the folder was last used by these contents, before this generation.
+    fn is_before(&self, id: u64, generation: u64) -> bool {
+        match *self {
+            Self::Stamped {
+                id: own,
+                generation: last,
+                ..
+            }
+            | Self::Used(Some((own, last))) => own == id && last < generation,
+            Self::Blank => true,
+            Self::Used(None) | Self::Unstamped(_) => false,
+        }
+    }
+}
+
+/// Which saved items may be served.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Trust {
+    /// There are none.
+    Nothing,
+    /// None, because a node may have served since they were saved.
+    Doubt(Doubt),
+    /// Those of an earlier release.
+    Unstamped,
+    /// Those of this stop.
+    Stop { id: u64, generation: u64, stop: Stop },
+}
+
+/// Why saved items may be outdated.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Doubt {
+    #[error("the folders were not saved by the same stop")]
+    Mixed,
+    #[error("they were saved together with {}, which has changed or is missing", .0.path().display())]
+    Missing(Folder),
+}
+
+impl Trust {
+    /// `found` has the node's folders. `vouches` is asked about each other folder of the last stop, with its number.
+    pub(super) fn decide(found: &[Found], vouches: impl Fn(&Stop, usize) -> bool) -> Self {
+        let stamped = found.iter().filter_map(|found| match found {
+            Found::Stamped {
+                id,
+                generation,
+                saved,
+            } => Some((*id, *generation, &saved.stop)),
+            _other => None,
+        });
+        let Some((id, generation, stop)) = stamped.max_by_key(|(_id, generation, _stop)| *generation) else {
+            return Self::without_stamps(found);
+        };
+        let fits = |found: &Found| found.member_of(stop).is_some() || found.is_before(id, generation);
+        if !found.iter().all(fits) {
+            return Self::Doubt(Doubt::Mixed);
+        }
+        for (member, folder) in stop.folders.iter().enumerate() {
+            let is_here = found.iter().any(|found| found.member_of(stop) == Some(member));
+            if !is_here && !vouches(stop, member) {
+                return Self::Doubt(Doubt::Missing(folder.clone()));
+            }
+        }
+        let stop = stop.clone();
+        Self::Stop { id, generation, stop }
+    }
+
+    fn without_stamps(found: &[Found]) -> Self {
+        let Some(first) = found.iter().find(|found| matches!(found, Found::Unstamped(_))) else {
+            return Self::Nothing;
+        };
+        if found.iter().all(|found| found == first || *found == Found::Blank) {
+            Self::Unstamped
+        } else {
+            Self::Doubt(Doubt::Mixed)
+        }
+    }
+
+    /// Whether the saved items of this folder may be served.
+    pub(super) fn covers(&self, found: &Found) -> bool {
+        match self {
+            Self::Nothing | Self::Doubt(_) => false,
+            Self::Unstamped => matches!(found, Found::Unstamped(_)),
+            Self::Stop { stop, .. } => found.member_of(stop).is_some(),
+        }
+    }
+}
+
+/// Whether a folder that the node does not use any more still is as `stop` left it.
+pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
+    found.member_of(stop) == Some(member)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Folder `member` of a stop with `folders` folders.
+    fn stamped(id: u64, generation: u64, member: usize, folders: usize) -> Found {
+        let stop = Stop {
+            nonce: id * 100 + generation,
+            folders: vec![Folder::Persist("folder".into()); folders],
+            ..Stop::default()
+        };
+        let saved = Saved {
+            fingerprint: 1,
+            member,
+            stop,
+        };
+        Found::Stamped {
+            id,
+            generation,
+            saved,
+        }
+    }
+
+    #[test]
+    fn items_are_served_only_if_no_folder_shows_later_use() {
+        let (first, second) = (stamped(7, 4, 0, 2), stamped(7, 4, 1, 2));
+        let (alone, old) = (stamped(7, 4, 0, 1), Found::Unstamped(Some(50)));
+        for (what, found, served) in [
+            ("one stop", [first.clone(), second], [true, true]),
+            ("a new folder", [alone.clone(), Found::Blank], [true, false]),
+            (
+                "a folder that was away",
+                [alone.clone(), stamped(7, 2, 1, 2)],
+                [true, false],
+            ),
+            (
+                "a folder that was not saved",
+                [alone.clone(), Found::Used(Some((7, 3)))],
+                [true, false],
+            ),
+            ("an earlier release", [old.clone(), old.clone()], [true, true]),
+            (
+                "an earlier release and a new folder",
+                [old.clone(), Found::Blank],
+                [true, false],
+            ),
+            ("a snapshot", [first.clone(), stamped(7, 2, 1, 2)], [false; 2]),
+            ("an emptied folder", [first.clone(), Found::Blank], [false; 2]),
+            ("one folder twice", [first.clone(), first.clone()], [false; 2]),
+            ("other contents", [alone.clone(), stamped(8, 2, 0, 1)], [false; 2]),
+            ("a later crash", [alone, Found::Used(Some((7, 5)))], [false; 2]),
+            ("a rollback", [first.clone(), old.clone()], [false; 2]),
+            (
+                "a rollback and a crash",
+                [first, Found::Used(Some((7, 4)))],
+                [false; 2],
+            ),
+            (
+                "two stops of an earlier release",
+                [old.clone(), Found::Unstamped(Some(60))],
+                [false; 2],
+            ),
+            (
+                "a crash of an earlier release",
+                [old, Found::Used(None)],
+                [false; 2],
+            ),
+        ] {
+            let trust = Trust::decide(&found, |_stop, _member| false);
+            assert_eq!(
+                found.each_ref().map(|found| trust.covers(found)),
+                served,
+                "{what}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_folder_that_is_no_longer_used_can_still_show_that_nothing_happened() {
+        let found = [stamped(7, 4, 0, 2)];
+        assert!(Trust::decide(&found, |_stop, member| member == 1).covers(&found[0]));
+    }
+}
