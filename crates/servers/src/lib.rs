@@ -12,7 +12,8 @@
 //! # Ok::<(), String>(())
 //! ```
 
-pub mod clock;
+pub use host::clock;
+
 pub mod run_all;
 pub mod stream;
 pub mod tls;

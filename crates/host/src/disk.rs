@@ -1,0 +1,162 @@
+//! The files of a program. One thread writes them all, so that a slow disk delays no other work.
+
+use std::any::Any;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, thread};
+
+pub use atomic_file::Survives;
+use tokio::sync::{mpsc, oneshot};
+
+/// Most jobs that wait for the disk. A caller with one more waits for room.
+const JOBS_MAX: usize = 1024;
+
+/// Blocking operations on files. Each fails with the error of the operating system.
+pub trait Files: Send + Sync {
+    /// The whole contents of a file.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// The paths of the files and folders in `folder`, sorted.
+    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
+    /// Replaces or creates a file in one step.
+    fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
+    /// Appends to a file, which it creates if needed. A failed append leaves nothing.
+    fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
+    /// Keeps only the first `length` bytes of a file.
+    fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
+    /// Removes a file.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes a folder with everything in it.
+    fn remove_folder(&self, path: &Path) -> io::Result<()>;
+    /// Creates a folder and its parents, unless they exist.
+    fn create_folder(&self, path: &Path) -> io::Result<()>;
+    /// Creates a file and locks it until the result is dropped. Fails with `WouldBlock` if it is locked.
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
+}
+
+type Job = Box<dyn FnOnce(&dyn Files) + Send>;
+
+/// A handle of the thread that writes files. The thread ends with the last handle.
+#[derive(Clone)]
+pub struct Disk {
+    files: Arc<dyn Files>,
+    jobs: mpsc::Sender<Job>,
+}
+
+impl fmt::Debug for Disk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Disk")
+    }
+}
+
+impl Disk {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// The thread cannot be spawned.
+    pub fn start() -> io::Result<Self> {
+        let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
+        thread::Builder::new().name("disk".to_owned()).spawn(move || {
+            while let Some(job) = queue.blocking_recv() {
+                job(&SystemFiles);
+            }
+        })?;
+        let files = Arc::new(SystemFiles);
+        Ok(Self { files, jobs })
+    }
+
+    /// Runs `job` after all earlier jobs. A job that is queued runs even if this future is dropped. If the job
+    /// panics, the caller does.
+    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce(&dyn Files) -> T + Send + 'static) -> T {
+        let (done, result) = oneshot::channel();
+        let job: Job = Box::new(move |files| {
+            // The caller may have stopped waiting.
+            let _ = done.send(catch_unwind(AssertUnwindSafe(|| job(files))));
+        });
+        let _ = self.jobs.send(job).await;
+        match result.await.expect("the disk's thread outlives its handles") {
+            Ok(value) => value,
+            Err(panic) => resume_unwind(panic),
+        }
+    }
+
+    /// The files, for blocking calls while the program starts.
+    pub fn files(&self) -> &dyn Files {
+        &*self.files
+    }
+}
+
+struct SystemFiles;
+
+impl Files for SystemFiles {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
+        let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
+        let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+        paths.sort();
+        Ok(paths)
+    }
+
+    fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
+        atomic_file::replace(path, bytes, survives)
+    }
+
+    fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
+        let mut file = OpenOptions::new().create(true).append(true).open(path)?;
+        let length = file.metadata()?.len();
+        let written = file.write_all(bytes).and_then(|()| {
+            if survives == Survives::PowerFailure {
+                file.sync_data()?;
+            }
+            // A later append may have to survive a power failure, and it does not know that the name is new.
+            if length == 0 { sync_name(path) } else { Ok(()) }
+        });
+        if written.is_err() {
+            // The first error is the one to report.
+            let _ = match length {
+                0 => fs::remove_file(path),
+                _ => file.set_len(length),
+            };
+        }
+        written
+    }
+
+    fn truncate(&self, path: &Path, length: u64) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).open(path)?;
+        file.set_len(length)?;
+        file.sync_data()
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn remove_folder(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir_all(path)
+    }
+
+    fn create_folder(&self, path: &Path) -> io::Result<()> {
+        let missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.is_dir();
+        let new: Vec<&Path> = path.ancestors().take_while(missing).collect();
+        fs::create_dir_all(path)?;
+        new.into_iter().try_for_each(sync_name)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
+        let mut options = OpenOptions::new();
+        let file = options.create(true).truncate(false).write(true).open(path)?;
+        file.try_lock()?;
+        Ok(Box::new(file))
+    }
+}
+
+/// Waits until the entry of `path` in its folder is on the disk.
+fn sync_name(path: &Path) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
