@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::config::{Config, Gossip};
 use crate::counters::{Counters, Totals};
 use crate::discovery::Discovery;
+use crate::fencing::Registry;
 use crate::flash_tier;
 use crate::folders::{self, FolderError, Identity, Opened};
 use crate::latency::Latency;
@@ -52,6 +53,8 @@ pub(crate) struct Node {
     pub(crate) membership: OnceLock<Membership>,
     /// State for `config get cluster`.
     pub(crate) discovery: Discovery,
+    /// The connections of routers, for `hearth fence` and `hearth epoch`.
+    pub(crate) routers: Registry,
     /// The listening sockets.
     pub(crate) listeners: Vec<Listener>,
     /// The shared state of each worker thread.
@@ -205,6 +208,7 @@ impl Node {
             cluster_key,
             membership: OnceLock::new(),
             discovery: Discovery::default(),
+            routers: Registry::default(),
             listeners: Vec::new(),
             workers,
             connections: AtomicUsize::new(0),

@@ -4,6 +4,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod fencing;
 mod limits;
 mod login;
 mod races;

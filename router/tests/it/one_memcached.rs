@@ -87,3 +87,14 @@ fn a_watcher_sees_the_events_of_every_server() {
         seen.insert(key.expect(&line).to_owned());
     }
 }
+
+#[test]
+fn a_client_cannot_send_the_commands_of_routers_to_a_node() {
+    let node = crate::support::node(0);
+    let router = router(&["--sharded", &node.addr().to_string()]);
+    let mut client = Client::of(router.addr());
+    for command in ["hearth hello a 1 1", "hearth fence a 1 1", "hearth epoch main 9"] {
+        assert_eq!(client.ask(command), "ERROR");
+    }
+    assert_eq!(Client::of(node.addr()).ask("hearth epoch main 1"), "OK");
+}

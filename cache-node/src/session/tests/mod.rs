@@ -4,6 +4,7 @@ mod admin;
 mod binary;
 mod classic;
 mod expiry;
+mod fencing;
 mod flash;
 mod meta;
 mod stream;

@@ -1,6 +1,7 @@
 //! The text protocol, classic and meta: decodes requests, executes them and encodes the replies.
 
 mod admin;
+mod hearth;
 mod meta;
 mod retrieve;
 
@@ -15,6 +16,7 @@ use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
 use super::observe::{Action, report, too_large};
 use super::{Next, ServeOutcome, ServeState};
 use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
+use crate::fencing::{Gate, Registration};
 use crate::fetches::Fetches;
 use crate::store::Read;
 
@@ -26,6 +28,10 @@ pub(super) struct TextSession {
     keys_answered: usize,
     /// Whether the client still has to authenticate.
     must_log_in: bool,
+    /// Set by the connection's first `hearth` command.
+    registration: Option<Box<Registration>>,
+    /// The `hearth` command that ended the batch.
+    command: Option<Box<hearth::Command>>,
 }
 
 impl TextSession {
@@ -34,11 +40,50 @@ impl TextSession {
             decoder: RequestDecoder::new(limits),
             keys_answered: 0,
             must_log_in,
+            registration: None,
+            command: None,
         }
     }
 
     /// Executes every complete text request in the input and appends the replies to `out`.
-    pub(super) fn serve<'a>(
+    #[inline]
+    pub(super) fn serve(
+        &mut self,
+        cx: &mut Context<'_>,
+        run: ServeState<'_>,
+        out: &mut BytesMut,
+    ) -> ServeOutcome {
+        let mut served = if self.registration.is_none() {
+            self.serve_batch(cx, run, out)
+        } else {
+            self.serve_behind_gate(cx, run, out)
+        };
+        if self.command.is_some()
+            && let Some(command) = self.command.take()
+        {
+            served.next = command.execute(cx, &mut self.registration, out);
+        }
+        served
+    }
+
+    /// Serves a connection that another one can fence.
+    fn serve_behind_gate(
+        &mut self,
+        cx: &mut Context<'_>,
+        run: ServeState<'_>,
+        out: &mut BytesMut,
+    ) -> ServeOutcome {
+        let registration = self.registration.take();
+        let served = match registration.as_deref().map(Registration::gate).as_deref() {
+            Some(Gate::Fenced) => run.served(Next::Close),
+            // The guard lives until the end of the `match`.
+            _open => self.serve_batch(cx, run, out),
+        };
+        self.registration = registration;
+        served
+    }
+
+    fn serve_batch<'a>(
         &mut self,
         cx: &mut Context<'_>,
         mut run: ServeState<'a>,
@@ -205,7 +250,15 @@ impl TextSession {
                 reply,
                 consumed,
             } => {
+                let line = &run.input[run.at..][..*consumed];
                 run.at += consumed;
+                if *error == ProtocolError::UnknownCommand
+                    && let Some(command) = hearth::Command::parse(line)
+                {
+                    self.command = Some(command);
+                    run.requests += 1;
+                    return Some(Next::Again);
+                }
                 cx.counters.protocol_errors.add(1);
                 if *error == ProtocolError::ValueTooLarge {
                     cx.counters.store_too_large.add(1);

@@ -1,0 +1,227 @@
+//! The connections of routers, by name and by epoch. Fencing a connection makes sure that it executes
+//! nothing more, so a write or an order that is still on its way cannot land late.
+//!
+//! A connection holds the lock of its [`Gate`] while it executes a batch. A fence holds the lock of the
+//! [`Registry`] while it waits for that gate, so a second fence cannot answer before the first. A connection
+//! therefore never uses the registry while it holds its gate.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use protocol::UnixSeconds;
+
+/// How long the node remembers the highest epoch of a scope after it was last named.
+const EPOCH_SECONDS: u64 = 600;
+/// Most scopes with a remembered epoch.
+pub(crate) const SCOPES_MAX: usize = 1024;
+/// Most scopes that one connection may name.
+pub(crate) const CONNECTION_SCOPES_MAX: usize = 16;
+/// How many runs of routers, and how many fenced names, the node remembers. The oldest goes first.
+const REMEMBERED_MAX: usize = 1024;
+
+/// One process of a router.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Run {
+    pub(crate) router: Box<[u8]>,
+    pub(crate) id: Box<[u8]>,
+}
+
+/// The name that a router gives to one of its connections.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Name {
+    pub(crate) number: u64,
+    pub(crate) run: Run,
+}
+
+/// Where the network layer finds a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) worker: usize,
+    pub(crate) client: i32,
+}
+
+/// Whether a connection may still execute requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Gate {
+    Open,
+    Fenced,
+}
+
+/// Why a connection must execute nothing more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The connection or its name was fenced.
+    Fenced,
+    /// A higher epoch of the scope is known.
+    OldEpoch,
+    /// The node or the connection has reached its limit of scopes.
+    TooManyScopes,
+}
+
+/// The connections that have sent a `hearth` command.
+#[derive(Debug, Default)]
+pub(crate) struct Registry(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Names this process of the node. It is drawn at the first greeting.
+    own_run: Option<u64>,
+    next_serial: u64,
+    connections: BTreeMap<u64, Entry>,
+    runs: VecDeque<Run>,
+    /// A greeting can arrive after the fence for its name.
+    fenced_names: VecDeque<Name>,
+    epochs: BTreeMap<Box<[u8]>, Epoch>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    place: Place,
+    gate: Arc<Mutex<Gate>>,
+    name: Option<Name>,
+    epochs: BTreeMap<Box<[u8]>, u64>,
+}
+
+#[derive(Debug)]
+struct Epoch {
+    number: u64,
+    forget_at: UnixSeconds,
+}
+
+/// A connection's entry in the [`Registry`]. Dropping it removes the entry.
+#[derive(Debug)]
+pub(crate) struct Registration {
+    state: Arc<Mutex<State>>,
+    serial: u64,
+    gate: Arc<Mutex<Gate>>,
+}
+
+impl Registry {
+    pub(crate) fn register(&self, place: Place) -> Registration {
+        let gate = Arc::new(Mutex::new(Gate::Open));
+        let entry = Entry {
+            place,
+            gate: Arc::clone(&gate),
+            name: None,
+            epochs: BTreeMap::new(),
+        };
+        let mut state = self.0.lock();
+        let serial = state.next_serial;
+        state.next_serial += 1;
+        state.connections.insert(serial, entry);
+        Registration {
+            state: Arc::clone(&self.0),
+            serial,
+            gate,
+        }
+    }
+
+    /// The number that tells this process of the node from its former ones.
+    pub(crate) fn own_run(&self, draw: impl FnOnce() -> u64) -> u64 {
+        *self.0.lock().own_run.get_or_insert_with(draw)
+    }
+}
+
+/// Each command calls `close` for every other connection that it fences.
+impl Registration {
+    /// Locks the gate. A fence waits until the guard is dropped.
+    pub(crate) fn gate(&self) -> MutexGuard<'_, Gate> {
+        self.gate.lock()
+    }
+
+    /// Names the connection. A run that the node has not seen fences the router's other runs. A known run
+    /// fences nothing: its greeting may be late, or its process may still drain beside its successor.
+    pub(crate) fn hello(&self, name: Name, close: impl Fn(Place)) -> Result<(), Refusal> {
+        let mut state = self.state.lock();
+        if state.fenced_names.contains(&name) || !state.connections.contains_key(&self.serial) {
+            return Err(Refusal::Fenced);
+        }
+        let run = name.run.clone();
+        let is_known =
+            state.runs.contains(&run) || (state.connections.values()).any(|entry| entry.run() == Some(&run));
+        state.entry(self.serial)?.name = Some(name);
+        if !is_known {
+            let is_former = |other: &Run| other.router == run.router && other.id != run.id;
+            state.fence(self.serial, |entry| entry.run().is_some_and(is_former), close);
+            remember(&mut state.runs, run);
+        }
+        Ok(())
+    }
+
+    /// Fences the connections with this name, and one that takes the name later.
+    pub(crate) fn fence(&self, name: Name, close: impl Fn(Place)) {
+        let mut state = self.state.lock();
+        state.fence(self.serial, |entry| entry.name.as_ref() == Some(&name), close);
+        if !state.fenced_names.contains(&name) {
+            remember(&mut state.fenced_names, name);
+        }
+    }
+
+    /// Ties the connection to an epoch of `scope`, and fences the connections of lower epochs.
+    pub(crate) fn epoch(
+        &self,
+        scope: &[u8],
+        number: u64,
+        now: UnixSeconds,
+        close: impl Fn(Place),
+    ) -> Result<(), Refusal> {
+        let mut state = self.state.lock();
+        state.epochs.retain(|_scope, epoch| now < epoch.forget_at);
+        match state.epochs.get(scope) {
+            Some(known) if known.number > number => return Err(Refusal::OldEpoch),
+            None if state.epochs.len() >= SCOPES_MAX => return Err(Refusal::TooManyScopes),
+            _accepted => {}
+        }
+        let own = &mut state.entry(self.serial)?.epochs;
+        if own.len() >= CONNECTION_SCOPES_MAX && !own.contains_key(scope) {
+            return Err(Refusal::TooManyScopes);
+        }
+        own.insert(scope.into(), number);
+        let forget_at = UnixSeconds(now.0 + EPOCH_SECONDS);
+        state.epochs.insert(scope.into(), Epoch { number, forget_at });
+        let is_lower = |entry: &Entry| entry.epochs.get(scope).is_some_and(|named| *named < number);
+        state.fence(self.serial, is_lower, close);
+        Ok(())
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.state.lock().connections.remove(&self.serial);
+    }
+}
+
+impl State {
+    fn entry(&mut self, serial: u64) -> Result<&mut Entry, Refusal> {
+        self.connections.get_mut(&serial).ok_or(Refusal::Fenced)
+    }
+
+    /// Waits for the running batch of each chosen connection. The connection `asker` closes by itself, after
+    /// its reply.
+    fn fence(&mut self, asker: u64, is_chosen: impl Fn(&Entry) -> bool, close: impl Fn(Place)) {
+        self.connections.retain(|serial, entry| {
+            if !is_chosen(entry) {
+                return true;
+            }
+            *entry.gate.lock() = Gate::Fenced;
+            if *serial != asker {
+                close(entry.place);
+            }
+            false
+        });
+    }
+}
+
+impl Entry {
+    fn run(&self) -> Option<&Run> {
+        self.name.as_ref().map(|name| &name.run)
+    }
+}
+
+fn remember<T>(recent: &mut VecDeque<T>, new: T) {
+    if recent.len() == REMEMBERED_MAX {
+        recent.pop_front();
+    }
+    recent.push_back(new);
+}

@@ -1,0 +1,117 @@
+//! The commands that routers send to a node: `hearth hello`, `hearth fence` and `hearth epoch`.
+//!
+//! The shared decoder does not know them. A router therefore answers its own clients with `ERROR`, and the
+//! node picks them from the lines that the decoder rejects.
+
+use bytes::BytesMut;
+use protocol::encode::response as reply;
+use rand::RngExt;
+
+use crate::clients::CloseReason;
+use crate::execute::Context;
+use crate::fencing::{Gate, Name, Place, Refusal, Registration, Run};
+use crate::session::Next;
+
+/// The longest router name, run or scope, in bytes.
+const WORD_BYTES_MAX: usize = 250;
+
+const USAGE: &[u8] = b"usage: hearth hello|fence ROUTER RUN NUMBER, or hearth epoch SCOPE NUMBER; \
+    a word has at most 250 bytes";
+
+#[derive(Debug)]
+pub(super) enum Command {
+    Hello(Name),
+    Fence(Name),
+    Epoch { scope: Box<[u8]>, number: u64 },
+    Malformed,
+}
+
+impl Command {
+    /// Returns `None` if the line is another command.
+    #[cold]
+    pub(super) fn parse(line: &[u8]) -> Option<Box<Self>> {
+        let mut words = line.trim_ascii_end().split(|byte| *byte == b' ');
+        if words.next()? != b"hearth" {
+            return None;
+        }
+        let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
+        Some(Box::new(Self::of(&words).unwrap_or(Self::Malformed)))
+    }
+
+    fn of(words: &[&[u8]]) -> Option<Self> {
+        if words.iter().any(|word| word.len() > WORD_BYTES_MAX) {
+            return None;
+        }
+        let (number, words) = words.split_last()?;
+        let number = str::from_utf8(number).ok()?.parse().ok()?;
+        let name = |router: &[u8], id: &[u8]| Name {
+            number,
+            run: Run {
+                router: router.into(),
+                id: id.into(),
+            },
+        };
+        match *words {
+            [b"hello", router, run] => Some(Self::Hello(name(router, run))),
+            [b"fence", router, run] => Some(Self::Fence(name(router, run))),
+            [b"epoch", scope] => Some(Self::Epoch {
+                scope: scope.into(),
+                number,
+            }),
+            _ => None,
+        }
+    }
+
+    /// The caller must not hold the connection's gate. After any failure the connection closes, so that the
+    /// requests behind the command are not executed without their name or epoch.
+    #[cold]
+    pub(super) fn execute(
+        self,
+        cx: &mut Context<'_>,
+        registration: &mut Option<Box<Registration>>,
+        out: &mut BytesMut,
+    ) -> Next {
+        let node = cx.node;
+        let own = registration.get_or_insert_with(|| Box::new(node.routers.register(place(cx))));
+        let close = |place: Place| {
+            let clients = &node.workers[place.worker].clients;
+            clients.end(CloseReason::Normal, |client| client.number() == place.client);
+        };
+        let done = match self {
+            Self::Hello(name) => own.hello(name, close).map(|()| {
+                let run = node.routers.own_run(|| cx.rng.random());
+                out.extend_from_slice(format!("HELLO {run}\r\n").as_bytes());
+            }),
+            Self::Fence(name) => {
+                own.fence(name, close);
+                out.extend_from_slice(reply::OK);
+                Ok(())
+            }
+            Self::Epoch { scope, number } => own
+                .epoch(&scope, number, cx.now, close)
+                .map(|()| out.extend_from_slice(reply::OK)),
+            Self::Malformed => {
+                cx.counters.protocol_errors.add(1);
+                reply::client_error(out, USAGE);
+                return Next::Close;
+            }
+        };
+        match done {
+            Ok(()) if *own.gate() == Gate::Open => return Next::Again,
+            Ok(()) | Err(Refusal::Fenced) => {}
+            Err(Refusal::OldEpoch) => out.extend_from_slice(b"OLD\r\n"),
+            Err(Refusal::TooManyScopes) => reply::server_error(out, b"too many scopes of epochs"),
+        }
+        Next::Close
+    }
+}
+
+/// A client's number is its file descriptor, which another worker may get as soon as the socket closes.
+fn place(cx: &Context<'_>) -> Place {
+    let mut workers = cx.node.workers.iter();
+    let worker = workers.position(|worker| std::ptr::eq(&raw const worker.counters, cx.counters));
+    Place {
+        worker: worker.unwrap_or_default(),
+        client: cx.client,
+    }
+}
