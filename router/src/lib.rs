@@ -41,7 +41,7 @@ pub mod embedded;
 
 pub use args::{Coordinator, FlushPolicy, GetErrors, Options, ProtectDatabase};
 pub use coordination::records::OnPartition;
-pub use invalidation::pending_deletes::spool::SyncPolicy;
+pub use invalidation::SyncPolicy;
 pub use servers::server::SetErrors;
 
 /// The limit for misses. It is also a crate of its own.

@@ -9,7 +9,7 @@ use cluster::transition::Phase;
 use coordination::link::Cluster;
 use coordination::records::Delay;
 use discovery::Resolver;
-use invalidation::pending_deletes::{Invalidations, PendingStatus};
+use invalidation::{Ledger, PendingStatus};
 use login::Users;
 use parking_lot::Mutex;
 use servers::health::eject::Ejected;
@@ -70,7 +70,7 @@ pub(crate) struct Shared {
     /// The names of the servers that an operator has drained.
     pub drained: Mutex<BTreeSet<String>>,
     /// The pending deletes for replicas.
-    pub invalidations: Arc<Invalidations>,
+    pub invalidations: Arc<Ledger>,
     /// Servers ejected from their pools' hash rings, and the total number of ejections.
     pub ejected: ArcSwap<Ejected>,
     pub ejections: AtomicU64,

@@ -13,6 +13,20 @@
 //! replayer   reaches a again and deletes user:1      the entry and the notice go
 //! ```
 
-pub mod pending_deletes;
+mod scope;
 
-pub mod notices;
+pub mod pending_deletes;
+#[allow(dead_code)]
+mod sweep;
+
+mod notices;
+
+mod ledger;
+
+pub use ledger::{Hold, LedgerConfig, Membership, NotSaved, Peers, Saved};
+pub use pending_deletes::ack::{Ack, AckOutcome};
+pub use pending_deletes::replayers::{Recipients, ReplicatedPool};
+pub use pending_deletes::spool::{SpoolError, SyncPolicy, key_set};
+pub use pending_deletes::{BacklogConfig, Ledger, Marks, PendingStatus, ServerBacklog};
+pub use scope::{OwnKeys, Pattern, Rings, Scope, is_routers_item};
+pub use sweep::{Pace, SweepOrder, Swept};

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::pending_deletes::Invalidations;
+use crate::pending_deletes::Ledger;
 
 /// How often the session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);
@@ -30,16 +30,16 @@ struct Announcer {
     /// As which it reads servers.
     reader: String,
     marks: Marks,
-    invalidations: Arc<Invalidations>,
+    invalidations: Arc<Ledger>,
     session: Option<(SessionId, Instant)>,
     on_partition: OnPartition,
 }
 
 /// Takes part until the router has `ended`.
-pub async fn announce(
+pub(crate) async fn announce(
     store: Arc<dyn Store>,
     terms: MarkConfig,
-    invalidations: Arc<Invalidations>,
+    invalidations: Arc<Ledger>,
     on_partition: OnPartition,
     mut ended: watch::Receiver<bool>,
 ) {

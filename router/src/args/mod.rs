@@ -15,7 +15,7 @@ use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser};
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
-use invalidation::pending_deletes::spool::SyncPolicy;
+use invalidation::SyncPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};

@@ -2,23 +2,16 @@
 //! done, [`Participant`] says.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::transition::ResizeRecord;
-use coordination::etcd::Etcd;
 use coordination::link::{Cluster, Event};
-use coordination::marks;
 use coordination::own::{Own, served};
-use coordination::peer::Peer;
 use coordination::reading::{News, Reading, SMALL_MAX};
 use coordination::records::{OnPartition, ROOT, Unreadable, View, servers_of_others};
 use coordination::store::{MARGIN, Revision, SESSION_TTL, Store, StoreError, Swap, Swapped};
-use invalidation::notices::announce;
-use invalidation::pending_deletes::Invalidations;
 use servers::clock;
-use service::admin::Token;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, sleep_until, timeout};
@@ -386,10 +379,8 @@ pub(crate) async fn stay_in_touch(
 /// Who keeps what the routers of a cluster agree on.
 pub(crate) enum Keeper {
     /// This router.
-    Own,
-    /// The router with that admin address.
-    Router(String),
-    Etcd(Arc<Etcd>),
+    Own(Arc<Own>),
+    Other(Arc<dyn Store>),
 }
 
 /// What a router joins its cluster with.
@@ -398,11 +389,6 @@ pub(crate) struct Joining {
     pub terms: ClusterConfig,
     pub cluster: Arc<Cluster>,
     pub events: mpsc::UnboundedReceiver<Event>,
-    /// Where a store of its own is kept.
-    pub state: Option<PathBuf>,
-    /// With which another router lets it write.
-    pub token: Option<Token>,
-    pub invalidations: Arc<Invalidations>,
 }
 
 /// A router that takes part.
@@ -417,21 +403,29 @@ pub(crate) struct Joined {
 
 impl Joining {
     /// Takes part until the router has `ended`.
-    pub(crate) fn join(mut self, control: &Arc<ControlPlane>, ended: watch::Receiver<bool>) -> Joined {
+    pub(crate) fn join(self, control: &Arc<ControlPlane>, ended: watch::Receiver<bool>) -> Joined {
         control.introduce();
-        match std::mem::replace(&mut self.keeper, Keeper::Own) {
-            Keeper::Own => {
-                let own = Arc::new(Own::open(self.state.as_deref()));
-                Joined {
-                    store: Some(served::routes(Arc::clone(&own))),
-                    ..self.join_by(own, control, ended)
-                }
-            }
-            Keeper::Router(address) => {
-                let peer = Peer::new(address, self.token.take());
-                self.join_by(Arc::new(peer), control, ended)
-            }
-            Keeper::Etcd(etcd) => self.join_by(etcd, control, ended),
+        let served = match &self.keeper {
+            Keeper::Own(own) => Some(served::routes(Arc::clone(own))),
+            Keeper::Other(_) => None,
+        };
+        let store = self.membership().store;
+        Joined {
+            store: served,
+            ..self.join_by(store, control, ended)
+        }
+    }
+
+    pub(crate) fn membership(&self) -> invalidation::Membership {
+        invalidation::Membership {
+            store: match &self.keeper {
+                Keeper::Own(own) => Arc::clone(own) as _,
+                Keeper::Other(store) => Arc::clone(store),
+            },
+            prefix: self.terms.prefix.clone(),
+            process: self.terms.id.clone(),
+            on_partition: self.terms.on_partition,
+            lost_router_after: self.terms.lost_router_after,
         }
     }
 
@@ -442,17 +436,6 @@ impl Joining {
         ended: watch::Receiver<bool>,
     ) -> Joined {
         let on_partition = self.terms.on_partition;
-        let marks = marks::MarkConfig {
-            prefix: self.terms.prefix.clone(),
-            router: match self.invalidations.router_id.as_str() {
-                "" => self.terms.id.clone(),
-                kept => kept.to_owned(),
-            },
-            reader: self.terms.id.clone(),
-            lost_router_after: self.terms.lost_router_after,
-        };
-        let (marked, told) = (Arc::clone(&store), ended.clone());
-        tokio::spawn(announce(marked, marks, self.invalidations, on_partition, told));
         let control = Arc::clone(control);
         let membership = ClusterLoop::new(store, self.terms, Arc::clone(&control), self.cluster, self.events);
         let in_touch = membership.in_touch();

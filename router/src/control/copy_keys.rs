@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use client::Version;
 use cluster::transition::LEASE;
-use invalidation::pending_deletes::Invalidations;
+use invalidation::Ledger;
 use servers::clock;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};
@@ -136,7 +136,7 @@ pub(crate) fn start(
     pools: Vec<Copied>,
     rate: Option<u32>,
     tls: &Tls,
-    invalidations: &Arc<Invalidations>,
+    invalidations: &Arc<Ledger>,
     copying: &Arc<Copying>,
 ) {
     let under_way = UnderWay::begin(copying);
@@ -181,7 +181,7 @@ struct Source {
     place: usize,
     rate: Option<u32>,
     tls: Tls,
-    invalidations: Arc<Invalidations>,
+    invalidations: Arc<Ledger>,
     copying: Arc<Copying>,
 }
 

@@ -42,7 +42,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use coordination::records::Delay;
-use invalidation::pending_deletes::replayers::Replayers;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use servers::clock;
 use servers::health::eject::Ejected;
@@ -80,8 +79,6 @@ struct Postponed {
 pub(crate) struct ControlPlane {
     shared: Arc<Shared>,
     pub workers: Workers,
-    /// None once the router ends: their thread ends with the last one who can tell them anything.
-    replayers: Mutex<Option<Replayers>>,
     /// No change begins any more, and nobody waits for one.
     is_ending: AtomicBool,
     file: Option<ConfigFile>,
@@ -107,7 +104,6 @@ impl ControlPlane {
     pub(crate) fn new(
         shared: Arc<Shared>,
         workers: Vec<WorkerHandle>,
-        replayers: Replayers,
         file: Option<ConfigFile>,
         change: Option<Change>,
     ) -> Self {
@@ -116,7 +112,6 @@ impl ControlPlane {
             is_cut_off: AtomicBool::new(shared.cluster.is_some()),
             shared,
             workers: Workers::new(workers),
-            replayers: Mutex::new(Some(replayers)),
             is_ending: AtomicBool::new(false),
             file,
             record: Mutex::new(
@@ -137,7 +132,6 @@ impl ControlPlane {
     /// next start takes it from there.
     pub(crate) fn end(&self) {
         self.is_ending.store(true, Relaxed);
-        drop(self.replayers.lock().take());
         self.steady.notify_all();
     }
 
@@ -163,9 +157,7 @@ impl ControlPlane {
 
     /// Whom invalidations may be pending for from now on.
     fn configure_replayers(&self, config: &Config) {
-        if let Some(replayers) = &*self.replayers.lock() {
-            replayers.configure(config.recipients());
-        }
+        self.shared.invalidations.configure(config.recipients());
     }
 
     /// Takes `definition` into use in every worker; the new epoch. Where it changes servers, the new ones are in use by then, and

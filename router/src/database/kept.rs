@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use ahash::AHashMap;
-use invalidation::pending_deletes::spool::key_set::KeySet;
+use invalidation::key_set::KeySet;
 use tracing::error;
 
 use super::outbox::KeptKeys;

@@ -24,7 +24,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use changes::{Change, ColumnProblem, Rules, RulesError, Table, Template};
-use invalidation::pending_deletes::spool::SyncPolicy;
+use invalidation::SyncPolicy;
 use parking_lot::Mutex;
 use servers::clock;
 use servers::health::ServerState;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use invalidation::pending_deletes::PendingStatus;
+use invalidation::PendingStatus;
 use servers::clock;
 use service::exposition::Exposition;
 use service::metrics;

@@ -9,7 +9,7 @@ use coordination::http::Secured;
 use coordination::link::Cluster;
 use discovery::members::Gossip;
 use discovery::{Resolver, Sources};
-use invalidation::pending_deletes::Invalidations;
+use invalidation::Ledger;
 use servers::clock;
 use servers::tls::{ServerFiles, Tls};
 use service::admin::{Access, Token};
@@ -47,12 +47,15 @@ pub(super) fn joining(
     own: SocketAddr,
     etcd: Option<Arc<Etcd>>,
     access: &Access,
-    invalidations: &Arc<Invalidations>,
+    invalidations: &Arc<Ledger>,
 ) -> Option<Joining> {
     let keeper = match (options.coordinator.as_ref()?, etcd) {
-        (Coordinator::Router(address), _) => Keeper::Router(address.clone()),
-        (_, Some(etcd)) => Keeper::Etcd(etcd),
-        (_, None) => Keeper::Own,
+        (Coordinator::Router(address), _) => Keeper::Other(Arc::new(coordination::peer::Peer::new(
+            address.clone(),
+            access.token.clone(),
+        ))),
+        (_, Some(etcd)) => Keeper::Other(etcd),
+        (_, None) => Keeper::Own(Arc::new(coordination::own::Own::open(options.spool.as_deref()))),
     };
     let (cluster, events) = Cluster::new(options.cluster.clone());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -75,9 +78,6 @@ pub(super) fn joining(
         },
         cluster: Arc::new(cluster),
         events,
-        state: options.spool.clone(),
-        token: access.token.clone(),
-        invalidations: Arc::clone(invalidations),
     })
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use config_file::error::ConfigError;
-use invalidation::pending_deletes::spool::SpoolError;
+use invalidation::SpoolError;
 use servers::tls::TlsError;
 use service::admin::{TokenError, client};
 

@@ -4,6 +4,7 @@ pub(crate) mod background;
 mod cluster;
 mod configuration;
 mod error;
+mod ledger;
 pub(crate) mod running;
 mod sockets;
 pub(crate) mod takeover;
@@ -17,11 +18,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use background::Background;
-use invalidation::pending_deletes::replayer::ReplayContext;
-use invalidation::pending_deletes::replayers::{self, Replayers};
-use invalidation::pending_deletes::spool::SyncPolicy;
-use invalidation::pending_deletes::spool::key_set::KeySet;
-use invalidation::pending_deletes::{BacklogConfig, Invalidations, Marks, writer};
+use invalidation::SyncPolicy;
+use invalidation::key_set::KeySet;
 use login::Users;
 use parking_lot::Mutex;
 use running::{Running, Signals, Stop, Vital};
@@ -29,7 +27,7 @@ use servers::server::SetErrors;
 use service::admin::{Access, Token};
 use tracing::{info, warn};
 
-use crate::args::{Coordinator, Options};
+use crate::args::Options;
 use crate::control::{Change, ConfigFile, ControlPlane};
 use crate::database::Database;
 use crate::old_values::{OldValues, OwnKeys};
@@ -116,7 +114,8 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     let sockets = sockets::listen(&options, threads)?;
     // From here on, clients that the old router no longer accepts wait in our accept queues.
     let patience = leave_of_predecessor(&options, &access)?;
-    let (invalidations, mut delete_threads) = takeover::patiently(patience, || invalidations(&options))?;
+    let disk = host::disk::Disk::start().map_err(StartError::Thread)?;
+    let invalidations = takeover::patiently(patience, || ledger::open(&options, &settings.tls, &disk))?;
     let strays = strays(&options).map_err(StartError::Gutter)?;
     let bind = |addr: &str| takeover::patiently(patience, || sockets::bind_admin(addr));
     let admin = options.admin.as_deref().map(bind).transpose()?;
@@ -148,14 +147,19 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
     });
     let common = Arc::new(Common::start(strays).map_err(StartError::Thread)?);
     let (config, change) = clean_servers(&shared)?;
-    let (replayers, replaying) = replayers(&shared, &config)?;
-    delete_threads.push(replaying);
     let vital = Vital::default();
+    let _ = invalidations.troubles.set(Arc::clone(&shared.registry) as _);
+    invalidations.configure(config.recipients());
+    let ledger = ledger::start(
+        &invalidations,
+        joining.as_ref().map(|joining| joining.membership()),
+        &vital,
+    )?;
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;
     let stop = Stop::new(handles.clone(), options.drain_timeout);
     vital.end_with(&stop);
     let file = origin.file.map(|file| ConfigFile::new(file, origin.files));
-    let control = ControlPlane::new(Arc::clone(&shared), handles, replayers, file, change);
+    let control = ControlPlane::new(Arc::clone(&shared), handles, file, change);
     let background = Background {
         joining,
         admin,
@@ -181,8 +185,7 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         vital,
         workers,
         background: Some(background),
-        invalidations,
-        delete_threads,
+        ledger: Some(ledger),
         nodes,
     })
 }
@@ -195,19 +198,6 @@ fn leave_of_predecessor(options: &Options, access: &Access) -> Result<Duration, 
     };
     takeover::ask_to_leave(predecessor, access.token.as_ref()).map_err(StartError::TakeOver)?;
     Ok(options.drain_timeout + takeover::GRACE)
-}
-
-/// Starts the thread that replays pending deletes to the servers of `config`.
-fn replayers(shared: &Shared, config: &Config) -> Result<(Replayers, JoinHandle<()>), StartError> {
-    let context = ReplayContext {
-        invalidations: Arc::clone(&shared.invalidations),
-        registry: Arc::clone(&shared.registry) as _,
-        tls: shared.settings.tls.clone(),
-    };
-    let (replayers, thread) = replayers::start(Arc::new(context)).map_err(StartError::Thread)?;
-    replayers.configure(config.recipients());
-    replayers::first_look(&shared.invalidations, &config.replicated);
-    Ok((replayers, thread))
 }
 
 /// Starts the background thread. The signal handlers are installed when this returns.
@@ -235,26 +225,6 @@ fn users(options: &Options) -> Result<Option<Users>, StartError> {
         None if options.enable_sasl && !options.accept_any_login => Err(StartError::NobodyMayLogIn),
         None => Ok(None),
     }
-}
-
-/// Creates the ledger of pending deletes. With a state folder, loads the saved ones and starts the writer
-/// thread.
-fn invalidations(options: &Options) -> Result<(Arc<Invalidations>, Vec<JoinHandle<()>>), StartError> {
-    let terms = BacklogConfig {
-        limit_bytes: options.spool_limit as u64,
-        replay_rate: options.replay_rate,
-        quiet_period: options.replay_quiet_period,
-        lease: Some(options.read_lease).filter(|lease| !lease.is_zero() && options.coordinator.is_none()),
-        marks: options.coordinator.as_ref().map(|coordinator| match coordinator {
-            Coordinator::Own if options.spool.is_none() => Marks::InMemory,
-            _ => Marks::Durable,
-        }),
-    };
-    let Some(folder) = &options.spool else {
-        return Ok((Invalidations::in_memory(terms), Vec::new()));
-    };
-    let (invalidations, writer) = writer::start(folder, options.spool_sync, terms)?;
-    Ok((invalidations, vec![writer]))
 }
 
 /// Creates the set of keys written to failover pools, and loads it from the state folder if there is one. The

@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use invalidation::pending_deletes::Invalidations;
 use servers::clock;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -84,9 +83,7 @@ pub(crate) struct Running {
     pub vital: Vital,
     pub workers: Vec<JoinHandle<()>>,
     pub background: Option<JoinHandle<()>>,
-    pub invalidations: Arc<Invalidations>,
-    /// These threads stop once pending deletes can no longer be added or replayed.
-    pub delete_threads: Vec<JoinHandle<()>>,
+    pub ledger: Option<super::ledger::LedgerThread>,
     /// Embedded nodes outlive the workers that send them requests.
     pub nodes: Vec<cache_node::embedded::Handle>,
 }
@@ -187,11 +184,11 @@ impl Running {
         if let Some(background) = self.background.take() {
             end(background, by);
         }
-        self.invalidations.stop();
         // Allow time to write pending deletes to disk.
         let by = by.max(clock::now() + LAST_GRACE);
-        for thread in self.delete_threads.drain(..) {
-            end(thread, by);
+        if let Some(ledger) = self.ledger.take() {
+            ledger.ended.send_replace(true);
+            end(ledger.thread, by);
         }
         for node in self.nodes.drain(..) {
             node.shutdown();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use invalidation::pending_deletes::ack::{Ack, AckOutcome};
+use invalidation::{Ack, AckOutcome};
 use parking_lot::Mutex;
 
 use crate::wire::ids::{ReplyTo, TaskId};

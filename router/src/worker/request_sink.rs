@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
-use invalidation::pending_deletes::Invalidations;
-use invalidation::pending_deletes::ack::AckOutcome;
+use invalidation::AckOutcome;
+use invalidation::Ledger;
 use servers::server::FailureReply;
 
 use super::acks::Waiter;
@@ -195,7 +195,7 @@ fn refused(
     upstream: &ServerConnection,
     error: UpstreamError,
     request: &RequestRef<'_>,
-    invalidations: &Invalidations,
+    invalidations: &Ledger,
 ) -> Result<(), (UpstreamError, FailureReply)> {
     let server = &upstream.destination;
     if error == UpstreamError::Enqueued

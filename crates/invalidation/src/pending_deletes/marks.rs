@@ -9,13 +9,13 @@ use servers::server::Address;
 
 use super::ack::AckOutcome;
 use super::delete_backlog::EVERYTHING;
-use super::{Invalidations, finish_deletes};
+use super::{Ledger, finish_deletes};
 
 /// A server that has been behind for so long is marked for other routers, even if no client waits for that.
 const MARKED_AFTER_SECONDS: u64 = 3;
 
 /// Servers are known by their addresses.
-impl Invalidations {
+impl Ledger {
     /// The servers to be marked: those that somebody waits for, and those that are away for longer. One write that timed out is
     /// deleted before the others had heard of it.
     pub(crate) fn to_be_announced(&self) -> BTreeSet<String> {

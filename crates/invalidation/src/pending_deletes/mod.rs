@@ -86,6 +86,7 @@ struct ReplicaEntry {
     /// Every router that can know has stopped reading it.
     announced: bool,
     totals: Totals,
+    holds: Vec<Arc<dyn crate::scope::Rings>>,
 }
 
 /// What has become of invalidations since the start.
@@ -142,7 +143,7 @@ struct State {
 
 /// All invalidations of the process.
 #[derive(Debug)]
-pub struct Invalidations {
+pub struct Ledger {
     state: Mutex<State>,
     work: Condvar,
     /// Wakes who starts replayers.
@@ -154,6 +155,11 @@ pub struct Invalidations {
     durable: bool,
     /// This router's name in stale flags.
     pub router_id: String,
+    pub(crate) access: std::sync::OnceLock<(servers::tls::Tls, crate::scope::OwnKeys)>,
+    pub troubles: std::sync::OnceLock<Arc<dyn replayer::WriteTroubles>>,
+    pub(crate) peers: tokio::sync::watch::Sender<crate::Peers>,
+    pub(crate) flushes: Arc<std::sync::atomic::AtomicU64>,
+    pub(crate) recipients: tokio::sync::watch::Sender<replayers::Recipients>,
 }
 
 /// One server's invalidations, for people and metrics.
@@ -171,7 +177,7 @@ pub struct PendingStatus {
     pub totals: Totals,
 }
 
-impl Invalidations {
+impl Ledger {
     /// Invalidations in memory only.
     pub fn in_memory(limits: BacklogConfig) -> Arc<Self> {
         Arc::new(Self::new(
@@ -208,6 +214,14 @@ impl Invalidations {
             limits,
             durable,
             router_id,
+            access: Default::default(),
+            troubles: Default::default(),
+            peers: tokio::sync::watch::Sender::new(crate::Peers {
+                has_looked: true,
+                ..Default::default()
+            }),
+            recipients: Default::default(),
+            flushes: Arc::default(),
         }
     }
 
@@ -233,7 +247,21 @@ impl Invalidations {
         let state = self.state.lock();
         let held = state.by_address.get(&server.address);
         let held = held.map(|number| &state.held[*number]);
-        held.is_some_and(|held| held.replica.is_stale() || held.pending.has(key))
+        held.is_some_and(|held| {
+            held.replica.is_stale() || held.pending.has(key) || held.holds.iter().any(|hold| hold.is_due(key))
+        })
+    }
+
+    pub(crate) fn change_holds(
+        &self,
+        server: &Address,
+        change: impl FnOnce(&mut Vec<Arc<dyn crate::scope::Rings>>),
+    ) {
+        let mut state = self.state.lock();
+        let number = state.number(server);
+        let held = &mut state.held[number];
+        change(&mut held.holds);
+        held.replica.set(&held.replica.is_held, !held.holds.is_empty());
     }
 
     /// The server missed something about `key`. From here on that is not read there; the ack is settled when the invalidation
@@ -540,6 +568,7 @@ impl State {
             is_told: false,
             announced: false,
             totals: Totals::default(),
+            holds: Vec::new(),
         });
         self.by_address.insert(address.clone(), number);
         number
@@ -594,7 +623,7 @@ fn finish_deletes(ready: Vec<(Ack, AckOutcome)>) {
 }
 
 #[cfg(any(test, feature = "testing"))]
-impl Invalidations {
+impl Ledger {
     /// Invalidations that count as kept and that nobody writes or replays.
     pub fn for_tests() -> Arc<Self> {
         let limits = BacklogConfig {
@@ -624,9 +653,9 @@ mod tests {
     use super::record::Record;
     use super::replayers::ReplicatedPool;
     use super::spool::SyncPolicy;
-    use super::{BacklogConfig, Invalidations, Marks, ServerBacklog, writer};
+    use super::{BacklogConfig, Ledger, Marks, ServerBacklog, writer};
 
-    fn start(folder: &Path) -> (Arc<Invalidations>, JoinHandle<()>) {
+    fn start(folder: &Path) -> (Arc<Ledger>, JoinHandle<()>) {
         let limits = BacklogConfig {
             limit_bytes: 1 << 20,
             replay_rate: 1,
@@ -637,7 +666,7 @@ mod tests {
         writer::start(folder, SyncPolicy::Off, limits).expect("an empty folder")
     }
 
-    fn replica(invalidations: &Invalidations, address: &str) -> Arc<ServerBacklog> {
+    fn replica(invalidations: &Ledger, address: &str) -> Arc<ServerBacklog> {
         let mut state = invalidations.state.lock();
         let number = state.number(&Address::written(address));
         Arc::clone(&state.held[number].replica)
@@ -679,7 +708,7 @@ mod tests {
         }
     }
 
-    fn pending(invalidations: &Invalidations, address: &str) -> u64 {
+    fn pending(invalidations: &Ledger, address: &str) -> u64 {
         let state = invalidations.state.lock();
         let number = state.by_address.get(&Address::written(address));
         number.map_or(0, |number| state.held[*number].pending.depth())

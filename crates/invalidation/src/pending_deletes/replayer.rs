@@ -21,7 +21,7 @@ use tracing::{debug, error, info};
 
 use super::delete_backlog::{EVERYTHING, ReplayBatch};
 use super::read_lease::ReadLease;
-use super::{Invalidations, ServerBacklog, micros, stale_flags};
+use super::{Ledger, ServerBacklog, micros, stale_flags};
 
 /// Deletes sent before their replies are read.
 const BATCH: usize = 500;
@@ -46,9 +46,7 @@ const FLAG_TRIES: usize = 8;
 /// What all replayers work with.
 #[derive(Debug)]
 pub struct ReplayContext {
-    pub invalidations: Arc<Invalidations>,
-    /// Tells what went wrong with a server.
-    pub registry: Arc<dyn WriteTroubles>,
+    pub invalidations: Arc<Ledger>,
     pub tls: Tls,
 }
 
@@ -120,7 +118,7 @@ impl QuietPeriod {
 }
 
 impl Replayer {
-    fn invalidations(&self) -> &Invalidations {
+    fn invalidations(&self) -> &Ledger {
         &self.context.invalidations
     }
 
@@ -227,7 +225,10 @@ impl Replayer {
 
     /// What went wrong between this router and the replica, and what may still arrive there.
     fn troubles(&self) -> (u64, u64) {
-        self.context.registry.troubles(self.server())
+        self.invalidations()
+            .troubles
+            .get()
+            .map_or((0, 0), |known| known.troubles(self.server()))
     }
 
     /// Whether everything that was ever sent to the replica has arrived or never will.

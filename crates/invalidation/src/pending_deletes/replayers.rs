@@ -5,18 +5,15 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ahash::AHashMap;
 use servers::server::{Address, Server};
-use tokio::runtime::{Builder, LocalOptions};
-use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::read_lease::ReadLease;
 use super::replayer::{ReplayContext, Replayer};
-use super::{Invalidations, ServerBacklog};
+use super::{Ledger, ServerBacklog};
 
 /// How long a request waits for its pending delete to be saved and announced, beyond the read lease.
 const ANNOUNCE_MAX: Duration = Duration::from_secs(5);
@@ -31,7 +28,7 @@ pub struct ReplicatedPool {
 }
 
 /// The servers of a configuration.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct Recipients {
     pub replicated: Vec<ReplicatedPool>,
     /// All of them.
@@ -41,78 +38,32 @@ pub struct Recipients {
 /// How long a start waits until every replica has been looked at, at most: a server that is down takes its time.
 const FIRST_LOOK_MAX: Duration = Duration::from_millis(500);
 
-/// The replayers from outside. They end when this is dropped.
-#[derive(Debug)]
-pub struct Replayers {
-    invalidations: Arc<Invalidations>,
-    recipients: mpsc::UnboundedSender<Recipients>,
-}
-
-impl Replayers {
-    /// Tells them the servers of a configuration that is about to be used.
-    pub fn configure(&self, mut recipients: Recipients) {
-        self.invalidations.take_up_format_1(&recipients.replicated);
-        if self.invalidations.limits.lease.is_none() {
-            // There is no other router to ask: a replica is a server like any other.
-            recipients.replicated.clear();
-        }
-        for server in recipients.replicated.iter().flat_map(|pool| &pool.servers) {
-            recipients.servers.remove(&server.address);
-            self.invalidations.replica(server).ask_others();
-        }
-        // They end with the process: a receiver that is gone needs no telling.
-        let _ = self.recipients.send(recipients);
+pub(crate) fn configure_all(ledger: &Ledger, mut recipients: Recipients) {
+    ledger.take_up_format_1(&recipients.replicated);
+    if ledger.limits.lease.is_none() {
+        recipients.replicated.clear();
     }
+    for server in recipients.replicated.iter().flat_map(|pool| &pool.servers) {
+        recipients.servers.remove(&server.address);
+        ledger.replica(server).ask_others();
+    }
+    ledger.recipients.send_replace(recipients);
 }
 
-/// Starts the replayers' thread.
-pub fn start(context: Arc<ReplayContext>) -> std::io::Result<(Replayers, JoinHandle<()>)> {
-    let invalidations = Arc::clone(&context.invalidations);
-    let (recipients, told) = mpsc::unbounded_channel();
-    let (tell, made) = std::sync::mpsc::channel();
-    let thread = std::thread::Builder::new()
-        .name("router-replay".to_owned())
-        .spawn(move || {
-            // Made and dropped here: whoever starts a router may be inside a runtime, where none can be dropped.
-            let runtime = Builder::new_current_thread()
-                .enable_all()
-                .build_local(LocalOptions::default());
-            match runtime {
-                Ok(runtime) => {
-                    let _ = tell.send(Ok(()));
-                    runtime.block_on(serve(context, told));
-                }
-                Err(error) => {
-                    let _ = tell.send(Err(error));
-                }
-            }
-        })?;
-    made.recv()
-        .unwrap_or_else(|_| Err(std::io::Error::other("the thread ended at once")))?;
-    let replayers = Replayers {
-        invalidations,
-        recipients,
-    };
-    Ok((replayers, thread))
-}
-
-/// Waits until every replica of `pools` has been looked at, so that the first reads find them readable.
-pub fn first_look(invalidations: &Invalidations, pools: &[ReplicatedPool]) {
-    let Some(_) = invalidations.limits.lease else {
-        return;
-    };
+pub(crate) async fn first_look(ledger: &Ledger) {
     let deadline = servers::clock::now() + FIRST_LOOK_MAX;
-    let replicas: Vec<Arc<ServerBacklog>> = pools
+    let pools = ledger.recipients.borrow().replicated.clone();
+    let replicas: Vec<_> = pools
         .iter()
         .flat_map(|pool| &pool.servers)
-        .map(|server| invalidations.replica(server))
+        .map(|server| ledger.replica(server))
         .collect();
     while servers::clock::now() < deadline
         && !replicas
             .iter()
             .all(|replica| replica.is_readable() || replica.has_pending())
     {
-        std::thread::park_timeout(Duration::from_millis(2));
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
@@ -122,7 +73,10 @@ struct PoolReplayers {
     replayers: Vec<AbortHandle>,
 }
 
-async fn serve(context: Arc<ReplayContext>, mut told: mpsc::UnboundedReceiver<Recipients>) {
+pub(crate) async fn serve(invalidations: Arc<Ledger>, tls: servers::tls::Tls) {
+    let mut told = invalidations.recipients.subscribe();
+    told.mark_changed();
+    let context = Arc::new(ReplayContext { invalidations, tls });
     let mut pool_replayers: Vec<PoolReplayers> = Vec::new();
     let mut servers: AHashMap<Address, Arc<Server>> = AHashMap::new();
     let mut replaying: AHashMap<Address, (Arc<Server>, Vec<AbortHandle>)> = AHashMap::new();
@@ -131,8 +85,8 @@ async fn serve(context: Arc<ReplayContext>, mut told: mpsc::UnboundedReceiver<Re
     }
     loop {
         tokio::select! {
-            recipients = told.recv() => {
-                let Some(recipients) = recipients else { return };
+            _ = told.changed() => {
+                let recipients = told.borrow_and_update().clone();
                 servers = recipients.servers;
                 configure(&context, &mut pool_replayers, recipients.replicated);
             }
@@ -157,7 +111,7 @@ async fn serve(context: Arc<ReplayContext>, mut told: mpsc::UnboundedReceiver<Re
 }
 
 /// Answers requests whose pending delete no replica could announce, because all replicas are down.
-async fn refuse_late_acks(invalidations: Arc<Invalidations>, lease: Duration) {
+async fn refuse_late_acks(invalidations: Arc<Ledger>, lease: Duration) {
     loop {
         tokio::time::sleep(LATE_ACK_TICK).await;
         invalidations.give_up_waiting(lease + ANNOUNCE_MAX);

@@ -15,6 +15,7 @@ pub struct ServerBacklog {
     /// Something is pending for it, here or at another router. Shared with its connections: all that a request looks at while
     /// that is not so.
     pub is_behind: Arc<AtomicBool>,
+    pub(super) is_held: AtomicBool,
     pub(super) has_pending: AtomicBool,
     /// Another router has marked it.
     pub(super) is_closed: AtomicBool,
@@ -41,6 +42,7 @@ impl ServerBacklog {
             address,
             number,
             is_behind: Arc::new(AtomicBool::new(is_closed)),
+            is_held: AtomicBool::new(false),
             has_pending: AtomicBool::new(false),
             is_closed: AtomicBool::new(is_closed),
             asks_others: AtomicBool::new(false),
@@ -68,8 +70,10 @@ impl ServerBacklog {
 
     pub(super) fn set(&self, flag: &AtomicBool, to: bool) {
         flag.store(to, Ordering::Release);
-        self.is_behind
-            .store(self.has_pending() || self.is_stale(), Ordering::Release);
+        self.is_behind.store(
+            self.has_pending() || self.is_stale() || self.is_held.load(Ordering::Acquire),
+            Ordering::Release,
+        );
     }
 
     /// Whether another router has something pending for it, as far as this one knows.

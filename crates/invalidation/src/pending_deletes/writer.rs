@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::ack::AckOutcome;
 use super::record::Record;
 use super::spool::{Segments, Spool, SpoolError, SyncPolicy};
-use super::{BacklogConfig, Invalidations, State, finish_deletes};
+use super::{BacklogConfig, Ledger, State, finish_deletes};
 
 /// Something to be written.
 #[derive(Debug)]
@@ -49,9 +49,9 @@ pub fn start(
     folder: &Path,
     sync: SyncPolicy,
     limits: BacklogConfig,
-) -> Result<(Arc<Invalidations>, JoinHandle<()>), SpoolError> {
+) -> Result<(Arc<Ledger>, JoinHandle<()>), SpoolError> {
     let spool = Spool::open(folder, sync)?;
-    let invalidations = Arc::new(Invalidations::new(limits, true, spool.router_id(rand::random())?));
+    let invalidations = Arc::new(Ledger::new(limits, true, spool.router_id(rand::random())?));
     let mut files = AHashMap::new();
     {
         let mut state = invalidations.state.lock();
@@ -90,7 +90,7 @@ pub fn start(
 
 /// Waits for something to write, and opens the files for it. Nothing when the router ends.
 fn next_batch(
-    invalidations: &Invalidations,
+    invalidations: &Ledger,
     spool: &Spool,
     files: &mut AHashMap<usize, Segments>,
 ) -> Option<(u64, Vec<JournalEntry>)> {
@@ -116,7 +116,7 @@ fn next_batch(
     Some((batch, journal))
 }
 
-fn write(invalidations: &Invalidations, spool: &Spool, files: &mut AHashMap<usize, Segments>) {
+fn write(invalidations: &Ledger, spool: &Spool, files: &mut AHashMap<usize, Segments>) {
     loop {
         let Some((batch, journal)) = next_batch(invalidations, spool, files) else {
             return;

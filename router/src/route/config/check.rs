@@ -17,7 +17,7 @@ pub(crate) use crate::route::pool::checked::Pool;
 pub(crate) use config_file::error::{ConfigError, REMARKS, unknown};
 use config_file::runtime_vars;
 use discovery::table::Query;
-use invalidation::pending_deletes::replayers::ReplicatedPool;
+use invalidation::ReplicatedPool;
 
 use super::handle_table::HandleTable;
 use super::live_state::LiveState;

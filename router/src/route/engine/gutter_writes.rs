@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use invalidation::pending_deletes::spool::key_set::{FoundKeys, KeySet};
+use invalidation::key_set::{FoundKeys, KeySet};
 use parking_lot::Mutex;
 use tracing::error;
 
@@ -126,7 +126,7 @@ impl GutterWrites {
 
 #[cfg(test)]
 mod tests {
-    use invalidation::pending_deletes::spool::key_set::KeySet;
+    use invalidation::key_set::KeySet;
 
     use super::{GutterWrites, STRAYS_MAX};
     use crate::wire::request::Op;

@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use config_file::error::ConfigError;
-use invalidation::pending_deletes::Invalidations;
+use invalidation::Ledger;
 use servers::server::Server;
 
 use crate::wire::ids::ServerId;
@@ -59,7 +59,7 @@ pub(crate) struct Builder<'w> {
     /// Returns a connection to a server. The second argument is the index of the connection, counted from 0.
     pub connect: &'w mut dyn FnMut(&Arc<Server>, usize) -> ServerId,
     /// The pending deletes for replicas.
-    pub invalidations: Arc<Invalidations>,
+    pub invalidations: Arc<Ledger>,
     /// The worker state that handles can access.
     pub worker: Rc<WorkerContext>,
     /// The handles built so far, so that a handle with several references is built only once.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use invalidation::pending_deletes::ServerBacklog;
+use invalidation::ServerBacklog;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 use servers::clock::{self, Micros};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::{Topology, Weight};
 use config_file::error::ConfigError;
-use invalidation::pending_deletes::replayers::ReplicatedPool;
+use invalidation::ReplicatedPool;
 use servers::health::eject::Ejecting;
 use servers::server::Server;
 

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use invalidation::pending_deletes::{BacklogConfig, Invalidations};
+use invalidation::{BacklogConfig, Ledger};
 
 use super::Config;
 use crate::route::engine::task::WorkerContext;
@@ -32,7 +32,7 @@ pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
     let mut connect = |_: &_, _: usize| Id::nobody();
     let mut builder = Builder {
         connect: &mut connect,
-        invalidations: Invalidations::in_memory(BacklogConfig {
+        invalidations: Ledger::in_memory(BacklogConfig {
             limit_bytes: 0,
             replay_rate: 1,
             quiet_period: std::time::Duration::ZERO,

@@ -14,7 +14,7 @@ use cluster::transition::AlarmingLoss;
 use config_file::DEFAULT_PREFIX;
 use discovery::Resolver;
 use discovery::table::Query;
-use invalidation::pending_deletes::replayers::{Recipients, ReplicatedPool};
+use invalidation::{Recipients, ReplicatedPool};
 use serde_json::{Value, json};
 use servers::clock;
 use servers::server::{Address, Server};

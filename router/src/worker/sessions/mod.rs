@@ -24,7 +24,7 @@ use std::sync::Arc;
 pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
-use invalidation::pending_deletes::Invalidations;
+use invalidation::Ledger;
 use servers::server::FailureReply;
 
 use super::acks::{AckQueue, Waiter};
@@ -59,7 +59,7 @@ pub(crate) struct Sessions {
     pub flight: Flight,
     pub counters: Arc<WorkerCounters>,
     /// Set if a failed delete may be acknowledged once its pending delete is saved.
-    keeps: Option<(Arc<Invalidations>, Arc<AckQueue>)>,
+    keeps: Option<(Arc<Ledger>, Arc<AckQueue>)>,
     /// The flags `O` and `k` of each unanswered `ms`, for an `NS` that the router writes itself.
     set_echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
 }
@@ -73,7 +73,7 @@ const SPARE_MULTIGETS: usize = 64;
 impl Sessions {
     pub(crate) fn new(
         counters: Arc<WorkerCounters>,
-        invalidations: &Arc<Invalidations>,
+        invalidations: &Arc<Ledger>,
         ack_queue: &Arc<AckQueue>,
     ) -> Self {
         let keeps = || (Arc::clone(invalidations), Arc::clone(ack_queue));

@@ -89,7 +89,7 @@ impl Recording {
         let worker = Rc::clone(&calls.worker);
         let mut builder = Builder {
             connect: &mut connect,
-            invalidations: invalidation::pending_deletes::Invalidations::for_tests(),
+            invalidations: invalidation::Ledger::for_tests(),
             worker: Rc::clone(&worker),
             named: ahash::AHashMap::new(),
         };

@@ -1,0 +1,108 @@
+//! What a server must forget, and which keys the router may delete at all.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// The keys that a server must forget.
+#[derive(Debug, Clone)]
+pub enum Scope {
+    Key(Box<[u8]>),
+    /// The keys that match one of the patterns.
+    Matching(Vec<Pattern>),
+    /// The keys that the server no longer owns.
+    NotOwned(Arc<dyn Rings>),
+    All,
+}
+
+/// Literal parts of a key, with any bytes between them. The first part is a prefix and the last a suffix.
+/// Either may be empty. A single part must equal the key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pattern(pub Vec<Vec<u8>>);
+
+impl Pattern {
+    pub fn matches(&self, key: &[u8]) -> bool {
+        let (prefix, middle, suffix) = match self.0.as_slice() {
+            [] => return false,
+            [whole] => return key == whole,
+            [prefix, middle @ .., suffix] => (prefix.as_slice(), middle, suffix.as_slice()),
+        };
+        let between = key
+            .strip_prefix(prefix)
+            .and_then(|rest| rest.strip_suffix(suffix));
+        let rest = middle.iter().fold(between, |rest, part| {
+            let rest = rest?;
+            Some(&rest[memchr::memmem::find(rest, part)? + part.len()..])
+        });
+        rest.is_some()
+    }
+}
+
+/// Which keys a server owns now, and which it owned before.
+pub trait Rings: Debug + Send + Sync {
+    /// Whether the server must forget the key.
+    fn is_due(&self, key: &[u8]) -> bool;
+    /// Whether no ring has ever placed the key on the server.
+    fn is_stray(&self, key: &[u8]) -> bool;
+    /// Whether the server keeps no key, so that `flush_all` can do the work.
+    fn keeps_nothing(&self) -> bool;
+}
+
+/// `--own-keys`: the prefixes of the keys that the router may delete on servers that other programs use too.
+/// Without a prefix, it may delete all keys.
+#[derive(Debug, Clone, Default)]
+pub struct OwnKeys(Arc<[Vec<u8>]>);
+
+impl OwnKeys {
+    pub fn beginning_with(prefixes: impl IntoIterator<Item = String>) -> Self {
+        let prefixes = prefixes.into_iter().filter(|prefix| !prefix.is_empty());
+        Self(prefixes.map(String::into_bytes).collect())
+    }
+
+    pub fn are_all(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn have(&self, key: &[u8]) -> bool {
+        self.are_all() || self.0.iter().any(|prefix| key.starts_with(prefix))
+    }
+}
+
+/// Whether the key names an item in which routers keep their own state.
+#[inline]
+pub fn is_routers_item(key: &[u8]) -> bool {
+    key.strip_prefix(b"hearth.")
+        .is_some_and(|name| name.starts_with(b"debts") || name.starts_with(b"notices") || name == b"routers")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OwnKeys, Pattern};
+
+    #[test]
+    fn a_pattern_matches_its_parts_in_order_and_without_overlap() {
+        for (pattern, key, matches) in [
+            ("user:*", "user:1", true),
+            ("user:*", "user:", true),
+            ("user:*", "a:user:1", false),
+            ("*:name", "user:1:name", true),
+            ("a*b*c", "a-b-c", true),
+            ("a*b*c*d", "a-c-b-d", false),
+            ("ab*bc", "abc", false),
+            ("all", "all", true),
+            ("all", "all2", false),
+            ("*", "", true),
+        ] {
+            let parts = pattern.split('*').map(|part| part.as_bytes().to_vec());
+            let found = Pattern(parts.collect()).matches(key.as_bytes());
+            assert_eq!(found, matches, "{pattern} and {key}");
+        }
+    }
+
+    #[test]
+    fn own_keys_are_known_by_their_prefixes() {
+        let all = OwnKeys::default();
+        let some = OwnKeys::beginning_with(["shop:".to_owned(), "cart:".to_owned()]);
+        assert!(all.are_all() && all.have(b"other:1"));
+        assert!(some.have(b"shop:1") && some.have(b"cart:") && !some.have(b"other:1") && !some.have(b"shop"));
+    }
+}

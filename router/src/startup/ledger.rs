@@ -1,0 +1,76 @@
+//! Opens the ledger of what servers must forget, and runs it on a thread of its own.
+
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+
+use host::disk::Disk;
+use invalidation::{BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys};
+use servers::tls::Tls;
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::watch;
+
+use super::error::StartError;
+use super::running::Vital;
+use crate::args::{Coordinator, Options};
+
+/// Opens the ledger. With a state folder, it locks the folder and loads the saved entries.
+pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk) -> Result<Arc<Ledger>, StartError> {
+    let limits = BacklogConfig {
+        limit_bytes: options.spool_limit as u64,
+        replay_rate: options.replay_rate,
+        quiet_period: options.replay_quiet_period,
+        lease: Some(options.read_lease).filter(|lease| !lease.is_zero() && options.coordinator.is_none()),
+        marks: options.coordinator.as_ref().map(|coordinator| match coordinator {
+            Coordinator::Own if options.spool.is_none() => Marks::InMemory,
+            _ => Marks::Durable,
+        }),
+    };
+    Ok(Ledger::open(LedgerConfig {
+        limits,
+        own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
+        tls: tls.clone(),
+        sync: options.spool_sync,
+        folder: options.spool.clone(),
+        disk: disk.clone(),
+    })?)
+}
+
+/// The thread that runs the ledger. It ends when `ended` becomes true or is dropped.
+pub(crate) struct LedgerThread {
+    pub ended: watch::Sender<bool>,
+    pub thread: JoinHandle<()>,
+}
+
+/// Starts the ledger's thread, and waits for its first look at the notices of other routers.
+pub(crate) fn start(
+    ledger: &Arc<Ledger>,
+    cluster: Option<Membership>,
+    vital: &Vital,
+) -> Result<LedgerThread, StartError> {
+    let (ended, has_ended) = watch::channel(false);
+    let (tell, told) = mpsc::channel();
+    let (ledger, vital) = (Arc::clone(ledger), vital.clone());
+    let work = move || {
+        // The runtime is made here, because the caller may be inside a runtime, where none can be dropped.
+        let runtime = match Builder::new_current_thread()
+            .enable_all()
+            .build_local(LocalOptions::default())
+        {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(tell.send(Err(error))),
+        };
+        let first_look = async {
+            ledger.first_look().await;
+            let _ = tell.send(Ok(()));
+        };
+        let run = Arc::clone(&ledger).run(cluster, has_ended);
+        vital.run(|| runtime.block_on(async { tokio::join!(biased; run, first_look).0 }));
+    };
+    let thread = std::thread::Builder::new().name("router-ledger".to_owned());
+    let thread = thread.spawn(work).map_err(StartError::Thread)?;
+    let started = told
+        .recv()
+        .unwrap_or_else(|_| Err(std::io::Error::other("the thread ended at once")));
+    started.map_err(StartError::Thread)?;
+    Ok(LedgerThread { ended, thread })
+}
