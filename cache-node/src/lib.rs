@@ -44,3 +44,5 @@ mod session;
 mod net;
 
 pub mod embedded;
+#[cfg(feature = "simulation")]
+pub mod simulated;

@@ -4,13 +4,28 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Returns the current monotonic time.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
+#[inline]
 pub fn now() -> Instant {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::is_running() {
+        return tokio::time::Instant::now().into_std();
+    }
     Instant::now()
+}
+
+/// The time that has passed since `earlier`. `Instant::elapsed` would read the system's clock.
+#[inline]
+pub fn since(earlier: Instant) -> Duration {
+    now().saturating_duration_since(earlier)
 }
 
 /// Returns the current Unix time, for timestamps that are shown to people.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
 pub fn unix() -> Duration {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::is_running() {
+        return crate::simulation::unix();
+    }
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default()
@@ -19,6 +34,10 @@ pub fn unix() -> Duration {
 /// Microseconds since the first call in this process. Comparable between threads.
 pub fn micros() -> u64 {
     static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(now);
+    #[cfg(feature = "simulation")]
+    if crate::simulation::is_running() {
+        return u64::try_from(crate::simulation::elapsed().as_micros()).unwrap_or(u64::MAX);
+    }
     u64::try_from(now().duration_since(*START).as_micros()).unwrap_or(u64::MAX)
 }
 

@@ -11,32 +11,11 @@ use std::{fmt, thread};
 pub use atomic_file::Survives;
 use tokio::sync::{mpsc, oneshot};
 
+pub use crate::files::Files;
+use crate::files::Job;
+
 /// Most jobs that wait for the disk. A caller with one more waits for room.
 const JOBS_MAX: usize = 1024;
-
-/// Blocking operations on files. Each fails with the error of the operating system.
-pub trait Files: Send + Sync {
-    /// The whole contents of a file.
-    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// The paths of the files and folders in `folder`, sorted.
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Replaces or creates a file in one step.
-    fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
-    /// Appends to a file, which it creates if needed. A failed append leaves nothing.
-    fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
-    /// Keeps only the first `length` bytes of a file.
-    fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
-    /// Removes a file.
-    fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Removes a folder with everything in it.
-    fn remove_folder(&self, path: &Path) -> io::Result<()>;
-    /// Creates a folder and its parents, unless they exist.
-    fn create_folder(&self, path: &Path) -> io::Result<()>;
-    /// Creates a file and locks it until the result is dropped. Fails with `WouldBlock` if it is locked.
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
-}
-
-type Job = Box<dyn FnOnce(&dyn Files) + Send>;
 
 /// A handle of the thread that writes files. The thread ends with the last handle.
 #[derive(Clone)]
@@ -58,6 +37,11 @@ impl Disk {
     /// The thread cannot be spawned.
     pub fn start() -> io::Result<Self> {
         let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
+        #[cfg(feature = "simulation")]
+        if crate::simulation::is_running() {
+            let files = crate::simulation::serve_disk(queue);
+            return Ok(Self { files, jobs });
+        }
         thread::Builder::new().name("disk".to_owned()).spawn(move || {
             while let Some(job) = queue.blocking_recv() {
                 job(&SystemFiles);

@@ -7,12 +7,34 @@
 //! assert!(host::clock::now() >= start);
 //! ```
 
+mod files;
+
+#[cfg(feature = "simulation")]
+pub mod simulation;
+
 pub mod clock;
 pub mod disk;
 pub mod random;
 
+/// Starts a task on this thread. See [`ordered`].
+pub fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> tokio::task::JoinHandle<T> {
+    tokio::task::spawn_local(ordered(task))
+}
+
+/// Marks the future of a task. In a simulation, tasks that wake together then run in a repeatable order. Tokio's
+/// `watch` channel alone would wake them in a random one.
+pub fn ordered<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
+    #[cfg(feature = "simulation")]
+    let task = simulation::ordered(task);
+    task
+}
+
 /// Whether the simulation has taken out this rule, to prove that it notices. Always false in a program.
 #[inline(always)]
-pub fn without(_rule: &str) -> bool {
+#[cfg(not(feature = "simulation"))]
+pub const fn without(_rule: &str) -> bool {
     false
 }
+
+#[cfg(feature = "simulation")]
+pub use simulation::without;

@@ -2,6 +2,10 @@
 
 /// Any 64 bits.
 pub fn u64() -> u64 {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::is_running() {
+        return crate::simulation::random();
+    }
     rand::random()
 }
 

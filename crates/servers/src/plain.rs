@@ -25,6 +25,8 @@ pub type Connection = client::Connection<Box<dyn Stream>>;
 pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> io::Result<Connection> {
     let open = async {
         let stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
+            #[cfg(feature = "simulation")]
+            _ if host::simulation::is_running() => Box::new(simulated(destination).await?),
             (Address::Unix(path), _) => Box::new(UnixStream::connect(path).await?),
             (Address::Tcp(_), None) => Box::new(tcp(&destination.at).await?),
             (Address::Tcp(_), Some(how)) => {
@@ -37,10 +39,16 @@ pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> 
     timeout(destination.connect_timeout.min(patience), open).await?
 }
 
+/// Connects to a server of the simulation.
+#[cfg(feature = "simulation")]
+pub async fn simulated(destination: &Server) -> io::Result<host::simulation::Stream> {
+    host::simulation::connect(*destination.at.first().ok_or(io::ErrorKind::NotFound)?).await
+}
+
 /// Connects to one of `addresses`, trying them in turn from a random start.
 pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "its name is not known");
-    let first = rand::random_range(0..addresses.len().max(1));
+    let first = host::random::below(addresses.len());
     let (before, from) = addresses.split_at(first.min(addresses.len()));
     for address in from.iter().chain(before) {
         match TcpStream::connect(address).await {

@@ -18,6 +18,8 @@ pub(crate) enum Socket {
     Tcp(TcpStream),
     Unix(UnixStream),
     Tls(Box<Session>),
+    #[cfg(test)]
+    Simulated(host::simulation::Stream),
 }
 
 /// The result of one read.
@@ -63,13 +65,20 @@ fn send(socket: impl AsFd, bytes: &[u8]) -> io::Result<usize> {
 }
 
 impl Socket {
+    /// The TCP socket, also below TLS.
+    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
+        match self {
+            Self::Tcp(stream) => Some(stream),
+            Self::Tls(session) => session.tcp(),
+            Self::Unix(_) => None,
+            #[cfg(test)]
+            Self::Simulated(_) => None,
+        }
+    }
+
     /// The peer's address. `None` for a Unix socket.
     pub(crate) fn peer(&self) -> Option<SocketAddr> {
-        match self {
-            Self::Tcp(stream) => stream.peer_addr().ok(),
-            Self::Tls(session) => session.tcp()?.peer_addr().ok(),
-            Self::Unix(_) => None,
-        }
+        self.tcp()?.peer_addr().ok()
     }
 
     /// Reads from the socket into `buffer`, which must not be empty.
@@ -81,7 +90,12 @@ impl Socket {
         let tried = match self {
             Self::Tcp(stream) => stream.try_io(Interest::READABLE, || received.take(&*stream, buffer)),
             Self::Unix(stream) => stream.try_io(Interest::READABLE, || received.take(&*stream, buffer)),
-            Self::Tls(session) => return Self::read_session(session, cx, buffer),
+            Self::Tls(session) => return Self::read_polled(buffer, |into| session.poll_read(cx, into)),
+            #[cfg(test)]
+            Self::Simulated(stream) => {
+                let stream = Pin::new(stream);
+                return Self::read_polled(buffer, |into| tokio::io::AsyncRead::poll_read(stream, cx, into));
+            }
         };
         match (received.0, tried) {
             (Some(length), _) => self.after(cx, length, length == buffer.len()),
@@ -91,9 +105,12 @@ impl Socket {
         }
     }
 
-    fn read_session(session: &mut Session, cx: &mut Context<'_>, buffer: &mut [u8]) -> io::Result<Read> {
+    fn read_polled(
+        buffer: &mut [u8],
+        poll: impl FnOnce(&mut ReadBuf<'_>) -> Poll<io::Result<()>>,
+    ) -> io::Result<Read> {
         let mut into = ReadBuf::new(buffer);
-        match session.poll_read(cx, &mut into) {
+        match poll(&mut into) {
             Poll::Pending => Ok(Read::Pending),
             // The TLS session may have buffered more data, so the caller must read again.
             Poll::Ready(result) => result.map(|()| match into.filled().len() {
@@ -110,6 +127,8 @@ impl Socket {
             Self::Tcp(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
             Self::Unix(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
             Self::Tls(session) => session.poll_read_buf(cx, buffer),
+            #[cfg(test)]
+            Self::Simulated(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
         };
         match polled {
             Poll::Pending => Ok(Read::Pending),
@@ -139,6 +158,8 @@ impl Socket {
             Self::Unix(stream) => stream.poll_read_ready(cx),
             // The TLS session may have buffered more data, so the caller must read again.
             Self::Tls(_) => return Ok(now),
+            #[cfg(test)]
+            Self::Simulated(_) => return Ok(now),
         };
         match ready {
             Poll::Pending => Ok(then),
@@ -148,12 +169,11 @@ impl Socket {
 
     /// Closes the socket and discards the data that is still in the kernel's send buffer.
     pub(crate) fn abort(self) {
-        let tcp = match &self {
-            Self::Tcp(stream) => Some(stream),
-            Self::Unix(_) => None,
-            Self::Tls(session) => session.tcp(),
-        };
-        if let Some(stream) = tcp {
+        #[cfg(test)]
+        if let Self::Simulated(stream) = &self {
+            stream.abort();
+        }
+        if let Some(stream) = self.tcp() {
             // If setting `SO_LINGER` fails, the socket is closed normally.
             let _ = socket2::SockRef::from(stream).set_linger(Some(std::time::Duration::ZERO));
         }
@@ -179,10 +199,7 @@ impl Socket {
 
     /// Whether the TLS session still buffers written data. An empty write flushes it.
     pub(crate) fn holds_back(&self) -> bool {
-        match self {
-            Self::Tcp(_) | Self::Unix(_) => false,
-            Self::Tls(session) => session.holds_back(),
-        }
+        matches!(self, Self::Tls(session) if session.holds_back())
     }
 
     /// Tries a direct write first, which nearly always succeeds. Registers a waker only if the write would
@@ -193,12 +210,16 @@ impl Socket {
             Self::Tcp(stream) => stream.try_io(Interest::WRITABLE, || send(&*stream, bytes)),
             Self::Unix(stream) => stream.try_io(Interest::WRITABLE, || send(&*stream, bytes)),
             Self::Tls(session) => return session.poll_write(cx, bytes),
+            #[cfg(test)]
+            Self::Simulated(stream) => return Pin::new(stream).poll_write(cx, bytes),
         };
         match written {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => match self {
                 Self::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),
                 Self::Unix(stream) => Pin::new(stream).poll_write(cx, bytes),
                 Self::Tls(session) => session.poll_write(cx, bytes),
+                #[cfg(test)]
+                Self::Simulated(stream) => Pin::new(stream).poll_write(cx, bytes),
             },
             written => Poll::Ready(written),
         }

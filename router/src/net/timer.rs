@@ -50,6 +50,10 @@ impl TimerThread {
     /// The thread cannot be spawned.
     pub(crate) fn start() -> io::Result<Self> {
         let timers = Arc::new(TimerState::default());
+        #[cfg(test)]
+        if host::simulation::is_running() {
+            return Ok(Self { timers, thread: None });
+        }
         let works = Arc::clone(&timers);
         let thread = Builder::new()
             .name("router-timer".to_owned())
@@ -89,6 +93,10 @@ impl Timer {
         let mut state = self.timers.state.lock();
         if let Some(sleeper) = state.sleepers.get_mut(self.number) {
             sleeper.at = Some(at);
+            #[cfg(test)]
+            if host::simulation::is_running() {
+                host::simulation::wake_at(at, sleeper.waker.clone());
+            }
         }
         if state.nearest.is_none_or(|nearest| at < nearest) {
             state.nearest = Some(at);

@@ -87,7 +87,7 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
     let listeners = tcp.into_iter().map(|tcp| {
         let unix = unix.as_ref().map(UnixListener::try_clone).transpose();
         Ok(Listeners {
-            tcp,
+            tcp: Some(tcp),
             tls: tls.next(),
             unix: unix.map_err(at("unix socket".to_owned()))?,
         })

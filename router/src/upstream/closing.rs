@@ -49,12 +49,7 @@ pub(super) fn close_with_quit(socket: Socket, begun: Option<BytesMut>, counters:
 
 /// Enables keepalives, so that the connection fails if the peer host is dead or has restarted.
 fn notice_a_dead_peer(socket: &Socket) {
-    let tcp = match socket {
-        Socket::Tcp(stream) => Some(stream),
-        Socket::Unix(_) => None,
-        Socket::Tls(session) => session.tcp(),
-    };
-    if let Some(stream) = tcp {
+    if let Some(stream) = socket.tcp() {
         let (socket, second) = (SockRef::from(stream), Duration::from_secs(1));
         // Errors are ignored. Without these options, the connection ends only when the peer closes it.
         #[cfg(target_os = "linux")]

@@ -410,7 +410,7 @@ impl ServerConnection {
             tko::Kind::Soft => ServerState::SoftTko as u64,
             tko::Kind::Hard => ServerState::HardTko as u64,
         });
-        self.link = ConnectionState::Pausing(now.after(self.health.pause(rand::random::<f64>())));
+        self.link = ConnectionState::Pausing(now.after(self.health.pause(host::random::unit())));
     }
 
     pub(super) fn reset(&mut self, link: ConnectionState) {

@@ -13,6 +13,10 @@ use crate::net::socket::Socket;
 /// Connects to `destination` and completes the TLS handshake, if any.
 pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {
     Ok(match &destination.address {
+        #[cfg(test)]
+        _ if host::simulation::is_running() => {
+            Socket::Simulated(servers::plain::simulated(&destination).await?)
+        }
         Address::Tcp(_) => {
             let stream = tcp(&destination.at).await?;
             if let Some(how) = &destination.tls {

@@ -43,6 +43,10 @@ pub(crate) fn slots(count: usize) -> Vec<BarrierSlot> {
 impl BarrierSlot {
     /// Waits for the other workers. Returns false, in every worker, if the barrier was cancelled.
     pub(crate) fn meet(self) -> bool {
+        #[cfg(test)]
+        if host::simulation::is_running() {
+            return true;
+        }
         let barrier = Arc::clone(&self.0);
         drop(self);
         let mut state = barrier.state.lock();

@@ -28,9 +28,9 @@ pub(crate) enum Place {
 }
 
 /// The listening sockets of one worker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Listeners {
-    pub tcp: std::net::TcpListener,
+    pub tcp: Option<std::net::TcpListener>,
     pub tls: Option<std::net::TcpListener>,
     pub unix: Option<UnixListener>,
 }

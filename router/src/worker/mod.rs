@@ -72,6 +72,9 @@ pub(crate) enum Control {
     Route(Op, Vec<u8>, mpsc::Sender<Vec<String>>),
     /// Serve this socket as a client. The router sends its own requests over it.
     Client(StdUnixStream),
+    /// Serve this client of the simulation.
+    #[cfg(test)]
+    Simulated(host::simulation::Stream),
     /// Stop accepting clients, and exit once the existing ones have their replies.
     Drain,
     /// Exit immediately.
@@ -154,7 +157,7 @@ impl Worker {
         let worker = Self {
             core,
             started: clock::now(),
-            listener: Some(TcpListener::from_std(listeners.tcp)?),
+            listener: listeners.tcp.map(TcpListener::from_std).transpose()?,
             tls: listeners.tls.map(TcpListener::from_std).transpose()?,
             unix: listeners.unix.map(UnixListener::from_std).transpose()?,
             listener_waker: (
@@ -208,6 +211,11 @@ impl Worker {
             self.looked_at = 0;
             self.core.ready.take(cx.waker(), &mut self.tokens);
         }
+        // Simulated workers share a thread and cannot wait at the barrier. Each switches before it serves again.
+        #[cfg(test)]
+        if host::simulation::is_running() && self.handle_control().is_ready() {
+            return Poll::Ready(());
+        }
         let sockets = self.tokens.len();
         while let Some(&token) = self.tokens.get(self.looked_at) {
             self.looked_at += 1;
@@ -239,7 +247,7 @@ impl Worker {
     }
 
     fn time(&self) -> Micros {
-        let elapsed = self.started.elapsed();
+        let elapsed = clock::since(self.started);
         Micros(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()))
     }
 
@@ -274,6 +282,12 @@ impl Worker {
                 }
                 Control::Client(stream) if !self.draining => self.core.accept_own(stream),
                 Control::Client(_) => {}
+                #[cfg(test)]
+                Control::Simulated(stream) if !self.draining => {
+                    self.core.accept_client(Socket::Simulated(stream), None)
+                }
+                #[cfg(test)]
+                Control::Simulated(_) => {}
                 Control::Drain => {
                     // Accept the backlog first, because closing the listener would drop those connections.
                     self.accept();

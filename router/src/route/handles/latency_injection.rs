@@ -84,7 +84,7 @@ impl LatencyInjectionRoute {
         if !total.is_zero() || percentiles.is_empty() {
             return *total;
         }
-        let drawn = rand::random_range(0.0..100.0);
+        let drawn = host::random::unit() * 100.0;
         let found = percentiles.iter().find(|(upto, _)| drawn < *upto);
         found
             .or(percentiles.last())

@@ -98,8 +98,8 @@ impl Balanced {
                 self.placement.owner_of_part(&salted)
             }
             Algorithm::TwoRandomChoices => {
-                let one = rand::random_range(0..count);
-                let other = (one + 1 + rand::random_range(0..count.max(2) - 1)) % count;
+                let one = host::random::below(count);
+                let other = (one + 1 + host::random::below(count.max(2) - 1)) % count;
                 if self.waiting[other].get() < self.waiting[one].get() {
                     other
                 } else {

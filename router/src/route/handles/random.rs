@@ -25,7 +25,7 @@ struct RandomRoute {
 
 impl Route for RandomRoute {
     fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
-        Step::Forward(&self.children[rand::random_range(0..self.children.len())])
+        Step::Forward(&self.children[host::random::below(self.children.len())])
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

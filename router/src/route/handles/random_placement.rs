@@ -85,7 +85,7 @@ impl RandomPlacementRoute {
     /// Stores the item on one random server and deletes the key on all others.
     async fn place(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let count = self.servers.len();
-        let start = rand::random_range(0..count);
+        let start = host::random::below(count);
         let mut last = None;
         for turn in 0..count {
             let chosen = (start + turn) % count;

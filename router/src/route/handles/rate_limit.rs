@@ -138,7 +138,7 @@ impl RateLimitRoute {
         let Some(bucket) = self.limits.of(op) else {
             return &self.target;
         };
-        let now = u64::try_from(self.limits.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let now = u64::try_from(clock::since(self.limits.started).as_nanos()).unwrap_or(u64::MAX);
         if bucket.take(now) {
             &self.target
         } else {

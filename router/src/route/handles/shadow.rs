@@ -161,7 +161,7 @@ impl Select {
 
     fn drawn(&self) -> bool {
         self.requests_fraction
-            .is_none_or(|share| rand::random_bool(share.0))
+            .is_none_or(|share| host::random::unit() < share.0)
     }
 }
 

@@ -134,7 +134,7 @@ impl Route for Spared {
             return Step::Accept;
         }
         let share = self.share();
-        if share < 1.0 && !rand::random_bool(share) {
+        if share < 1.0 && host::random::unit() >= share {
             cx.count_failover();
             return Step::Forward(&self.failover);
         }

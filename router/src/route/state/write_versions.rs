@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ahash::RandomState;
+use host::random;
 
 /// Number of write counters. A collision is harmless: a write then also invalidates another key's shared
 /// result.
@@ -27,7 +28,7 @@ pub(crate) type WriteVersion = u64;
 impl WriteVersions {
     pub(crate) fn new() -> Self {
         Self {
-            hash: RandomState::new(),
+            hash: RandomState::with_seeds(random::u64(), random::u64(), random::u64(), random::u64()),
             stamps: (0..STAMPS).map(|_| AtomicU64::new(0)).collect(),
         }
     }

@@ -597,7 +597,7 @@ impl ReplicatedPoolRoute {
         let nearby = nearest.saturating_add(nearest / 2).saturating_add(NEARBY_MICROS);
         let draws = self.replicas.preference.draws(key).enumerate();
         let near = draws.filter(|(place, _)| micros(&members[*place]).is_some_and(|micros| micros <= nearby));
-        let (place, _) = near.max_by_key(|(_, draw)| if is_hot { rand::random() } else { *draw })?;
+        let (place, _) = near.max_by_key(|(_, draw)| if is_hot { host::random::u64() } else { *draw })?;
         let (_, leader) = self.replicas.next(key, u64::MAX)?;
         (!std::ptr::eq(&raw const members[place], leader)).then_some(place)
     }
@@ -614,14 +614,14 @@ impl ReplicatedPoolRoute {
         if self.read == ReadFrom::Nearest {
             return self.nearest(key, is_hot());
         }
-        let drawn = rand::random::<f64>();
+        let drawn = host::random::unit();
         #[expect(clippy::cast_precision_loss, reason = "a few servers")]
         let servers = members.len() as f64;
         if drawn >= self.read_others && (drawn >= 1.0 - 1.0 / servers || !is_hot()) {
             return None;
         }
         let (_, leader) = self.replicas.next(key, u64::MAX)?;
-        let first = rand::random_range(0..members.len());
+        let first = host::random::below(members.len());
         let mut places = (0..members.len()).map(|place| (first + place) % members.len());
         places.find(|place| {
             let member = &members[*place];

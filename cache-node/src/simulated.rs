@@ -1,0 +1,144 @@
+//! A node without threads, sockets or files, for a simulation. It has the real sessions and the real store.
+
+use std::io::Write as _;
+use std::task::Waker;
+
+use bytes::BytesMut;
+use protocol::UnixSeconds;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::execute::Context;
+use crate::folders::Identity;
+use crate::node::{Node, Secrets};
+use crate::session::stream::{ReplyStream, StreamProgress};
+use crate::session::{Next, Session};
+use crate::store::{ScanCursor, Store, StoreConfig};
+use crate::ttl::Jitter;
+
+const MEMORY_BYTES: u64 = 2 << 20;
+const ITEM_BYTES_MAX: u64 = 64 << 10;
+
+/// One process of a node.
+pub struct Process {
+    node: Node,
+    clock: Clock,
+    rng: SmallRng,
+}
+
+/// What an orderly stop leaves in the `--persist` folder.
+#[derive(Debug, Clone)]
+pub struct Saved {
+    identity: Identity,
+    /// The commands that store the items again.
+    items: Vec<u8>,
+}
+
+/// The protocol state of one connection.
+#[derive(Default)]
+pub struct Connection(Session);
+
+/// The result of [`Process::serve`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Served {
+    /// The input may hold another request.
+    More,
+    NeedsInput,
+    /// The node closes the connection after the replies.
+    Closed,
+}
+
+impl Process {
+    /// Starts a node, with the items of `saved` if there are any.
+    pub fn start(seed: u64, now: UnixSeconds, saved: Option<&Saved>) -> Self {
+        let config = Config {
+            ttl_jitter: Jitter::NONE,
+            memory_limit_bytes: MEMORY_BYTES,
+            item_size_max_bytes: ITEM_BYTES_MAX,
+            threads: 1,
+            ..Config::embedded()
+        };
+        let (clock, mut rng) = (Clock::manual(now), SmallRng::seed_from_u64(seed));
+        let mut node = Node::new(config, Secrets::default(), clock.clone()).expect("it opens no files");
+        let store = StoreConfig {
+            memory_limit_bytes: MEMORY_BYTES,
+            item_size_max_bytes: ITEM_BYTES_MAX,
+            threads: 1,
+            ..StoreConfig::default()
+        };
+        node.store = Store::with_seeds(&store, now, rng.random());
+        node.identity.id = rng.random_range(1..=u64::MAX);
+        let mut process = Self { node, clock, rng };
+        if let Some(saved) = saved {
+            let (mut connection, mut items) = (Connection::default(), BytesMut::from(&saved.items[..]));
+            while process.serve(&mut connection, now, &mut items, &mut BytesMut::new()) == Served::More {}
+            process.node.identity = Identity {
+                id: saved.identity.id,
+                generation: saved.identity.generation + 1,
+                is_restored: process.node.items() > 0,
+            };
+        }
+        process
+    }
+
+    /// Saves the items, as an orderly stop does. The process must serve nothing afterwards.
+    pub fn save(&self) -> Saved {
+        let store = &self.node.store;
+        let (mut items, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
+        while let Some(at) = cursor {
+            cursor = store.scan(at, store.seconds(self.node.now()), &mut |key, item| {
+                let key = String::from_utf8_lossy(key);
+                let expires = item.expires.map_or(0, |at| store.unix_seconds(at).0);
+                let (length, flags, cas) = (item.value.len(), item.flags, item.cas());
+                let _ = write!(items, "ms {key} {length} F{flags} T{expires} E{cas}\r\n");
+                item.value.for_each_chunk(|chunk| items.extend_from_slice(chunk));
+                items.extend_from_slice(b"\r\n");
+                if item.stale {
+                    let _ = write!(items, "md {key} I E{cas}\r\n");
+                }
+            });
+        }
+        let identity = Identity {
+            generation: self.node.identity.generation + 1,
+            ..self.node.identity
+        };
+        Saved { identity, items }
+    }
+
+    /// Executes at most one request, removes it from `input`, and appends the reply to `out`.
+    pub fn serve(
+        &mut self,
+        connection: &mut Connection,
+        now: UnixSeconds,
+        input: &mut BytesMut,
+        out: &mut BytesMut,
+    ) -> Served {
+        let node = &self.node;
+        self.clock.advance(now.0.saturating_sub(node.now().0));
+        node.refresh_clock();
+        let mut cx = Context {
+            node,
+            counters: &node.workers[0].counters,
+            now,
+            at: node.store.seconds(now),
+            client: 0,
+            rng: &mut self.rng,
+            fetches: None,
+        };
+        let served = connection.0.serve(&mut cx, input, 1, out);
+        bytes::Buf::advance(input, served.consumed);
+        match served.next {
+            Next::Read { .. } => Served::NeedsInput,
+            Next::Again | Next::Fetch => Served::More,
+            Next::Close | Next::HangUp | Next::Shutdown => Served::Closed,
+            Next::ReplyStream(order) => {
+                if let Some(mut stream) = ReplyStream::begin(order, node, out) {
+                    while stream.go_on(node, out, Waker::noop()) == StreamProgress::More {}
+                }
+                Served::More
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! A disk in memory that can be slow or full, and that knows what was synced.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use atomic_file::Survives;
+use tokio::sync::mpsc;
+
+use super::machine::Machine;
+use super::world::{Dice, with};
+use crate::files::{Files, Job};
+
+/// How a disk behaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskState {
+    Fine,
+    /// Each job takes this long.
+    Slow(Duration),
+    /// Nothing can be written. Files can be removed.
+    Full,
+}
+
+/// The files and folders of a machine.
+#[derive(Debug, Clone, Default)]
+pub struct DiskImage {
+    files: BTreeMap<PathBuf, File>,
+    folders: BTreeSet<PathBuf>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct File {
+    bytes: Vec<u8>,
+    /// What the file held at its last sync, if it was written since.
+    synced: Option<Vec<u8>>,
+}
+
+impl File {
+    fn write(&mut self, survives: Survives, change: impl FnOnce(&mut Vec<u8>)) {
+        match survives {
+            Survives::PowerFailure => self.synced = None,
+            _ => drop(self.synced.get_or_insert_with(|| self.bytes.clone())),
+        }
+        change(&mut self.bytes);
+    }
+}
+
+impl DiskImage {
+    /// An append that was not synced ends at any byte. A file that was replaced is old, new or empty.
+    pub(super) fn lose_power(&mut self, dice: &mut Dice) {
+        for file in self.files.values_mut() {
+            match file.synced.take() {
+                Some(old) if file.bytes.starts_with(&old) => {
+                    let kept = dice.below(file.bytes.len() - old.len() + 1);
+                    file.bytes.truncate(old.len() + kept);
+                }
+                Some(old) => file.bytes = dice.pick(&[old, file.bytes.clone(), Vec::new()]),
+                None => {}
+            }
+        }
+    }
+
+    fn create(&mut self, path: &Path) -> io::Result<&mut File> {
+        if !path.parent().is_some_and(|folder| self.folders.contains(folder)) {
+            return Err(ErrorKind::NotFound.into());
+        }
+        Ok(self.files.entry(path.to_owned()).or_default())
+    }
+}
+
+/// Carries out the jobs of `queue` in a task of the current process, and returns its view of the disk.
+pub(crate) fn serve_disk(mut queue: mpsc::Receiver<Job>) -> Arc<dyn Files> {
+    let files = Arc::new(with(|world| ProcessFiles {
+        machine: world.current,
+        process: world.here().process,
+        locks: Mutex::default(),
+    }));
+    let own = Arc::clone(&files);
+    tokio::task::spawn_local(async move {
+        while let Some(job) = queue.recv().await {
+            let takes = with(|world| match world.here().disk_state {
+                DiskState::Slow(takes) => takes,
+                DiskState::Fine | DiskState::Full => world.here().dice.millis_up_to(2),
+            });
+            tokio::time::sleep(takes).await;
+            job(&*own);
+        }
+    });
+    files
+}
+
+struct ProcessFiles {
+    machine: Machine,
+    process: u64,
+    locks: Mutex<BTreeMap<PathBuf, Weak<()>>>,
+}
+
+/// What an operation does to a disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Shrink,
+    Grow,
+}
+
+impl ProcessFiles {
+    fn access<T>(&self, access: Access, work: impl FnOnce(&mut DiskImage) -> io::Result<T>) -> io::Result<T> {
+        with(|world| {
+            let state = &world.machines[self.machine.0];
+            let is_alive = state.is_alive && state.process == self.process;
+            if !is_alive || access != Access::Read && !world.step(self.machine) {
+                return Err(io::Error::other("the process has crashed"));
+            }
+            let state = &mut world.machines[self.machine.0];
+            if access == Access::Grow && state.disk_state == DiskState::Full {
+                return Err(ErrorKind::StorageFull.into());
+            }
+            work(&mut state.disk)
+        })
+    }
+}
+
+fn found<T>(entry: Option<T>) -> io::Result<T> {
+    entry.ok_or_else(|| ErrorKind::NotFound.into())
+}
+
+impl Files for ProcessFiles {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.access(Access::Read, |disk| {
+            Ok(found(disk.files.get(path))?.bytes.clone())
+        })
+    }
+
+    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
+        self.access(Access::Read, |disk| {
+            found(disk.folders.get(folder))?;
+            let all = disk.files.keys().chain(&disk.folders);
+            let mut paths: Vec<_> = all
+                .filter(|path| path.parent() == Some(folder))
+                .cloned()
+                .collect();
+            paths.sort();
+            Ok(paths)
+        })
+    }
+
+    fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
+        self.access(Access::Grow, |disk| {
+            disk.create(path)?.write(survives, |file| bytes.clone_into(file));
+            Ok(())
+        })
+    }
+
+    fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
+        self.access(Access::Grow, |disk| {
+            disk.create(path)?
+                .write(survives, |file| file.extend_from_slice(bytes));
+            Ok(())
+        })
+    }
+
+    fn truncate(&self, path: &Path, length: u64) -> io::Result<()> {
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
+        self.access(Access::Shrink, |disk| {
+            found(disk.files.get_mut(path))?.write(Survives::PowerFailure, |file| file.truncate(length));
+            Ok(())
+        })
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.access(Access::Shrink, |disk| found(disk.files.remove(path)).map(drop))
+    }
+
+    fn remove_folder(&self, path: &Path) -> io::Result<()> {
+        self.access(Access::Shrink, |disk| {
+            found(disk.folders.get(path))?;
+            disk.files.retain(|file, _| !file.starts_with(path));
+            disk.folders.retain(|folder| !folder.starts_with(path));
+            Ok(())
+        })
+    }
+
+    fn create_folder(&self, path: &Path) -> io::Result<()> {
+        if self.access(Access::Read, |disk| Ok(disk.folders.contains(path)))? {
+            return Ok(());
+        }
+        self.access(Access::Grow, |disk| {
+            disk.folders.extend(path.ancestors().map(Path::to_owned));
+            Ok(())
+        })
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
+        self.access(Access::Shrink, |disk| disk.create(path).map(drop))?;
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        if locks.get(path).is_some_and(|lock| lock.strong_count() > 0) {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let lock = Arc::new(());
+        locks.insert(path.to_owned(), Arc::downgrade(&lock));
+        Ok(Box::new(lock))
+    }
+}

@@ -1,0 +1,191 @@
+//! A simulated machine, and what can happen to its process.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
+use std::time::Duration;
+
+use tokio::task::LocalSet;
+
+use super::disk::{DiskImage, DiskState};
+use super::world::{Dice, Signal, World, with};
+
+/// A machine with an address, a clock, a disk, and at most one process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Machine(pub(super) usize);
+
+pub(super) struct MachineState {
+    pub(super) name: String,
+    pub(super) dice: Dice,
+    pub(super) clock_ahead: Duration,
+    pub(super) disk: DiskImage,
+    pub(super) disk_state: DiskState,
+    /// The tasks of the process, except during its turn.
+    pub(super) tasks: Option<LocalSet>,
+    pub(super) signal: Arc<Signal>,
+    /// How many processes the machine has started.
+    pub(super) process: u64,
+    pub(super) is_alive: bool,
+    /// A machine without power does not even refuse connections.
+    pub(super) has_power: bool,
+    is_paused: bool,
+    /// The process crashes when it has written this often, to the network or the disk.
+    steps_left: Option<usize>,
+}
+
+impl MachineState {
+    pub(super) fn can_run(&self) -> bool {
+        self.signal.is_set.load(Ordering::Relaxed) && !self.is_paused && self.tasks.is_some()
+    }
+}
+
+impl Machine {
+    /// Adds a machine to the simulation.
+    pub fn new(name: &str) -> Self {
+        with(|world| {
+            let signal = Signal {
+                is_set: AtomicBool::new(false),
+                wakeups: Arc::clone(&world.wakeups),
+            };
+            let dice = Dice(world.dice.roll());
+            world.machines.push(MachineState {
+                name: name.to_owned(),
+                dice,
+                clock_ahead: Duration::ZERO,
+                disk: DiskImage::default(),
+                disk_state: DiskState::Fine,
+                tasks: None,
+                signal: Arc::new(signal),
+                process: 0,
+                is_alive: false,
+                has_power: true,
+                is_paused: false,
+                steps_left: None,
+            });
+            Self(world.machines.len() - 1)
+        })
+    }
+
+    /// The machine of the calling task.
+    pub fn current() -> Self {
+        with(|world| world.current)
+    }
+
+    pub fn name(self) -> String {
+        self.state(|state| state.name.clone())
+    }
+
+    /// An address from the range that RFC 5737 reserves for examples.
+    pub fn address(self) -> IpAddr {
+        Ipv4Addr::new(192, 0, 2, u8::try_from(self.0).unwrap_or(u8::MAX)).into()
+    }
+
+    fn state<T>(self, work: impl FnOnce(&mut MachineState) -> T) -> T {
+        with(|world| work(&mut world.machines[self.0]))
+    }
+
+    /// Starts a process with this task. It kills the former process, and turns on the power.
+    pub fn start(self, main: impl Future<Output = ()> + 'static) {
+        self.start_with(|tasks| drop(tasks.spawn_local(main)));
+    }
+
+    pub(super) fn start_with(self, spawn: impl FnOnce(&LocalSet)) {
+        let tasks = LocalSet::new();
+        spawn(&tasks);
+        with(|world| {
+            world.kill(self);
+            let state = &mut world.machines[self.0];
+            (state.tasks, state.is_alive, state.has_power) = (Some(tasks), true, true);
+            state.process += 1;
+            Arc::clone(&state.signal).wake();
+            world.deliver_all();
+        });
+    }
+
+    /// Adds a task to the process. Without a process, the task is dropped.
+    pub fn spawn(self, task: impl Future<Output = ()> + 'static) {
+        if self == Self::current() {
+            return drop(tokio::task::spawn_local(task));
+        }
+        if let Some(tasks) = self.state(|state| state.tasks.take()) {
+            tasks.spawn_local(task);
+            self.state(|state| {
+                state.tasks = Some(tasks);
+                Arc::clone(&state.signal).wake();
+            });
+        }
+    }
+
+    pub fn is_alive(self) -> bool {
+        self.state(|state| state.is_alive)
+    }
+
+    /// Ends the process at once. The operating system closes its connections and keeps its files.
+    pub fn kill(self) {
+        with(|world| world.kill(self));
+    }
+
+    /// Kills the process in the middle of its work: when it has written `steps` more times, to the network or
+    /// the disk.
+    pub fn kill_after(self, steps: usize) {
+        self.state(|state| state.steps_left = Some(steps));
+    }
+
+    /// Ends the process without a word to its peers. What was not synced to the disk may be lost.
+    pub fn cut_power(self) {
+        with(|world| {
+            world.machines[self.0].has_power = false;
+            world.kill(self);
+            let state = &mut world.machines[self.0];
+            state.disk.lose_power(&mut state.dice);
+        });
+    }
+
+    /// Stops the process, as SIGSTOP does. Its connections still receive bytes.
+    pub fn pause(self) {
+        self.state(|state| state.is_paused = true);
+    }
+
+    pub fn resume(self) {
+        self.state(|state| state.is_paused = false);
+    }
+
+    /// Sets how far the machine's Unix time is ahead.
+    pub fn set_clock_ahead(self, ahead: Duration) {
+        self.state(|state| state.clock_ahead = ahead);
+    }
+
+    pub fn set_disk_state(self, disk_state: DiskState) {
+        self.state(|state| state.disk_state = disk_state);
+    }
+
+    /// A copy of all files.
+    pub fn disk_image(self) -> DiskImage {
+        self.state(|state| state.disk.clone())
+    }
+
+    /// Replaces all files.
+    pub fn set_disk_image(self, image: DiskImage) {
+        self.state(|state| state.disk = image);
+    }
+}
+
+impl World {
+    pub(super) fn kill(&mut self, machine: Machine) {
+        let state = &mut self.machines[machine.0];
+        (state.is_alive, state.is_paused, state.steps_left) = (false, false, None);
+        self.ended.extend(state.tasks.take());
+        self.close_sockets(machine);
+    }
+
+    /// Counts a write of the machine's process. Returns whether the process lives to finish it.
+    pub(super) fn step(&mut self, machine: Machine) -> bool {
+        match &mut self.machines[machine.0].steps_left {
+            Some(0) => self.kill(machine),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        self.machines[machine.0].is_alive
+    }
+}

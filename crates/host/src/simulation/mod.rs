@@ -1,0 +1,140 @@
+//! Simulated machines in one thread: virtual time, seeded random numbers, disks and a network.
+//!
+//! A machine runs one process at a time, which is a set of tasks. Time stands still while any task can run, and
+//! then jumps to the next timer. The seed chooses which process runs next. Other threads are not affected.
+
+mod disk;
+mod machine;
+mod network;
+mod stream;
+mod world;
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+
+pub(crate) use disk::serve_disk;
+pub use disk::{DiskImage, DiskState};
+pub use machine::Machine;
+pub use network::{Connection, Direction, Link};
+pub use stream::{Listener, Stream, connect};
+use world::{Deferred, Event, World, with};
+pub use world::{Dice, is_running};
+
+/// The Unix time at which every simulation begins.
+const BEGINNING: Duration = Duration::from_secs(1_800_000_000);
+/// More turns than this at one instant are a busy loop.
+const TURNS_AT_ONCE_MAX: u32 = 200_000;
+
+/// What stays the same during a simulation.
+#[derive(Debug, Clone, Default)]
+pub struct Setup {
+    pub seed: u64,
+    /// Bytes take up to this many milliseconds from one machine to another.
+    pub latency_max_ms: u64,
+    /// The rule that [`without`] takes out.
+    pub without: Option<String>,
+    /// Whether to print all bytes that machines send.
+    pub prints_traffic: bool,
+}
+
+/// Runs `main` on a machine of its own, and ends all processes when it returns.
+///
+/// # Panics
+/// If `main` panics, or if a process is busy forever while time stands still.
+pub fn run<T: 'static>(setup: Setup, main: impl Future<Output = T> + 'static) -> T {
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
+    let runtime = runtime.expect("a runtime without I/O needs nothing from the system");
+    runtime.block_on(async {
+        let _installed = World::install(setup);
+        let task = Rc::new(Cell::new(None));
+        Machine::new("main").start_with(|tasks| task.set(Some(tasks.spawn_local(main))));
+        let mut task = task.take().expect("the task has started");
+        let mut alarm = pin!(sleep(Duration::ZERO));
+        let scheduler = poll_fn(|cx| {
+            loop {
+                run_ready_processes(cx.waker());
+                if let Poll::Ready(ended) = pin!(&mut task).poll(cx) {
+                    return Poll::Ready(ended);
+                }
+                let Some(next) = with(|world| world.next_event()) else {
+                    return Poll::Pending;
+                };
+                if alarm.deadline() != next.into() {
+                    alarm.as_mut().reset(next.into());
+                }
+                std::task::ready!(alarm.as_mut().poll(cx));
+            }
+        });
+        let ended = tokio::task::coop::unconstrained(scheduler).await;
+        ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    })
+}
+
+fn run_ready_processes(scheduler: &Waker) {
+    with(|world| world.begin_round(scheduler));
+    while let Some((machine, mut tasks, waker)) = with(World::next_turn) {
+        let _ = pin!(&mut tasks).poll(&mut Context::from_waker(&waker));
+        let (ended, turns) = with(|world| world.end_turn(machine, tasks));
+        // Destructors use the world, so it must not be borrowed here.
+        drop(ended);
+        assert!(turns < TURNS_AT_ONCE_MAX, "{} is in a busy loop", machine.name());
+    }
+}
+
+/// Whether this simulation has taken out the rule, to prove that it notices.
+pub fn without(rule: &str) -> bool {
+    is_running() && with(|world| world.setup.without.as_deref() == Some(rule))
+}
+
+/// The virtual time since the simulation began.
+pub fn elapsed() -> Duration {
+    with(|world| world.elapsed())
+}
+
+/// A hash of all bytes sent so far, and of their times. Two runs of a seed must agree on it.
+pub fn fingerprint() -> u64 {
+    with(|world| world.network.fingerprint())
+}
+
+/// Wakes `waker` at the time `at`.
+pub fn wake_at(at: Instant, waker: Waker) {
+    with(|world| world.schedule(at, Event::Wake(waker)));
+}
+
+pub(crate) fn unix() -> Duration {
+    with(|world| BEGINNING + world.elapsed() + world.here().clock_ahead)
+}
+
+pub(crate) fn random() -> u64 {
+    with(|world| world.here().dice.roll())
+}
+
+pub(crate) async fn ordered<T>(task: impl Future<Output = T>) -> T {
+    if !is_running() {
+        return task.await;
+    }
+    let mut task = pin!(task);
+    let mut deferred = None;
+    poll_fn(|cx| {
+        let waker = deferred.get_or_insert_with(|| {
+            let deferred = with(|world| Deferred::new(world, cx.waker().clone()));
+            Waker::from(Arc::new(deferred))
+        });
+        task.as_mut().poll(&mut Context::from_waker(waker))
+    })
+    .await
+}

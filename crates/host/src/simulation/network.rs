@@ -1,0 +1,318 @@
+//! Links between machines, and the bytes on their way. Connections keep their order, as TCP does.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use super::machine::Machine;
+use super::world::{Event, World, with};
+
+/// One write in this many arrives in two pieces.
+const SPLIT_ONE_IN: usize = 32;
+
+/// What happens to the bytes that one machine sends to another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Link {
+    #[default]
+    Open,
+    /// They take this much longer.
+    Slow(Duration),
+    /// They wait at the sender until the link opens.
+    Holds,
+    /// The connections between the two are reset, and new ones are refused.
+    Refuses,
+}
+
+/// A direction of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    ToServer,
+    ToClient,
+}
+
+/// An open connection, as the target of a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Connection(usize);
+
+/// One end of a connection: its number, and 0 for the client or 1 for the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct End(pub(super) usize, pub(super) usize);
+
+impl End {
+    pub(super) const fn other(self) -> Self {
+        Self(self.0, 1 - self.1)
+    }
+}
+
+#[derive(Debug, Hash)]
+pub(super) enum Segment {
+    Bytes(Vec<u8>),
+    Finish,
+    Reset,
+}
+
+/// The state of one end.
+pub(super) struct Socket {
+    pub(super) machine: Machine,
+    pub(super) is_open: bool,
+    pub(super) received: VecDeque<u8>,
+    pub(super) is_finished: bool,
+    pub(super) is_reset: bool,
+    pub(super) reader: Option<Waker>,
+    /// What this end has sent, and when it can arrive.
+    sent: VecDeque<(Instant, Segment)>,
+    stuck_until: Option<Instant>,
+    cut_after_bytes: Option<usize>,
+}
+
+impl Socket {
+    pub(super) const fn new(machine: Machine) -> Self {
+        Self {
+            machine,
+            is_open: true,
+            received: VecDeque::new(),
+            is_finished: false,
+            is_reset: false,
+            reader: None,
+            sent: VecDeque::new(),
+            stuck_until: None,
+            cut_after_bytes: None,
+        }
+    }
+
+    fn wake(&mut self) {
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+}
+
+/// The connections that a listener has not accepted yet.
+#[derive(Default)]
+pub(super) struct Backlog {
+    pub(super) waiting: VecDeque<End>,
+    pub(super) acceptor: Option<Waker>,
+}
+
+#[derive(Default)]
+pub(super) struct Network {
+    pub(super) connections: Vec<[Socket; 2]>,
+    pub(super) listeners: BTreeMap<(Machine, u16), Backlog>,
+    /// Tasks that wait for a link before they can connect.
+    pub(super) connecting: Vec<Waker>,
+    links: BTreeMap<(Machine, Machine), Link>,
+    traffic: DefaultHasher,
+}
+
+impl Network {
+    pub(super) fn fingerprint(&self) -> u64 {
+        self.traffic.finish()
+    }
+
+    pub(super) fn socket(&mut self, end: End) -> &mut Socket {
+        &mut self.connections[end.0][end.1]
+    }
+
+    fn between(&self, client: Machine, server: Machine) -> Vec<usize> {
+        let is_it = |number: &usize| {
+            let [near, far] = &self.connections[*number];
+            (near.machine, far.machine) == (client, server) && (near.is_open || far.is_open)
+        };
+        (0..self.connections.len()).filter(is_it).collect()
+    }
+
+    fn cut(&mut self, connection: usize) {
+        for socket in &mut self.connections[connection] {
+            socket.sent.clear();
+            socket.is_reset = true;
+            socket.wake();
+        }
+    }
+}
+
+impl Machine {
+    /// Sets the link from this machine to `other`. The way back is a link of its own.
+    pub fn set_link(self, other: Self, link: Link) {
+        with(|world| {
+            let network = &mut world.network;
+            network.links.insert((self, other), link);
+            if link == Link::Refuses {
+                for connection in [network.between(self, other), network.between(other, self)].concat() {
+                    network.cut(connection);
+                }
+            }
+            world.deliver_all();
+        });
+    }
+
+    /// The connections that this machine has opened to `server`, oldest first.
+    pub fn connections_to(self, server: Self) -> Vec<Connection> {
+        with(|world| {
+            let mut all = world.network.between(self, server);
+            all.retain(|connection| world.network.connections[*connection][0].is_open);
+            all.into_iter().map(Connection).collect()
+        })
+    }
+}
+
+impl Connection {
+    const fn sender(self, direction: Direction) -> End {
+        End(self.0, matches!(direction, Direction::ToClient) as usize)
+    }
+
+    /// A proxy on the way keeps the bytes for this long. It delivers them even if their sender has given up.
+    pub fn stick(self, direction: Direction, time: Duration) {
+        with(|world| {
+            let until = world.now + time;
+            world.network.socket(self.sender(direction)).stuck_until = Some(until);
+            world.schedule(until, Event::Deliver(self.0));
+        });
+    }
+
+    /// Resets both ends when this many more bytes have arrived. `None` takes the order back.
+    pub fn cut_after(self, direction: Direction, bytes: Option<usize>) {
+        with(|world| world.network.socket(self.sender(direction)).cut_after_bytes = bytes);
+    }
+}
+
+impl World {
+    pub(super) fn link(&self, from: Machine, to: Machine) -> Link {
+        if !self.machines[from.0].has_power || !self.machines[to.0].has_power {
+            return Link::Holds;
+        }
+        self.network.links.get(&(from, to)).copied().unwrap_or_default()
+    }
+
+    fn link_from(&self, end: End) -> Link {
+        let sockets = &self.network.connections[end.0];
+        self.link(sockets[end.1].machine, sockets[end.other().1].machine)
+    }
+
+    /// How long the next bytes take from one machine to the other.
+    pub(super) fn latency(&mut self, from: Machine, to: Machine) -> Duration {
+        let usual = self.machines[from.0].dice.millis_up_to(self.setup.latency_max_ms);
+        match self.link(from, to) {
+            Link::Slow(more) => usual + more,
+            Link::Open | Link::Holds | Link::Refuses => usual,
+        }
+    }
+
+    pub(super) fn write(&mut self, end: End, bytes: &[u8]) {
+        let dice = &mut self.machines[self.network.socket(end).machine.0].dice;
+        let first = if dice.one_in(SPLIT_ONE_IN) {
+            dice.below(bytes.len())
+        } else {
+            0
+        };
+        let pieces = <[&[u8]; 2]>::from(bytes.split_at(first));
+        for piece in pieces.into_iter().filter(|piece| !piece.is_empty()) {
+            self.send(end, Segment::Bytes(piece.to_vec()));
+        }
+    }
+
+    pub(super) fn send(&mut self, end: End, segment: Segment) {
+        let [from, to] = [end, end.other()].map(|end| self.network.socket(end).machine);
+        (self.elapsed(), end.0, &segment).hash(&mut self.network.traffic);
+        if self.setup.prints_traffic {
+            let [from, to] = [from, to].map(|machine| &self.machines[machine.0].name);
+            let what = match &segment {
+                Segment::Bytes(bytes) => bytes.escape_ascii().to_string(),
+                other => format!("{other:?}"),
+            };
+            println!(
+                "{:9.3} {from}>{to} #{} {what}",
+                self.elapsed().as_secs_f64(),
+                end.0
+            );
+        }
+        let due = self.now + self.latency(from, to);
+        self.network.socket(end).sent.push_back((due, segment));
+        if due > self.now {
+            self.schedule(due, Event::Deliver(end.0));
+        } else {
+            self.deliver(end.0);
+        }
+    }
+
+    /// Closes an end. One that is aborted, or that has unread bytes, drops what it could not send yet.
+    pub(super) fn close(&mut self, end: End, is_aborted: bool) {
+        let is_held = self.link_from(end) == Link::Holds;
+        let socket = self.network.socket(end);
+        if !std::mem::take(&mut socket.is_open) || socket.is_reset {
+            return;
+        }
+        let has_power = self.machines[socket.machine.0].has_power;
+        if is_aborted || !has_power || !socket.received.is_empty() {
+            if is_held && socket.stuck_until.is_none_or(|until| until <= self.now) {
+                socket.sent.clear();
+            }
+            self.send(end, Segment::Reset);
+        } else {
+            self.send(end, Segment::Finish);
+        }
+    }
+
+    pub(super) fn close_sockets(&mut self, machine: Machine) {
+        self.network.listeners.retain(|(own, _), _| *own != machine);
+        for connection in 0..self.network.connections.len() {
+            for end in [End(connection, 0), End(connection, 1)] {
+                let socket = self.network.socket(end);
+                if socket.machine == machine && socket.is_open {
+                    self.close(end, false);
+                }
+            }
+        }
+    }
+
+    pub(super) fn deliver_all(&mut self) {
+        (0..self.network.connections.len()).for_each(|connection| self.deliver(connection));
+        self.network.connecting.drain(..).for_each(Waker::wake);
+    }
+
+    pub(super) fn deliver(&mut self, connection: usize) {
+        for end in [End(connection, 0), End(connection, 1)] {
+            while let Some(segment) = self.next_arrival(end) {
+                self.receive(end.other(), segment);
+            }
+        }
+    }
+
+    fn next_arrival(&mut self, sender: End) -> Option<Segment> {
+        let socket = self.network.socket(sender);
+        let (due, _) = socket.sent.front()?;
+        if socket.stuck_until.map_or(*due, |until| until.max(*due)) > self.now {
+            return None;
+        }
+        let is_open = self.link_from(sender) != Link::Holds;
+        let (_, segment) = self.network.socket(sender).sent.pop_front_if(|_| is_open)?;
+        Some(segment)
+    }
+
+    fn receive(&mut self, end: End, mut segment: Segment) {
+        let mut is_cut = false;
+        if let (Segment::Bytes(bytes), Some(left)) = (
+            &mut segment,
+            &mut self.network.socket(end.other()).cut_after_bytes,
+        ) {
+            bytes.truncate(*left);
+            *left -= bytes.len();
+            is_cut = *left == 0;
+        }
+        let socket = self.network.socket(end);
+        socket.wake();
+        match segment {
+            _ if socket.is_reset => {}
+            Segment::Bytes(bytes) if socket.is_open => socket.received.extend(&bytes),
+            Segment::Bytes(_) => {
+                socket.is_reset = true;
+                self.send(end, Segment::Reset);
+            }
+            Segment::Finish => socket.is_finished = true,
+            Segment::Reset => socket.is_reset = true,
+        }
+        if is_cut {
+            self.network.cut(end.0);
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! The state of the simulation of this thread, and the choice of what runs next.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Wake, Waker};
+use std::time::{Duration, Instant};
+
+use tokio::task::LocalSet;
+
+use super::Setup;
+use super::machine::{Machine, MachineState};
+use super::network::Network;
+
+thread_local! {
+    static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+    static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread runs a simulation.
+#[inline]
+pub fn is_running() -> bool {
+    IS_RUNNING.get()
+}
+
+pub(super) fn with<T>(work: impl FnOnce(&mut World) -> T) -> T {
+    WORLD.with_borrow_mut(|world| work(world.as_mut().expect("a simulation runs on this thread")))
+}
+
+/// Seeded random numbers (SplitMix64). The sequence never changes, so a seed keeps its meaning.
+#[derive(Debug, Clone)]
+pub struct Dice(pub u64);
+
+impl Dice {
+    pub const fn roll(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    /// A number from 0 up to, but not including, `n`.
+    pub fn below(&mut self, n: usize) -> usize {
+        usize::try_from(self.roll() % n.max(1) as u64).unwrap_or(0)
+    }
+
+    pub fn one_in(&mut self, n: usize) -> bool {
+        self.below(n) == 0
+    }
+
+    pub fn pick<T: Clone>(&mut self, among: &[T]) -> T {
+        among[self.below(among.len())].clone()
+    }
+
+    /// A time from zero up to and including `ms` milliseconds.
+    pub const fn millis_up_to(&mut self, ms: u64) -> Duration {
+        Duration::from_millis(self.roll() % (ms + 1))
+    }
+}
+
+pub(super) enum Event {
+    Wake(Waker),
+    /// Bytes on this connection may have arrived.
+    Deliver(usize),
+}
+
+pub(super) struct World {
+    pub(super) setup: Setup,
+    pub(super) now: Instant,
+    pub(super) dice: Dice,
+    pub(super) machines: Vec<MachineState>,
+    pub(super) network: Network,
+    /// The machine whose process runs, or ran last.
+    pub(super) current: Machine,
+    /// The tasks of processes that have ended. The scheduler drops them after the turn.
+    pub(super) ended: Vec<LocalSet>,
+    pub(super) wakeups: Arc<Wakeups>,
+    began: Instant,
+    events: BTreeMap<(Instant, u64), Event>,
+    serial: u64,
+    turns_at_once: u32,
+}
+
+/// Ends the simulation when it is dropped.
+pub(super) struct Installed;
+
+impl Drop for Installed {
+    fn drop(&mut self) {
+        let ended = with(|world| {
+            (0..world.machines.len()).for_each(|machine| world.kill(Machine(machine)));
+            std::mem::take(&mut world.ended)
+        });
+        drop(ended);
+        IS_RUNNING.set(false);
+        drop(WORLD.take());
+    }
+}
+
+impl World {
+    pub(super) fn install(setup: Setup) -> Installed {
+        let now = tokio::time::Instant::now().into_std();
+        WORLD.set(Some(Self {
+            dice: Dice(Dice(setup.seed).roll()),
+            setup,
+            now,
+            machines: Vec::new(),
+            network: Network::default(),
+            current: Machine(0),
+            ended: Vec::new(),
+            wakeups: Arc::default(),
+            began: now,
+            events: BTreeMap::new(),
+            serial: 0,
+            turns_at_once: 0,
+        }));
+        IS_RUNNING.set(true);
+        Installed
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.now - self.began
+    }
+
+    pub(super) fn here(&mut self) -> &mut MachineState {
+        &mut self.machines[self.current.0]
+    }
+
+    pub(super) const fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    pub(super) fn schedule(&mut self, at: Instant, event: Event) {
+        let serial = self.next_serial();
+        self.events.insert((at, serial), event);
+    }
+
+    pub(super) fn next_event(&self) -> Option<Instant> {
+        self.events.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// Reads the clock, and carries out the events that are due.
+    pub(super) fn begin_round(&mut self, scheduler: &Waker) {
+        self.wakeups.lock().scheduler = Some(scheduler.clone());
+        self.wakeups.is_awake.store(true, Ordering::Relaxed);
+        let now = tokio::time::Instant::now().into_std();
+        if now > self.now {
+            (self.now, self.turns_at_once) = (now, 0);
+        }
+        while let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
+            match due.remove() {
+                Event::Wake(waker) => waker.wake(),
+                Event::Deliver(connection) => self.deliver(connection),
+            }
+        }
+    }
+
+    /// Chooses a process that can run, and takes out its tasks.
+    pub(super) fn next_turn(&mut self) -> Option<(Machine, LocalSet, Waker)> {
+        let mut deferred = std::mem::take(&mut self.wakeups.lock().deferred);
+        deferred.sort_by_key(|task| task.serial);
+        for task in deferred {
+            task.waker.wake_by_ref();
+        }
+        let ready = || (0..self.machines.len()).filter(|machine| self.machines[*machine].can_run());
+        let Some(machine) = (match ready().count() {
+            0 | 1 => ready().next(),
+            count => ready().nth(self.dice.below(count)),
+        }) else {
+            self.wakeups.is_awake.store(false, Ordering::Relaxed);
+            return None;
+        };
+        self.current = Machine(machine);
+        let state = self.here();
+        state.signal.is_set.store(false, Ordering::Relaxed);
+        Some((
+            Machine(machine),
+            state.tasks.take()?,
+            Waker::from(Arc::clone(&state.signal)),
+        ))
+    }
+
+    /// Takes the tasks back. Returns those to drop, and the number of turns since the clock moved.
+    pub(super) fn end_turn(&mut self, machine: Machine, tasks: LocalSet) -> (Vec<LocalSet>, u32) {
+        match &mut self.machines[machine.0] {
+            state if state.is_alive => state.tasks = Some(tasks),
+            _ => self.ended.push(tasks),
+        }
+        self.turns_at_once += 1;
+        (std::mem::take(&mut self.ended), self.turns_at_once)
+    }
+}
+
+/// What wakers share with the scheduler. They run while the world is borrowed, so they cannot use it.
+#[derive(Default)]
+pub(super) struct Wakeups {
+    /// The scheduler will look for work before it sleeps.
+    is_awake: AtomicBool,
+    state: Mutex<Woken>,
+}
+
+#[derive(Default)]
+struct Woken {
+    scheduler: Option<Waker>,
+    deferred: Vec<Arc<Deferred>>,
+}
+
+impl Wakeups {
+    fn lock(&self) -> MutexGuard<'_, Woken> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_scheduler(&self) {
+        if !self.is_awake.swap(true, Ordering::Relaxed)
+            && let Some(scheduler) = &self.lock().scheduler
+        {
+            scheduler.wake_by_ref();
+        }
+    }
+}
+
+/// The waker of a process.
+pub(super) struct Signal {
+    pub(super) is_set: AtomicBool,
+    pub(super) wakeups: Arc<Wakeups>,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.is_set.store(true, Ordering::Relaxed);
+        self.wakeups.wake_scheduler();
+    }
+}
+
+/// The waker of a task that is woken after the turn, in the order in which the tasks began.
+pub(super) struct Deferred {
+    serial: u64,
+    waker: Waker,
+    wakeups: std::sync::Weak<Wakeups>,
+}
+
+impl Deferred {
+    pub(super) fn new(world: &mut World, waker: Waker) -> Self {
+        Self {
+            serial: world.next_serial(),
+            waker,
+            wakeups: Arc::downgrade(&world.wakeups),
+        }
+    }
+}
+
+impl Wake for Deferred {
+    fn wake(self: Arc<Self>) {
+        if let Some(wakeups) = self.wakeups.upgrade() {
+            wakeups.lock().deferred.push(self);
+            wakeups.wake_scheduler();
+        }
+    }
+}
