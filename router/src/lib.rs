@@ -18,8 +18,6 @@ mod route;
 
 mod server_lists;
 
-mod old_values;
-
 mod settings;
 
 mod shared;

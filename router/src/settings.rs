@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use config_file::BuildContext;
-use coordination::records::OnPartition;
+use invalidation::OwnKeys;
 use protocol::RequestLimits;
 use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
@@ -36,14 +36,14 @@ pub(crate) struct Settings {
     /// How long a worker polls for replies before it sleeps.
     pub busy_poll: Duration,
     pub threads: usize,
-    /// What this router does while it cannot reach its coordinator.
-    pub on_partition: OnPartition,
     /// How long new servers may fetch missing items from the old ones. `warm_rate` limits the background
     /// copy, in items per second.
     pub warm_for: Duration,
     /// How long a server keeps its place when it does not answer and discovery no longer lists it.
     pub replace_after: Duration,
     pub warm_rate: Option<u32>,
+    /// The keys that the router may delete on servers.
+    pub own_keys: OwnKeys,
     pub defaults: Defaults,
     /// The values that macros in the configuration file can use.
     pub outside: BuildContext,
@@ -77,10 +77,10 @@ impl Settings {
             batch_delay: options.batch_delay,
             busy_poll: options.busy_poll,
             threads,
-            on_partition: options.on_partition,
             warm_for: options.warm_for,
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
+            own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
             defaults: defaults(options, &tls),
             outside: BuildContext {
                 params: config_file::params(

@@ -1,24 +1,27 @@
 //! The state that the router's threads share. What only the workers need is in `worker::common`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use cluster::transition::Phase;
-use coordination::link::Cluster;
+use cluster::transition::{Phase, ResizeRecord};
 use coordination::records::Delay;
+use coordination::status::Cluster;
 use discovery::Resolver;
 use invalidation::{Ledger, PendingStatus};
 use login::Users;
 use parking_lot::Mutex;
+use servers::clock;
 use servers::health::eject::Ejected;
+use tokio::sync::watch;
 
 use crate::counters::Registry;
 use crate::database::Database;
-use crate::old_values::OldValues;
 use crate::route::config::live_state::LiveState;
 use crate::route::pool::transition::MovingCounters;
+use crate::route::state::gate::Gate;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::settings::Settings;
@@ -37,23 +40,61 @@ pub(crate) struct ConfigStatus {
     pub last_error: Option<String>,
 }
 
-/// The progress of a server change.
-pub(crate) struct ChangeStatus {
-    pub phase: Mutex<Phase>,
-    /// Why this router has postponed a change, if it has.
-    pub delay: Mutex<Option<Delay>>,
-    /// Counters for keys that move between servers.
-    pub moving: Arc<MovingCounters>,
+/// What changes of servers are doing and waiting for.
+#[derive(Debug, Clone)]
+pub(crate) struct Progress {
+    /// That of the pool which is least far.
+    pub phase: Phase,
+    /// When that phase began. `None` until `control` has made its first decision.
+    pub since: Option<Instant>,
+    /// The records of the pools that change.
+    pub pools: BTreeMap<String, ResizeRecord>,
+    /// The share of the items to be copied that was examined.
+    pub copied: f64,
+    /// Whether a requested change is not complete yet.
+    pub is_waiting: bool,
+    pub delays: BTreeSet<Delay>,
+    /// The names of the servers whose cleaning a change or a client waits for.
+    pub cleaning: BTreeSet<String>,
+    /// The names of the servers that are read again only after they have been emptied.
+    pub withheld: BTreeSet<String>,
+    /// How many servers in use may hold values of keys that they do not own.
+    pub unclean: usize,
+    /// Warnings about the last change.
+    pub notes: BTreeSet<String>,
 }
 
-impl Default for ChangeStatus {
+impl Default for Progress {
     fn default() -> Self {
         Self {
-            phase: Mutex::new(Phase::Steady),
-            delay: Mutex::default(),
-            moving: Arc::default(),
+            phase: Phase::Steady,
+            since: None,
+            pools: BTreeMap::new(),
+            copied: 0.0,
+            is_waiting: false,
+            delays: BTreeSet::new(),
+            cleaning: BTreeSet::new(),
+            withheld: BTreeSet::new(),
+            unclean: 0,
+            notes: BTreeSet::new(),
         }
     }
+}
+
+impl Progress {
+    /// How long the phase has lasted.
+    pub(crate) fn lasted(&self) -> Duration {
+        self.since.map_or(Duration::ZERO, |since| clock::now() - since)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ChangeStatus {
+    pub progress: watch::Sender<Progress>,
+    /// Counters for keys that move between servers.
+    pub moving: Arc<MovingCounters>,
+    /// How often a server was cleaned.
+    pub cleaned: AtomicU64,
 }
 
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.
@@ -67,6 +108,8 @@ pub(crate) struct Shared {
     /// The configuration in use.
     pub config: ArcSwap<Config>,
     pub status: Mutex<ConfigStatus>,
+    /// Whether requests may go to servers.
+    pub gate: Arc<Gate>,
     /// The names of the servers that an operator has drained.
     pub drained: Mutex<BTreeSet<String>>,
     /// The pending deletes for replicas.
@@ -78,8 +121,6 @@ pub(crate) struct Shared {
     pub cluster: Option<Arc<Cluster>>,
     /// The status of the change of servers that is in progress.
     pub change: ChangeStatus,
-    /// Stale values that servers may still hold from before a server change.
-    pub old_values: OldValues,
     /// The server lists published to clients and other routers.
     pub server_lists: ServerLists,
     /// Resolves host names and discovery sources.
@@ -96,12 +137,6 @@ impl Shared {
 
     /// Why server changes are delayed, in this router and in its cluster.
     pub(crate) fn delays(&self) -> BTreeSet<Delay> {
-        let view = self
-            .cluster
-            .as_ref()
-            .map(|cluster| Arc::clone(&cluster.view.lock()));
-        let mut delays = view.map(|view| view.delays()).unwrap_or_default();
-        delays.extend(self.change.delay.lock().clone());
-        delays
+        self.change.progress.borrow().delays.clone()
     }
 }

@@ -30,6 +30,7 @@ pub mod marks;
 pub mod reading;
 
 pub mod link;
+pub mod status;
 
 #[cfg(test)]
 mod tests;

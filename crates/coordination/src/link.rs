@@ -1,122 +1,209 @@
-//! State and events shared between a router and its cluster task.
+//! A router's link to the store of records. It keeps a session alive, reads the records when they change, and makes
+//! one write at a time. It runs as a task of its own, so that a store that hangs delays nothing else.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use cluster::transition::{Phase, ResizeRecord, Server};
-use parking_lot::Mutex;
-use serde_json::{Value, json};
-use tokio::sync::mpsc;
-use tracing::warn;
+use servers::clock;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, sleep_until};
 
-use super::reading::SMALL_MAX;
-use super::records::{Router, View, Want};
+use super::reading::{News, Reading, SMALL_MAX};
+use super::records::{ROOT, Unreadable, View, servers_of_others};
+use super::store::{SESSION_TTL, SessionId, Store, StoreError, Swap, Swapped};
 
-/// A pool as this router's own configuration defines it.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Pool {
-    pub hash: String,
-    pub servers: Vec<Server>,
-    /// The servers come from discovery. They take effect once most routers find the same list.
-    pub is_discovered: bool,
+/// How often the session is renewed.
+const RENEWAL: Duration = Duration::from_secs(2);
+/// How long to wait after the store has failed.
+const STORE_REST: Duration = Duration::from_millis(500);
+
+/// Why a router cannot take part in its cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum LinkError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("invalid record from the coordinator: {0}")]
+    Unreadable(#[from] Unreadable),
+    #[error("{server} belongs to the running cluster {cluster:?}, not to {own:?}: check --cluster")]
+    Taken {
+        server: String,
+        cluster: String,
+        own: String,
+    },
 }
 
-impl Pool {
-    /// A fingerprint of the server list, if it comes from discovery.
-    pub fn found(&self) -> Option<String> {
-        let servers = serde_json::to_vec(&self.servers).expect("servers have nothing that JSON has not");
-        self.is_discovered
-            .then(|| format!("{:08x}", crc32fast::hash(&servers)))
-    }
-}
-
-/// An event from the router to its cluster task.
 #[derive(Debug)]
-pub enum Event {
-    /// The router's configured pools have changed to these.
-    Has(BTreeMap<String, Pool>),
-    /// A request to change a pool's servers.
-    Wants(String, Want),
-    /// A request for fresh information about the other routers.
-    Asks,
+pub enum Request {
+    /// Changes a record, unless one of the addresses `free` belongs to another cluster.
+    Write { swap: Swap, free: Vec<String> },
+    /// Reads all records again.
+    Read,
 }
 
-/// The handle through which the rest of the router sees the cluster.
+/// What the link has learned.
 #[derive(Debug)]
-pub struct Cluster {
-    /// The cluster's name.
-    pub name: String,
-    events: mpsc::UnboundedSender<Event>,
-    /// Each pool's servers in this router's latest configuration.
-    pub configured: Mutex<BTreeMap<String, Vec<Server>>>,
-    /// The hash rings that this router uses.
-    pub rings: Mutex<BTreeMap<String, ResizeRecord>>,
-    /// The cluster's records as last read from the store.
-    pub view: Mutex<Arc<View>>,
-    /// Why the coordination store is unreachable, or why a change of servers is stuck.
-    pub trouble: Mutex<Option<String>>,
+pub struct Report {
+    /// The session, and when it ends by this router's clock.
+    pub session: Option<(SessionId, Instant)>,
+    pub view: Result<Arc<View>, LinkError>,
+    /// Set if a write has ended, to whether it is known to be made. The view is from after it.
+    pub wrote: Option<bool>,
 }
 
-impl Cluster {
-    pub fn new(name: String) -> (Self, mpsc::UnboundedReceiver<Event>) {
-        let (events, receiver) = mpsc::unbounded_channel();
-        let cluster = Self {
-            name,
-            events,
-            configured: Mutex::default(),
-            rings: Mutex::default(),
-            view: Mutex::default(),
-            trouble: Mutex::default(),
-        };
-        (cluster, receiver)
-    }
+pub struct Link {
+    store: Arc<dyn Store>,
+    prefix: String,
+    id: String,
+    reading: Reading,
+    /// The session, and when its last renewal was sent.
+    session: Option<(SessionId, Instant)>,
+    wrote: Option<bool>,
+}
 
-    pub fn tell(&self, event: Event) {
-        // The receiver is gone during shutdown.
-        let _ = self.events.send(event);
-    }
-
-    /// Whether the store has hash rings, or has not been read yet.
-    pub fn may_have_rings(&self) -> bool {
-        let view = self.view.lock();
-        view.revision == 0 || !view.rings.is_empty()
-    }
-
-    /// Whether this router uses `servers` for the pool, even if they are still warming up.
-    pub fn uses(&self, pool: &str, servers: &[Server]) -> bool {
-        let rings = self.rings.lock();
-        let ring = rings.get(pool);
-        ring.is_some_and(|ring| ring.new == servers && ring.phase != Phase::Fence)
-    }
-
-    /// Stores the latest view, and logs each new reason that delays a server change.
-    pub fn see(&self, view: &Arc<View>) {
-        let before = std::mem::replace(&mut *self.view.lock(), Arc::clone(view));
-        for delay in view.delays().difference(&before.delays()) {
-            warn!(why = delay.why, "a change of servers waits");
+impl Link {
+    /// The link of the router `id` to the records under `prefix`.
+    pub fn new(store: Arc<dyn Store>, prefix: String, id: String) -> Self {
+        Self {
+            reading: Reading::new(prefix.clone(), id.clone(), SMALL_MAX),
+            store,
+            prefix,
+            id,
+            session: None,
+            wrote: None,
         }
     }
 
-    /// The state of the cluster and its server changes, for the admin API.
-    pub fn to_json(&self) -> Value {
-        let view = Arc::clone(&self.view.lock());
-        if view.routers.len() > SMALL_MAX {
-            self.tell(Event::Asks);
+    /// Runs until either channel closes. While `reads_all` is set, a router of a large cluster reads every record.
+    pub async fn run(
+        mut self,
+        mut requests: mpsc::UnboundedReceiver<Request>,
+        reads_all: watch::Receiver<bool>,
+        reports: mpsc::Sender<Report>,
+    ) {
+        let mut failed = None;
+        loop {
+            let view = match failed.take() {
+                Some(error) => Err(error),
+                None => self.look().await,
+            };
+            if matches!(view, Err(LinkError::Store(StoreError::SessionEnded))) {
+                self.session = None;
+                self.reading.note_change(News::Anything);
+                continue;
+            }
+            let seen = view.as_ref().ok().cloned();
+            // A write that waits was decided by records that may be outdated when the store is back.
+            while seen.is_none()
+                && let Ok(request) = requests.try_recv()
+            {
+                self.wrote = self
+                    .wrote
+                    .or(matches!(request, Request::Write { .. }).then_some(false));
+            }
+            let session = self.session.map(|(id, renewed)| (id, renewed + SESSION_TTL));
+            let wrote = self.wrote.take();
+            if reports.send(Report { session, view, wrote }).await.is_err() {
+                return;
+            }
+            let Some(view) = seen else {
+                self.reading.note_change(News::Anything);
+                sleep(STORE_REST).await;
+                continue;
+            };
+            let is_brief = !*reads_all.borrow()
+                && view.routers.len() > SMALL_MAX
+                && view.leader().is_some_and(|leader| leader != self.id);
+            let (kind, news) = match is_brief {
+                true => ("ring/", News::Rings),
+                false => ("", News::Anything),
+            };
+            let watched = format!("{}{kind}", self.prefix);
+            let renewal = self
+                .session
+                .map_or_else(clock::now, |(_, renewed)| renewed + RENEWAL);
+            let request = tokio::select! {
+                biased;
+                request = requests.recv() => match request {
+                    Some(request) => request,
+                    None => return,
+                },
+                changed = self.store.watch(&watched, view.revision) => {
+                    self.reading.note_change(news);
+                    failed = changed.err().map(LinkError::from);
+                    continue;
+                }
+                () = sleep_until(renewal.into()) => continue,
+            };
+            match request {
+                Request::Write { swap, free } => failed = self.write(swap, &free).await.err(),
+                Request::Read => self.reading.note_change(News::Anything),
+            }
         }
-        let names = |routers: &mut dyn Iterator<Item = &Router>| -> Vec<String> {
-            routers.map(|router| router.name.clone()).collect()
-        };
-        let rings = view.rings.iter().map(|(pool, ring)| (pool, &ring.record));
-        let wants = view.wants.iter().map(|(pool, want)| (pool, &want.record));
-        let mut lost = view.routers().filter(|router| !view.is_alive(router));
-        json!({
-            "name": self.name,
-            "routers": names(&mut view.routers()),
-            "lost": names(&mut lost),
-            "waiting_for": names(&mut view.unconfirmed(view.published())),
-            "rings": rings.collect::<BTreeMap<_, _>>(),
-            "wanted": wants.collect::<BTreeMap<_, _>>(),
-            "trouble": *self.trouble.lock(),
-        })
     }
+
+    async fn look(&mut self) -> Result<Arc<View>, LinkError> {
+        let sent = clock::now();
+        match self.session {
+            Some((_, renewed)) if sent < renewed + RENEWAL => {}
+            Some((session, renewed)) if sent < renewed + SESSION_TTL => {
+                self.store.renew(session).await?;
+                self.session = Some((session, sent));
+                self.reading.note_change(News::Leader);
+            }
+            _ => {
+                self.session = Some((self.store.open_session(SESSION_TTL).await?, sent));
+                self.reading.note_change(News::Anything);
+            }
+        }
+        while let Some((news, key)) = self.reading.next(clock::now()) {
+            let found = self.store.read(&key).await?;
+            if self.reading.learn(news, &found, clock::now())? {
+                break;
+            }
+        }
+        Ok(self.reading.view())
+    }
+
+    async fn write(&mut self, swap: Swap, free: &[String]) -> Result<(), LinkError> {
+        self.wrote = Some(false);
+        expect_free(&*self.store, &self.prefix, free).await?;
+        match self.store.swap(swap.clone()).await? {
+            Swapped::Done(revision) => {
+                self.wrote = Some(true);
+                self.reading.wrote(&swap, revision);
+            }
+            Swapped::Refused => self.reading.note_change(News::Anything),
+        }
+        Ok(())
+    }
+}
+
+/// Fails if one of these addresses belongs to another cluster in the store, whose items this one would delete.
+pub async fn expect_free(store: &dyn Store, prefix: &str, addresses: &[String]) -> Result<(), LinkError> {
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    let taken = servers_of_others(prefix, &store.read(ROOT).await?);
+    match addresses.iter().find_map(|address| taken.get_key_value(address)) {
+        Some((server, cluster)) => Err(LinkError::Taken {
+            server: server.clone(),
+            cluster: cluster.clone(),
+            own: prefix.trim_start_matches(ROOT).trim_end_matches('/').to_owned(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Removes the record of the router `id`, which ends, so that no change waits for it.
+pub async fn leave(store: &dyn Store, prefix: &str, id: &str) -> Result<(), StoreError> {
+    for record in store.read(&format!("{prefix}router/{id}")).await?.records {
+        let gone = Swap {
+            key: record.key,
+            expected: record.revision,
+            value: None,
+            session: None,
+        };
+        store.swap(gone).await?;
+    }
+    Ok(())
 }

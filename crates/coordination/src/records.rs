@@ -3,6 +3,7 @@
 //! ```text
 //! /hearth/CLUSTER/ring/POOL       the servers in use, and the progress of a change
 //! /hearth/CLUSTER/want/POOL       the servers requested next
+//! /hearth/CLUSTER/routes/SHAPE    the routers with these routes switch to others together
 //! /hearth/CLUSTER/router/ID       a router that uses the rings, and which revision it knows
 //! /hearth/CLUSTER/alive/SESSION   deleted when that session ends
 //! /hearth/CLUSTER/pending/ROUTER/SERVER   that router has pending deletes for that server; outlives sessions
@@ -10,6 +11,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
 use cluster::transition::{AlarmingLoss, FORMAT_OF_SEVERAL, ResizeRecord, Server, addresses};
 use serde::de::DeserializeOwned;
@@ -33,6 +35,121 @@ pub struct Want {
     /// The fingerprint of the discovered servers. See [`ResizeRecord::found`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
+    /// Another hash. Only a router without a coordinator can change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash: Option<String>,
+    /// When the list was requested, in Unix milliseconds.
+    #[serde(default)]
+    pub unix_ms: u64,
+    /// If the list is from a configuration file: the fingerprints of the file's list before and now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edit: Option<(String, String)>,
+    /// The addresses of servers that asked to leave.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leaving: BTreeSet<String>,
+    /// The new spelling of addresses that lead to the same server, such as `localhost` for `127.0.0.1`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub renames: BTreeMap<String, String>,
+}
+
+/// The record of one pool: its servers, the phase of a change, and what a restart must know to continue it.
+/// Routers of feature level 2 read `ring` alone, and drop the other fields when they write.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PoolRecord {
+    #[serde(flatten)]
+    pub ring: ResizeRecord,
+    /// The hash of the old servers, if the change has another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_hash: Option<String>,
+    /// The addresses of old servers that did not answer when the change began.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub silent: BTreeSet<String>,
+    /// How often the next change was withdrawn because open requests did not end.
+    #[serde(default)]
+    pub withdrawn: u32,
+    /// When the last list that took effect was requested, in Unix milliseconds.
+    #[serde(default)]
+    pub wanted_unix_ms: u64,
+    /// The last lists that came from configuration files: fingerprint and Unix milliseconds, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<(String, u64)>,
+}
+
+impl From<ResizeRecord> for PoolRecord {
+    fn from(ring: ResizeRecord) -> Self {
+        Self {
+            ring,
+            old_hash: None,
+            silent: BTreeSet::new(),
+            withdrawn: 0,
+            wanted_unix_ms: 0,
+            edits: Vec::new(),
+        }
+    }
+}
+
+impl PoolRecord {
+    /// The same record with another `ring`.
+    #[must_use]
+    pub fn with(&self, ring: ResizeRecord) -> Self {
+        Self { ring, ..self.clone() }
+    }
+}
+
+impl Deref for PoolRecord {
+    type Target = ResizeRecord;
+
+    fn deref(&self) -> &ResizeRecord {
+        &self.ring
+    }
+}
+
+/// How a router's routes place keys: the kind of each pool, and the servers of pools that have no record.
+/// Routers with the same shape change it together.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Shape(pub BTreeMap<String, PoolShape>);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PoolShape {
+    /// Such as `sharded` or `replicated`.
+    pub kind: String,
+    /// Empty if the pool's record has the servers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<Server>,
+}
+
+impl Shape {
+    pub fn fingerprint(&self) -> String {
+        fingerprint(self)
+    }
+}
+
+/// A short text that is the same in all routers for equal values.
+pub fn fingerprint(value: &impl Serialize) -> String {
+    let json = serde_json::to_vec(value).expect("records have nothing that JSON has not");
+    format!("{:08x}", crc32fast::hash(&json))
+}
+
+/// A router's part in a switch of routes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Routes {
+    /// The shape in use.
+    pub shape: Shape,
+    /// The fingerprint of the shape in the router's configuration, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offers: Option<String>,
+    /// The revision of the [`Switch`] for which the router holds its clients' requests, or 0.
+    #[serde(default)]
+    pub paused: Revision,
+}
+
+/// All routers of one shape switch to another. They pause until it is decided.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    /// The fingerprint of the next shape.
+    pub to: String,
+    pub is_decided: bool,
 }
 
 impl Want {
@@ -45,12 +162,17 @@ impl Want {
             back: false,
             from: from.to_owned(),
             found: None,
+            hash: None,
+            unix_ms: 0,
+            edit: None,
+            leaving: BTreeSet::new(),
+            renames: BTreeMap::new(),
         }
     }
 }
 
 /// The feature level of this release, see [`Router::knows`].
-pub const KNOWS: u32 = 2;
+pub const KNOWS: u32 = 3;
 
 const fn known_at_first() -> u32 {
     1
@@ -59,7 +181,8 @@ const fn known_at_first() -> u32 {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Router {
     pub name: String,
-    /// The router's feature level. 1: one pool changes at a time. 2: several pools can.
+    /// The router's feature level. 1: one pool changes at a time. 2: several pools can. 3: routes switch together,
+    /// and the leader reports which changes need `force`.
     #[serde(default = "known_at_first")]
     pub knows: u32,
     pub session: SessionId,
@@ -74,6 +197,11 @@ pub struct Router {
     /// Why the router, as leader, cannot continue a server change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
+    /// The same for changes that continue if an operator forces them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for_force: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routes: Option<Routes>,
 }
 
 /// Why a requested server list cannot be used yet.
@@ -110,8 +238,10 @@ pub struct View {
     pub revision: Revision,
     /// Only the rings are current at `revision`. The other records are older.
     pub is_partial: bool,
-    pub rings: BTreeMap<String, Seen<ResizeRecord>>,
+    pub rings: BTreeMap<String, Seen<PoolRecord>>,
     pub wants: BTreeMap<String, Seen<Want>>,
+    /// By the fingerprint of the shape that ends.
+    pub switches: BTreeMap<String, Seen<Switch>>,
     pub routers: BTreeMap<String, Seen<Router>>,
     pub alive: BTreeSet<SessionId>,
     /// The notices of pending deletes, keyed by `ROUTER/SERVER`.
@@ -143,6 +273,7 @@ impl View {
             match kind {
                 "ring" => put(&mut view.rings, name, record).map_err(unreadable)?,
                 "want" => put(&mut view.wants, name, record).map_err(unreadable)?,
+                "routes" => put(&mut view.switches, name, record).map_err(unreadable)?,
                 "router" => put(&mut view.routers, name, record).map_err(unreadable)?,
                 "alive" => view.alive.extend(name.parse().map(SessionId)),
                 "pending" => put(&mut view.pending, name, record).map_err(unreadable)?,
@@ -199,26 +330,24 @@ impl View {
         found.iter().find(is_most).copied()
     }
 
-    /// The loss of servers that makes a pool's requested change need `force`. `None` if it is harmless or
-    /// already forced.
-    pub fn needs_force(&self, pool: &str) -> Option<AlarmingLoss> {
+    /// Why server changes are delayed, as the leader reports it.
+    pub fn delays(&self) -> BTreeSet<Delay> {
+        let Some(leader) = self.leader().map(|id| &self.routers[id].record) else {
+            return BTreeSet::new();
+        };
+        let delay = |needs_force| move |why| Delay { why, needs_force };
+        let waits = leader.waits.iter().cloned().map(delay(false));
+        // An older leader does not report the guard, and applies it to all servers.
+        let guarded = self.wants.keys().filter(|_| leader.knows < KNOWS);
+        let guarded = guarded.filter_map(|pool| Some(format!("pool {pool}: {}", self.loss(pool)?)));
+        let for_force = leader.waits_for_force.iter().cloned().chain(guarded);
+        waits.chain(for_force.map(delay(true))).collect()
+    }
+
+    fn loss(&self, pool: &str) -> Option<AlarmingLoss> {
         let (ring, want) = (self.rings.get(pool)?, self.wants.get(pool)?);
         let loss = AlarmingLoss::between(&addresses(&ring.record.new), &addresses(&want.record.servers));
         loss.filter(|_| !want.record.force)
-    }
-
-    /// Why server changes are delayed: they need `force`, or the leader reports a reason.
-    pub fn delays(&self) -> BTreeSet<Delay> {
-        let losses = self.wants.keys().filter_map(|pool| {
-            let why = format!("pool {pool}: {}", self.needs_force(pool)?);
-            let needs_force = true;
-            Some(Delay { why, needs_force })
-        });
-        let told = self.routers().flat_map(|router| &router.waits).map(|why| Delay {
-            why: why.clone(),
-            needs_force: false,
-        });
-        losses.chain(told).collect()
     }
 
     /// The leader, which is the first live router. It is harmless if two routers both think that they lead.

@@ -121,14 +121,24 @@ async fn check(store: &impl Store) {
 async fn a_routers_own_store_passes_and_outlives_it() {
     check(&Own::open(None)).await;
     let folder = tempfile::tempdir().unwrap();
-    check(&Own::open(Some(folder.path()))).await;
-    let before = Own::open(Some(folder.path())).read("/suite/").await.unwrap();
+    check(&Own::open(Some((
+        &host::disk::Disk::start().unwrap(),
+        folder.path(),
+    ))))
+    .await;
+    let before = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())))
+        .read("/suite/")
+        .await
+        .unwrap();
     assert_eq!(values(&before), [("/suite/b", "4")]);
 
     let file = folder.path().join("coordination.store");
     let text = std::fs::read_to_string(&file).unwrap().replace("\"4\"", "\"5\"");
     std::fs::write(&file, text).unwrap();
-    let anew = Own::open(Some(folder.path())).read("/suite/").await.unwrap();
+    let anew = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())))
+        .read("/suite/")
+        .await
+        .unwrap();
     assert_eq!(anew.records, [], "what is damaged is nothing");
     assert!(anew.revision > before.revision);
 }
@@ -278,7 +288,10 @@ async fn write_unsure(store: &impl Store) -> Swap {
 async fn the_records_that_an_earlier_release_stored_are_understood() {
     let folder =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/coordinator-records-1");
-    let (prefix, store) = ("/hearth/default/", Own::open(Some(&folder)));
+    let (prefix, store) = (
+        "/hearth/default/",
+        Own::open(Some((&host::disk::Disk::start().unwrap(), &folder))),
+    );
     let view = View::read(prefix, &store.read(prefix).await.unwrap()).unwrap();
     let servers: Vec<&str> = view.rings["shards"]
         .record

@@ -287,6 +287,13 @@ impl Resolver {
         let _ = asked.recv_timeout(patience);
     }
 
+    /// Like [`Self::ask`], without blocking the caller's thread.
+    pub async fn resolve(&self, queries: BTreeSet<Query>, patience: Duration) {
+        let resolver = Self(Arc::clone(&self.0));
+        // A panic has been logged, and leaves the names unresolved.
+        let _ = tokio::task::spawn_blocking(move || resolver.ask(&queries, patience)).await;
+    }
+
     fn say(&self, word: Command) {
         let mut words = self.0.words.lock();
         if words.is_none() {

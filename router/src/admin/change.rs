@@ -1,7 +1,5 @@
 //! Admin endpoints that change a pool's servers and report the progress.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -13,9 +11,8 @@ use serde_json::{Value, json};
 use tracing::warn;
 
 use super::body::Posted;
-use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, blocking, describe};
-use crate::control::{ChangeError, KeyMigration, Order};
-use crate::old_values::Safety;
+use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
+use crate::control::{ChangeError, KeyMigration, ListChange};
 use crate::route::config::definition::ServerList;
 
 /// How long a request to change servers blocks. A change that waits longer for another one gets 202 and is
@@ -37,38 +34,36 @@ pub(super) async fn progress(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &to_json(&admin))
 }
 
-/// Describes the change without blocking. Details are missing while a phase is starting.
 pub(super) fn to_json(admin: &Admin) -> Value {
-    let old_values = &admin.shared.old_values;
-    let cleaning = old_values.cleaning();
-    let warm_for = admin.shared.settings.warm_for;
-    let change = admin.control.change(|change| {
-        let done = change.copied();
-        let pools = change.pools.iter().map(|(name, pool)| (name, &pool.ring));
-        let left = done.mul_add(-1.0, 1.0) / done.max(0.001) * change.lasted().as_secs_f64();
-        let pull = change.phase() == Phase::Pull;
-        json!({
-            "phase": change.phase().name(),
-            "pools": pools.collect::<BTreeMap<_, _>>(),
-            "copied": done,
-            "left_s": pull.then(|| left.min(warm_for.saturating_sub(change.lasted()).as_secs_f64()).round()),
-            "waiting_for": if pull { "copies" } else { "requests under way" },
-        })
-    });
-    let mut told = change.unwrap_or_else(|| {
-        let phase = admin.shared.change.phase.lock().name();
-        json!({"phase": if cleaning.is_empty() { phase } else { "cleaning" }})
-    });
-    let cluster = admin.shared.cluster.as_ref().map(|cluster| cluster.to_json());
+    let shared = &admin.shared;
+    let progress = shared.change.progress.borrow().clone();
+    // Scripts wait for `steady` without delays, so a change that is being prepared must not look like that.
+    let is_preparing = !progress.cleaning.is_empty() || progress.is_waiting && progress.delays.is_empty();
+    let mut told = match progress.phase {
+        Phase::Steady if is_preparing => json!({"phase": "cleaning"}),
+        Phase::Steady => json!({"phase": "steady"}),
+        phase => {
+            let (done, lasted, is_pull) = (progress.copied, progress.lasted(), phase == Phase::Pull);
+            let left = done.mul_add(-1.0, 1.0) / done.max(0.001) * lasted.as_secs_f64();
+            let left_max = shared.settings.warm_for.saturating_sub(lasted).as_secs_f64();
+            json!({
+                "phase": phase.name(),
+                "pools": progress.pools,
+                "copied": done,
+                "left_s": is_pull.then(|| left.min(left_max).round()),
+                "waiting_for": if is_pull { "copies" } else { "requests under way" },
+            })
+        }
+    };
     let more = json!({
-        "epoch": admin.shared.config.load().epoch,
-        "delays": admin.shared.delays(),
-        "cluster": cluster,
-        "cleaning": cleaning,
-        "withheld": admin.control.withheld(),
-        "unclean": old_values.unclean(),
-        "notes": old_values.notes(),
-        "differing_lists": admin.shared.server_lists.differing(&admin.shared.config.load()),
+        "epoch": shared.config.load().epoch,
+        "delays": progress.delays,
+        "cluster": shared.cluster.as_ref().map(|cluster| cluster.to_json()),
+        "cleaning": progress.cleaning,
+        "withheld": progress.withheld,
+        "unclean": progress.unclean,
+        "notes": progress.notes,
+        "differing_lists": shared.server_lists.differing(&shared.config.load()),
     });
     if let (Some(told), Value::Object(more)) = (told.as_object_mut(), more) {
         told.extend(more);
@@ -78,10 +73,10 @@ pub(super) fn to_json(admin: &Admin) -> Value {
 
 /// Aborts the change of servers that is in progress, and returns to the previous server list.
 pub(super) async fn abort(State(admin): State<Admin>) -> Answer {
-    let control = Arc::clone(&admin.control);
-    let aborted = blocking(move || control.abort()).await?;
-    aborted.map_err(|why| Refusal(StatusCode::CONFLICT, why.to_owned()))?;
-    Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)))
+    match admin.control.abort().await? {
+        Some(why) => Err(Refusal(StatusCode::CONFLICT, why.to_owned())),
+        None => Ok(answer(StatusCode::ACCEPTED, &to_json(&admin))),
+    }
 }
 
 /// The body of an admin request that changes one pool's servers.
@@ -160,7 +155,7 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
 }
 
 /// Poll interval while waiting for a server to leave.
-const LEAVE_LOOK: Duration = Duration::from_millis(100);
+const LEAVE_LOOK: Duration = Duration::from_millis(250);
 
 /// Removes a server from its pools, and replies once its items have moved. Call it before stopping the
 /// server.
@@ -171,11 +166,11 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         let mut servers = config.pools.iter().flat_map(|view| &view.pool.servers);
         servers.any(|used| used.name == server)
     };
-    if is_used() {
-        let (control, server) = (Arc::clone(&admin.control), server.clone());
-        blocking(move || control.leave(&server)).await??;
-    }
-    while is_used() || *admin.shared.change.phase.lock() != Phase::Steady {
+    while is_used() || admin.shared.change.progress.borrow().phase != Phase::Steady {
+        // Ask again, because a request at another router may have replaced this one.
+        if is_used() {
+            admin.control.leave(server.clone()).await?;
+        }
         tokio::time::sleep(LEAVE_LOOK).await;
     }
     Ok(answer(StatusCode::OK, &json!({"left": server})))
@@ -236,8 +231,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let change: TopologyChange = body.read()?;
     let accepted = || Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)));
     if change.servers.is_empty() && change.force {
-        let control = Arc::clone(&admin.control);
-        blocking(move || control.force_waiting_change()).await??;
+        admin.control.force().await?;
         return accepted();
     }
     if change.servers.is_empty() {
@@ -249,39 +243,26 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         (None, [only]) => only.pool.name.clone(),
         (None, _) => "main".to_owned(),
     };
-    let mut definition = config.with_servers(&pool, list(change.servers)).map_err(bad)?;
-    if let Some(hash) = change.hash {
-        definition = definition.with_hash(&pool, hash);
-    }
-    let control = Arc::clone(&admin.control);
-    let order = Order {
-        safety: if change.force {
-            Safety::Forced
-        } else {
-            Safety::Checked
-        },
+    let applied = admin.control.change(ListChange {
+        pool: pool.clone(),
+        list: list(change.servers),
+        hash: change.hash,
+        force: change.force,
         how: change.how,
-        cause: "POST /topology",
-        is_for_now: false,
-    };
-    // The latest request wins, so cancel any earlier one that is still waiting.
-    control.withdraw(Some(&pool));
-    // `apply` waits for server cleanup, all workers and any earlier change. Reply 202 if that takes too long.
-    let applied = blocking(move || control.apply(definition, order));
-    let Ok(applied) = tokio::time::timeout(CHANGE_PATIENCE, applied).await else {
+    });
+    if !tokio::time::timeout(CHANGE_PATIENCE, applied)
+        .await
+        .unwrap_or(Ok(false))?
+    {
         return accepted();
-    };
-    let Some(epoch) = applied?? else {
-        return accepted();
-    };
+    }
     let reach = reach(&admin, &pool);
-    let mut notes = admin.shared.old_values.notes();
+    let mut notes = admin.shared.change.progress.borrow().notes.clone();
     if let Some(note) = reach.note(&pool) {
         warn!(note, "change of servers");
         notes.insert(note);
     }
     let mut told = describe(&admin.shared);
-    told["epoch"] = json!(epoch);
     told["changed"] = json!(reach.name());
     told["notes"] = json!(notes);
     Ok(answer(StatusCode::OK, &told))

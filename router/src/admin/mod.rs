@@ -23,7 +23,7 @@ use servers::clock;
 use servers::tls::ReloadMode;
 use service::exposition::Exposition;
 
-use crate::control::ControlPlane;
+use crate::control::Control;
 use crate::counters::ServerCounters;
 use crate::metrics;
 use crate::route::pool::checked::PoolView;
@@ -36,7 +36,7 @@ use body::Posted;
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub shared: Arc<Shared>,
-    pub control: Arc<ControlPlane>,
+    pub control: Control,
     /// The router accepts no new clients. `/readyz` reports this, so that load balancers stop sending
     /// traffic.
     pub draining: Arc<AtomicBool>,
@@ -117,6 +117,9 @@ const PATHS: [&str; 23] = [
 async fn readyz(State(admin): State<Admin>) -> Response {
     if admin.draining.load(Ordering::Relaxed) {
         (StatusCode::SERVICE_UNAVAILABLE, "draining\n").into_response()
+    } else if !admin.shared.gate.is_ready() {
+        let why = "the list of servers is unknown or may be outdated: see \"trouble\" in GET /change\n";
+        (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
     } else {
         "ready\n".into_response()
     }
@@ -146,12 +149,6 @@ type Answer = Result<Response, Refusal>;
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn bad(why: impl ToString) -> Refusal {
     Refusal(StatusCode::BAD_REQUEST, why.to_string())
-}
-
-/// Runs `work` on a blocking thread, because it waits for workers or servers.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|panic| Refusal(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string()))
 }
 
 async fn topology(State(admin): State<Admin>) -> Response {
@@ -225,8 +222,7 @@ fn config_json(shared: &Shared) -> Value {
 /// Reloads the configuration file, even if it has not changed. Returns 400 with the reason if the file is
 /// invalid.
 async fn reload(State(admin): State<Admin>) -> Answer {
-    let control = Arc::clone(&admin.control);
-    blocking(move || control.reread(ReloadMode::Always)).await?;
+    admin.control.reread(ReloadMode::Always).await;
     let told = config_json(&admin.shared);
     match told["last_error"].as_str() {
         Some(why) => Err(bad(why)),
@@ -252,8 +248,7 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
     let Query(ExplainQuery { op, key }) = asked.map_err(|why| bad(why.body_text()))?;
     let named = Op::named(&op);
     let op = named.ok_or_else(|| bad(unknown("operation", &op, &Op::ALL.map(Op::name))))?;
-    let (control, wanted) = (Arc::clone(&admin.control), key.clone().into_bytes());
-    let servers = blocking(move || control.workers.route(op, wanted)).await?;
+    let servers = admin.control.workers.route(op, key.clone().into_bytes()).await;
     let nobody = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
     let told = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(nobody)?});
     Ok(answer(StatusCode::OK, &told))

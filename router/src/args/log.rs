@@ -15,9 +15,10 @@ const LEVELS: [(LevelFilter, &[&str]); 6] = [
 /// Modules that had another path in an earlier release: the old path, and the present one.
 const FORMER_MODULES: &[(&str, &str)] = &[
     ("router::reload", "router::control"),
-    ("router::membership", "router::control::cluster_loop"),
+    ("router::membership", "router::control::driver"),
     ("router::announcing", "invalidation::notices"),
-    ("router::transfer", "router::old_values"),
+    ("router::transfer", "router::control::jobs"),
+    ("router::old_values", "router::control::jobs"),
     ("router::invalidation", "invalidation::pending_deletes"),
     ("router::source", "config_file"),
     ("router::config_file", "config_file"),
@@ -34,7 +35,7 @@ const FORMER_MODULES: &[(&str, &str)] = &[
     ("router::running", "router::startup::running"),
     ("router::takeover", "router::startup::takeover"),
     ("router::copy_keys", "router::control::copy_keys"),
-    ("router::config_history", "router::server_lists::config_history"),
+    ("router::config_history", "router::control::saved"),
     (
         "router::route::failover::gutter_writes",
         "router::route::engine::gutter_writes",

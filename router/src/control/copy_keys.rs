@@ -1,32 +1,33 @@
-//! Copies moved keys from their old owners in the background, so that a server change can finish before
-//! clients have read every key. It bypasses the routes and talks to the servers directly, using the same
-//! claims as a get that misses (see `route::transition`).
+//! Copies the keys that move away from one server in the background, so that a change can finish before clients have
+//! read every key. It talks to the servers directly, with the same claims as a get that misses (see
+//! `route::pool::transition`).
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
+use ahash::AHashSet;
 use client::Version;
 use cluster::transition::LEASE;
-use invalidation::Ledger;
+use control::Outcome;
+use invalidation::is_routers_item;
 use servers::clock;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
-use servers::run_all::run_all;
 use servers::server::Server;
-use servers::tls::Tls;
 use tokio::sync::Mutex;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::route::engine::task::{join_all, unix};
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::transition::Moving;
-use crate::server_lists::other_routers::is_record;
+use crate::shared::Shared;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
@@ -38,300 +39,273 @@ const COPIES_AT_ONCE: u32 = 3;
 /// By default, copying runs 30 % of the time, so that clients barely notice it.
 const WORKS: u32 = 3;
 const RESTS: u32 = 7;
-/// Delay before retrying a new owner that did not answer.
-const AGAIN: Duration = Duration::from_secs(1);
 /// How often to read a new owner's eviction statistics.
 const EVICTIONS_LOOK: Duration = Duration::from_secs(1);
-/// How long a change of servers stays open if the background copy cannot copy all items. In this time, items
-/// are copied when clients request them. Servers that are discovered meanwhile are used afterwards.
-const STAYS_OPEN: Duration = Duration::from_secs(60);
-/// Poll interval while waiting for a change to be stopped.
-const STOP_LOOK: Duration = Duration::from_millis(100);
+/// How often a memcached's keys are listed. It leaves out items that move between its queues meanwhile.
+const LISTS_MAX: usize = 4;
+/// How many keys of one server are remembered as handled, at 16 bytes each. Others are claimed again in each list.
+const HANDLED_MAX: usize = 2_000_000;
+/// Poll interval while abandoned claims expire.
+const CLAIMS_TICK: Duration = Duration::from_millis(100);
 
-/// Progress and control flags, shared with the copy thread.
+/// The progress of one attempt to copy from one server.
 #[derive(Debug, Default)]
-pub(crate) struct Copying {
-    stopped: AtomicBool,
-    /// Another change is waiting for this one to end.
-    is_awaited: AtomicBool,
-    /// The copy thread is running.
-    is_under_way: AtomicBool,
-    /// Total items on the old owners, and how many were examined so far.
+pub(super) struct Copying {
+    is_stopped: AtomicBool,
+    is_complete: AtomicBool,
+    is_listed: AtomicBool,
+    /// The items on the server, how many of them were examined, and how many of these are still to be copied.
     items: AtomicU64,
-    looked_at: AtomicU64,
+    examined: AtomicU64,
+    missed: AtomicU64,
 }
 
 impl Copying {
-    /// Stops copying. The remaining items stay on their old owners.
-    pub(crate) fn stop(&self) {
-        self.stopped.store(true, Relaxed);
+    /// Ends the copy after its current batch.
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
     }
 
-    /// Signals that another change is waiting. This change then does not stay open for clients to read
-    /// uncopied items.
-    pub(crate) fn await_end(&self) {
-        self.is_awaited.store(true, Relaxed);
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Relaxed)
     }
 
-    /// Whether no background copy is running.
-    pub(crate) fn is_over(&self) -> bool {
-        !self.is_under_way.load(Relaxed)
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete.load(Relaxed)
     }
 
-    /// The fraction of the old owners' items examined so far.
-    pub(crate) fn done(&self) -> f64 {
-        let (items, looked_at) = (self.items.load(Relaxed), self.looked_at.load(Relaxed));
+    /// The fraction of the server's items that were examined.
+    pub(super) fn done(&self) -> f64 {
         #[expect(clippy::cast_precision_loss, reason = "a share to be shown")]
-        let share = looked_at as f64 / items.max(1) as f64;
-        share.min(1.0)
+        let share = self.examined.load(Relaxed) as f64 / self.items.load(Relaxed).max(1) as f64;
+        if self.is_complete() { 1.0 } else { share.min(1.0) }
+    }
+
+    /// The most items that are not copied yet. `None` if the server has not listed any.
+    pub(super) fn left(&self) -> Option<u64> {
+        let unexamined = self
+            .items
+            .load(Relaxed)
+            .saturating_sub(self.examined.load(Relaxed));
+        self.is_listed
+            .load(Relaxed)
+            .then(|| unexamined + self.missed.load(Relaxed))
     }
 }
 
-impl Copying {
-    /// Gives clients time to request items that could not be copied. Such a get reads the old owner and
-    /// copies the item if possible.
-    fn stay_open(&self) {
-        let until = clock::now() + STAYS_OPEN;
-        let is_over = || self.stopped.load(Relaxed) || self.is_awaited.load(Relaxed);
-        while clock::now() < until && !is_over() {
-            std::thread::park_timeout(STOP_LOOK);
-        }
-    }
-}
-
-/// A guard that clears `is_under_way` when the copy thread ends, for any reason.
-struct UnderWay(Arc<Copying>);
-
-impl UnderWay {
-    fn begin(copying: &Arc<Copying>) -> Self {
-        copying.is_under_way.store(true, Relaxed);
-        Self(Arc::clone(copying))
-    }
-}
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        self.0.is_under_way.store(false, Relaxed);
-    }
-}
-
-/// Whether the items that moved away from a server were copied, or were left on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    Copied,
-    /// The server cannot list its keys, or their new owners cannot accept copies.
-    LeftThere,
-}
-
-/// A pool whose keys are copied to their owners in the ring `after`.
-pub(crate) struct Copied {
+/// A server that keys are copied from, to their owners in the ring `after`.
+pub(super) struct Source {
+    pub shared: Arc<Shared>,
+    pub server: Arc<Server>,
     pub moving: Arc<Moving>,
     pub after: Arc<KeyRing>,
     pub targets: Vec<Arc<Server>>,
+    /// The new owners drop orders of earlier epochs when they hear of this one.
+    pub epoch: (String, u64),
+    pub copying: Arc<Copying>,
 }
 
-/// Starts the copy thread. It skips keys for which the old owner has missed a write. If the thread cannot
-/// start, keys are still copied when clients read them.
-pub(crate) fn start(
-    pools: Vec<Copied>,
-    rate: Option<u32>,
-    tls: &Tls,
-    invalidations: &Arc<Ledger>,
-    copying: &Arc<Copying>,
-) {
-    let under_way = UnderWay::begin(copying);
-    let (tls, copying) = (tls.clone(), Arc::clone(copying));
-    let invalidations = Arc::clone(invalidations);
-    let started = std::thread::Builder::new()
-        .name("router-copy".to_owned())
-        .spawn(move || {
-            let _under_way = under_way;
-            let sources = pools.into_iter().map(Arc::new).flat_map(|pool| {
-                let places = 0..pool.moving.servers.len();
-                places
-                    .map(move |place| (Arc::clone(&pool), place))
-                    .collect::<Vec<_>>()
-            });
-            let all = Arc::clone(&copying);
-            let work = sources.map(|(pool, place)| {
-                let source = Source {
-                    pool,
-                    place,
-                    rate,
-                    tls: tls.clone(),
-                    invalidations: Arc::clone(&invalidations),
-                    copying: Arc::clone(&copying),
-                };
-                async move { source.copy().await }
-            });
-            match run_all(work) {
-                Ok(outcomes) if outcomes.contains(&Outcome::LeftThere) => all.stay_open(),
-                Ok(_) => {}
-                Err(error) => warn!(%error, "no items are copied in the background"),
-            }
-        });
-    if let Err(error) = started {
-        warn!(%error, "no items are copied in the background");
-    }
-}
-
-/// A server that keys are copied from.
-struct Source {
-    pool: Arc<Copied>,
-    place: usize,
-    rate: Option<u32>,
-    tls: Tls,
-    invalidations: Arc<Ledger>,
-    copying: Arc<Copying>,
+/// The result of copying one list of keys.
+#[derive(Debug, Default)]
+struct Copies {
+    /// Keys that no earlier list had.
+    new: usize,
+    copied: u64,
+    /// Why some items were not copied, though another attempt could copy them.
+    failure: Option<String>,
+    /// A new owner cannot hold claims.
+    are_refused: bool,
 }
 
 impl Source {
-    async fn copy(self) -> Outcome {
-        let server = Arc::clone(&self.pool.moving.servers[self.place]);
-        let name = &server.name;
-        loop {
-            match self.copy_list(&server).await {
-                Ok(Copies { taken: false, .. }) => return Outcome::LeftThere,
-                Ok(Copies { copied, left: 0, .. }) => {
+    /// Makes one attempt. `Done` means that the server has no item left that is worth a copy.
+    pub(super) async fn copy(self) -> Outcome {
+        let name = &self.server.name;
+        match self.copy_lists().await {
+            Ok(Copies {
+                failure: Some(why), ..
+            }) => Outcome::Failed(why),
+            Ok(Copies {
+                are_refused: true, ..
+            }) => Outcome::Refused("a server does not take copies".to_owned()),
+            Ok(Copies { copied, .. }) => {
+                if !self.copying.is_stopped() {
                     info!(
                         server = name,
                         copied, "all items that moved to other servers are copied"
                     );
-                    return Outcome::Copied;
+                    self.copying.is_complete.store(true, Relaxed);
                 }
-                Ok(Copies { copied, left, .. }) => {
-                    warn!(
-                        server = name,
-                        copied, left, "a server that should receive items does not answer"
-                    );
-                }
-                // Keys are still copied when clients read them.
-                Err(InspectError::Refused(_)) => {
-                    learn(&server, Lack::KeyLists, true);
-                    return Outcome::LeftThere;
-                }
-                Err(error) => {
-                    warn!(server = name, %error, "some items were not copied in the background: clients get them from the old server or as misses");
-                    return Outcome::Copied;
-                }
+                Outcome::Done
             }
-            if self.copying.stopped.load(Relaxed) {
-                return Outcome::Copied;
+            Err(InspectError::Refused(why)) => {
+                learn(&self.server, Lack::KeyLists, true);
+                Outcome::Refused(why)
             }
-            tokio::time::sleep(AGAIN).await;
+            Err(error) => {
+                warn!(server = name, %error, "cannot copy items from this server");
+                Outcome::Failed(format!("{name} does not answer"))
+            }
         }
     }
 
-    /// Lists all keys of the server and copies those that move.
-    async fn copy_list(&self, server: &Server) -> Result<Copies, InspectError> {
-        let mut connection = open(server, &self.tls).await?;
+    async fn copy_lists(&self) -> Result<Copies, InspectError> {
+        let (mut handled, mut copied, mut lists) = (AHashSet::new(), 0, 0);
+        loop {
+            // A key with an abandoned claim looks as if it were copied.
+            let has_claims = !self.moving.claims_are_over();
+            let (copies, is_exact) = self.copy_list(&mut handled).await?;
+            (copied, lists) = (copied + copies.copied, lists + 1);
+            let is_last = copies.failure.is_some() || copies.are_refused || self.copying.is_stopped();
+            let is_whole = is_exact || copies.new == 0 || handled.len() >= HANDLED_MAX && copies.copied == 0;
+            let has_claims = has_claims || !self.moving.claims_are_over();
+            if is_last || is_whole && !has_claims || lists == LISTS_MAX {
+                return Ok(Copies { copied, ..copies });
+            }
+            if has_claims {
+                handled.clear();
+                let until = clock::now() + LEASE + CLAIMS_TICK;
+                while !self.moving.claims_are_over() && !self.copying.is_stopped() && clock::now() < until {
+                    sleep(CLAIMS_TICK).await;
+                }
+            }
+        }
+    }
+
+    /// Lists all keys of the server and copies those that move. Also returns whether its lists leave nothing out.
+    async fn copy_list(&self, handled: &mut AHashSet<u64>) -> Result<(Copies, bool), InspectError> {
+        let mut connection = open(&self.server, &self.shared.settings.tls).await?;
         if !connection
             .version()
             .await?
             .is_some_and(Version::has_meta_commands)
         {
             // Without meta commands, the server cannot report an item's TTL.
-            learn(server, Lack::MetaCommands, true);
-            return Ok(Copies {
-                taken: false,
-                ..Copies::default()
-            });
+            learn(&self.server, Lack::MetaCommands, true);
+            let are_refused = true;
+            return Ok((
+                Copies {
+                    are_refused,
+                    ..Copies::default()
+                },
+                true,
+            ));
         }
         let stats = connection.stats().await?;
         let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
-        let items = number("curr_items").unwrap_or(0);
-        self.copying.items.fetch_add(items, Relaxed);
         // The server's clock may differ from ours.
         let its_time = number("time").unwrap_or_else(|| clock::unix().as_secs());
         let list = KeyList::begin(connection).await?;
-        let list = Mutex::new(List { list, its_time });
+        self.copying
+            .items
+            .store(number("curr_items").unwrap_or(0), Relaxed);
+        self.copying.is_listed.store(true, Relaxed);
+        let list = Mutex::new(List {
+            list,
+            its_time,
+            handled,
+        });
         // Concurrent batches overlap reads from the old owner with writes to the new one.
-        let concurrency = if self.rate.is_some() { COPIES_AT_ONCE } else { 1 };
-        let copies = (0..concurrency).map(|_| Box::pin(self.copy_batches(server, &list, concurrency)));
+        let concurrency = if self.shared.settings.warm_rate.is_some() {
+            COPIES_AT_ONCE
+        } else {
+            1
+        };
+        let copies = (0..concurrency).map(|_| Box::pin(self.copy_batches(&list, concurrency)));
         let mut all = Copies::default();
-        for copy in join_all(copies.collect()).await {
-            let Copies { copied, left, taken } = copy?;
-            all.copied += copied;
-            all.left += left;
-            all.taken &= taken;
+        for copies in join_all(copies.collect()).await {
+            let copies = copies?;
+            (all.new, all.copied) = (all.new + copies.new, all.copied + copies.copied);
+            all.failure = all.failure.or(copies.failure);
+            all.are_refused |= copies.are_refused;
         }
-        Ok(all)
+        Ok((all, stats.contains_key("contents_id")))
     }
 
-    /// Copies batches from `list` until it ends. `concurrency` is the number of tasks that do this
-    /// concurrently.
-    async fn copy_batches(
-        &self,
-        server: &Server,
-        list: &Mutex<List>,
-        concurrency: u32,
-    ) -> Result<Copies, InspectError> {
-        let mut from = open(server, &self.tls).await?;
-        let mut to: HashMap<usize, NewOwner> = HashMap::new();
+    /// Copies batches from `list` until it ends. `concurrency` is the number of tasks that do this.
+    async fn copy_batches(&self, list: &Mutex<List<'_>>, concurrency: u32) -> io::Result<Copies> {
+        let mut from = self.shared.invalidations.connect(&self.server, None).await?;
+        let mut to: BTreeMap<usize, Option<NewOwner>> = BTreeMap::new();
         let mut all = Copies::default();
         loop {
-            let batch = self.next_batch(server, &mut *list.lock().await).await?;
+            let batch = self.next_batch(&mut *list.lock().await).await?;
             if batch.is_empty() {
                 return Ok(all);
             }
-            let began = clock::now();
-            let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
-            let mut of_each: HashMap<usize, Vec<Listed>> = HashMap::new();
-            for (target, item) in batch {
-                of_each.entry(target).or_default().push(item);
-            }
-            for (target, items) in of_each {
+            let (began, copied_before) = (clock::now(), all.copied);
+            for (target, items) in batch {
                 let count = items.len();
-                match self.copy_items(&mut from, (&mut to, target), items).await {
-                    Ok(Some(stored)) => all.copied += stored,
-                    Ok(None) => all.taken = false,
-                    Err(_) => {
-                        to.remove(&target);
-                        all.left += count;
+                all.new += count;
+                let target = (target, &self.targets[target]);
+                let stored = match to.entry(target.0) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => new.insert(NewOwner::open(self, target.1).await.ok()),
+                };
+                let copied = match stored {
+                    Some(owner) if !owner.holds_claims => {
+                        all.are_refused = true;
+                        continue;
                     }
-                }
+                    Some(owner) => self.copy_items(&mut from, owner, items).await?,
+                    None => Err(Missed::NewOwner),
+                };
+                let why = match copied {
+                    Ok(copied) => {
+                        all.copied += copied;
+                        continue;
+                    }
+                    Err(Missed::NewOwner) => {
+                        *stored = None;
+                        format!("{} does not answer", target.1.name)
+                    }
+                    Err(Missed::Closed) => format!(
+                        "{} cannot be read before its pending deletes are done",
+                        self.server.name
+                    ),
+                };
+                self.copying.missed.fetch_add(count as u64, Relaxed);
+                all.failure = Some(why);
             }
-            let took = began.elapsed();
-            let rest = match self.rate {
+            let (took, count) = (
+                clock::now() - began,
+                u32::try_from(all.copied - copied_before).unwrap_or(u32::MAX),
+            );
+            let rest = match self.shared.settings.warm_rate {
                 Some(rate) => (Duration::from_secs(1) * count * concurrency / rate).saturating_sub(took),
+                None if all.failure.is_some() && count == 0 => Duration::ZERO,
                 None => took * RESTS / WORKS,
             };
             // Even a sleep of zero would take a millisecond.
             if !rest.is_zero() {
-                tokio::time::sleep(rest).await;
+                sleep(rest).await;
             }
         }
     }
 
-    /// The next listed items to copy, each with its target server. Empty at the end of the list.
-    async fn next_batch(&self, server: &Server, list: &mut List) -> io::Result<Vec<(usize, Listed)>> {
+    /// The next listed items to copy, by the index of their new owner. Empty at the end of the list.
+    async fn next_batch(&self, list: &mut List<'_>) -> io::Result<BTreeMap<usize, Vec<Listed>>> {
         // At least ten batches per second, to keep a low rate smooth.
-        let whole = self
-            .rate
-            .map_or(BATCH, |rate| BATCH.min((rate / 10).max(1) as usize));
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while !self.copying.stopped.load(Relaxed) {
+        let rate = self.shared.settings.warm_rate;
+        let whole = rate.map_or(BATCH, |rate| BATCH.min((rate / 10).max(1) as usize));
+        let (mut batch, mut count, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), 0, 0);
+        while !self.copying.is_stopped() && count < whole && bytes <= BATCH_BYTES {
             let Some(line) = list.list.next().await? else {
                 break;
             };
             let line = &line[..];
-            self.copying.looked_at.fetch_add(1, Relaxed);
+            self.copying.examined.fetch_add(1, Relaxed);
             if let Some(key) = listed_key(line)
-                && !is_record(&key)
+                && !is_routers_item(&key)
                 && let Some(target) = self.target(&key)
-                && !self.invalidations.has(server, &key)
+                && list.is_new(&key)
             {
-                bytes += listed_number(line, b" size=").unwrap_or(0);
-                let item = Listed {
+                (count, bytes) = (count + 1, bytes + listed_number(line, b" size=").unwrap_or(0));
+                batch.entry(target).or_default().push(Listed {
                     request: OwnedRequest::sample(Op::Get, &key),
                     class: listed_number(line, b" cls="),
                     idle: listed_number(line, b" la=")
                         .map(|last_used| list.its_time.saturating_sub(last_used)),
-                };
-                batch.push((target, item));
-            }
-            if batch.len() == whole || bytes > BATCH_BYTES {
-                break;
+                });
             }
         }
         Ok(batch)
@@ -339,111 +313,117 @@ impl Source {
 
     /// The index of the key's new owner, if the key moves away from this server.
     fn target(&self, key: &[u8]) -> Option<usize> {
-        let Copied { moving, after, .. } = &*self.pool;
-        let is_mine = moving.old_owner(key, after) == Some(self.place) && moving.is_up_to_date(key);
-        is_mine.then(|| after.placing().owner(key))
+        let old = self.moving.old_owner(key, &self.after)?;
+        (self.moving.servers[old].address == self.server.address).then(|| self.after.placing().owner(key))
     }
 
-    /// Claims keys at their new owner, reads the claimed ones from the old owner, and stores them. Returns
-    /// how many were stored, or `None` if the new owner does not support claims.
+    /// Claims keys at their new owner, reads the claimed ones here, and stores them. Returns how many were stored, or
+    /// why some were not. Fails if this server does not answer.
     async fn copy_items(
         &self,
         from: &mut Connection,
-        (to, target): (&mut HashMap<usize, NewOwner>, usize),
+        to: &mut NewOwner,
         items: Vec<Listed>,
-    ) -> io::Result<Option<u64>> {
-        let moving = &self.pool.moving;
-        let to = match to.entry(target) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(NewOwner::open(&self.pool.targets[target], &self.tls).await?),
+    ) -> io::Result<Result<u64, Missed>> {
+        let (moving, listed) = (&self.moving, items.len());
+        let Ok(keys) = to.would_keep(items).await else {
+            return Ok(Err(Missed::NewOwner));
         };
-        if !to.holds_claims {
-            return Ok(None);
-        }
-        let listed = items.len();
-        let keys = to.would_keep(items).await?;
         moving
             .counters
             .cold
             .fetch_add((listed - keys.len()) as u64, Relaxed);
         let to = &mut to.connection;
         let claims = keys.iter().map(|key| key.claim_missing(LEASE));
-        let claims = ask_all(to, claims.collect()).await?;
-        let claimed: Vec<(OwnedRequest, u64)> = keys
-            .into_iter()
-            .zip(claims)
-            .filter_map(|(key, reply)| {
-                let claimed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
-                Some((key, claimed.meta_flag(b'c').filter(|lease| *lease != 0)?))
-            })
-            .collect();
-        // We now hold claims, and must fill or release each one.
-        let ended = async {
-            // Skip keys that are not up to date on the old owner: a write may have missed that server before
-            // the key was claimed.
-            let reads = claimed
-                .iter()
-                .map(|(key, _)| key.read_item().filter(|_| moving.is_up_to_date(&key.key)));
-            let found = ask_all(from, reads.collect()).await.unwrap_or_default();
-            let mut found = found.into_iter();
-            let ends = claimed.iter().map(|(key, lease)| {
-                let item = found.next().flatten().and_then(|reply| reply.item());
-                let value = item.and_then(|item| Some((item.flags, item.exptime(unix())?, item.data)));
-                let copy = value.and_then(|value| key.store_under(*lease, &value));
-                copy.or_else(|| key.give_back(*lease))
-            });
-            let ends: Vec<Option<OwnedRequest>> = ends.collect();
-            let sizes: Vec<usize> = ends
-                .iter()
-                .map(|end| end.as_ref().map_or(0, |end| end.wire.len()))
-                .collect();
-            let replies = ask_all(to, ends).await?;
-            Ok::<_, io::Error>(replies.into_iter().zip(sizes))
+        let Ok(claims) = ask_all(to, claims.collect()).await else {
+            moving.lose_claim();
+            return Ok(Err(Missed::NewOwner));
         };
-        let ended = ended.await.inspect_err(|_| moving.lose_claim())?;
+        let claimed = keys.into_iter().zip(claims).filter_map(|(key, reply)| {
+            let claimed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
+            Some((key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
+        });
+        let claimed: Vec<(OwnedRequest, u64)> = claimed.collect();
+        // Ask the ledger only now. A write that missed this server before the claim is known by now, and a later one
+        // removes the claim.
+        let may_read = |key: &[u8]| self.shared.invalidations.may_read(&self.server, key);
+        let reads = claimed
+            .iter()
+            .map(|(key, _)| key.read_item().filter(|_| may_read(&key.key)));
+        let reads: Vec<_> = reads.collect();
+        // No item has this key, so only a doubt about the whole server covers it.
+        let is_closed = !may_read(b" ");
+        let (found, failure) = match ask_all(from, reads).await {
+            Ok(found) => (found, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let mut found = found.into_iter();
+        // Each claim must be filled or given back.
+        let ends = claimed.iter().map(|(key, claim)| {
+            let item = found.next().flatten().and_then(|reply| reply.item());
+            let value = item.and_then(|item| Some((item.flags, item.exptime(unix())?, item.data)));
+            let copy = value.and_then(|value| key.store_under(*claim, &value));
+            copy.or_else(|| key.give_back(*claim))
+        });
+        let stored = self.end_claims(to, ends.collect()).await;
+        match failure {
+            Some(error) => Err(error),
+            None if is_closed => Ok(Err(Missed::Closed)),
+            None => Ok(stored.ok_or(Missed::NewOwner)),
+        }
+    }
+
+    /// Sends the requests that end claims. Returns how many copies were stored, or `None` if the server failed.
+    async fn end_claims(&self, to: &mut Connection, ends: Vec<Option<OwnedRequest>>) -> Option<u64> {
+        let (moving, counters) = (&self.moving, &self.moving.counters);
+        let sizes: Vec<usize> = ends
+            .iter()
+            .map(|end| end.as_ref().map_or(0, |end| end.wire.len()))
+            .collect();
+        let replies = ask_all(to, ends)
+            .await
+            .inspect_err(|_| moving.lose_claim())
+            .ok()?;
         let mut copied = 0;
-        for (reply, size) in ended {
+        for (reply, size) in replies.into_iter().zip(sizes) {
             match reply.map(|reply| reply.kind()) {
                 Some(Kind::Stored) => {
                     copied += 1;
-                    moving.counters.stored.fetch_add(1, Relaxed);
-                    moving.counters.copied_bytes.fetch_add(size as u64, Relaxed);
+                    counters.stored.fetch_add(1, Relaxed);
+                    counters.copied_bytes.fetch_add(size as u64, Relaxed);
                 }
                 Some(Kind::ServerError) => moving.lose_claim(),
-                _ => {
-                    moving.counters.refused.fetch_add(1, Relaxed);
-                }
+                _ => drop(counters.refused.fetch_add(1, Relaxed)),
             }
         }
-        Ok(Some(copied))
+        Some(copied)
     }
 }
 
-/// The result of copying one server's key list.
-#[derive(Debug)]
-struct Copies {
-    copied: u64,
-    /// Items that were not copied because a new owner did not answer.
-    left: usize,
-    /// Whether all the servers that the keys move to accept copied items.
-    taken: bool,
-}
-
-impl Default for Copies {
-    fn default() -> Self {
-        Self {
-            copied: 0,
-            left: 0,
-            taken: true,
-        }
-    }
+/// Why items of a batch were not copied, although their old server answers.
+enum Missed {
+    NewOwner,
+    /// The ledger allows no reads from the old server.
+    Closed,
 }
 
 /// A server's key listing.
-struct List {
+struct List<'h> {
     list: KeyList<Connection>,
     /// The server's clock when the listing began, in Unix seconds.
     its_time: u64,
+    /// The hashes of the keys that this list or an earlier one had.
+    handled: &'h mut AHashSet<u64>,
+}
+
+impl List<'_> {
+    fn is_new(&mut self, key: &[u8]) -> bool {
+        let hash = cluster::spooky64(key);
+        match self.handled.len() < HANDLED_MAX {
+            true => self.handled.insert(hash),
+            false => !self.handled.contains(&hash),
+        }
+    }
 }
 
 /// An item from a server's key listing.
@@ -471,8 +451,13 @@ struct Evictions {
 }
 
 impl NewOwner {
-    async fn open(server: &Server, tls: &Tls) -> io::Result<Self> {
-        let mut connection = open(server, tls).await?;
+    async fn open(source: &Source, server: &Server) -> io::Result<Self> {
+        let (scope, epoch) = &source.epoch;
+        let mut connection = source
+            .shared
+            .invalidations
+            .connect(server, Some((scope, *epoch)))
+            .await?;
         let has_meta = connection
             .version()
             .await?

@@ -1,8 +1,12 @@
-//! How somebody wants servers to be changed.
+//! What operators and files ask of `control`.
+
+use std::path::PathBuf;
 
 use serde::Deserialize;
+use tokio::sync::oneshot;
 
-use crate::old_values::Safety;
+use super::error::ChangeError;
+use crate::route::config::definition::{Definition, ServerList};
 
 /// What becomes of the keys that other servers own after a change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -16,23 +20,28 @@ pub(crate) enum KeyMigration {
     Drop,
 }
 
-/// What somebody wants of a change of servers, and who.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Order {
-    pub safety: Safety,
-    /// It is a server that wants to leave, and may return as soon as it is found anew.
-    pub is_for_now: bool,
+/// A request for other servers in one pool.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ListChange {
+    pub pool: String,
+    pub list: ServerList,
+    pub hash: Option<String>,
+    /// Skips the checks: many servers may go at once, and new ones are emptied.
+    pub force: bool,
     pub how: KeyMigration,
-    pub cause: &'static str,
 }
 
-impl Order {
-    pub(super) const fn by(cause: &'static str) -> Self {
-        Self {
-            safety: Safety::Checked,
-            is_for_now: false,
-            how: KeyMigration::Copy,
-            cause,
-        }
-    }
+pub(super) type Answer<T> = oneshot::Sender<Result<T, ChangeError>>;
+
+pub(super) enum Order {
+    /// Use this configuration, which was read from that file.
+    Load(Definition, Option<PathBuf>, Answer<()>),
+    /// The answer is whether the servers are in use. If not, the change waits.
+    Change(ListChange, Answer<bool>),
+    /// Force the changes that wait.
+    Force(Answer<()>),
+    /// Give up the changes that run or wait. The answer says why that is not possible.
+    Abort(Answer<Option<&'static str>>),
+    /// Take the server with this name out of its pools.
+    Leave(String, Answer<()>),
 }

@@ -1,4 +1,4 @@
-//! The configuration file, and what it said when it was last looked at.
+//! The configuration file, and its text when it was last read.
 
 use std::path::PathBuf;
 
@@ -14,16 +14,19 @@ pub(crate) struct ConfigFile {
     pub(super) path: PathBuf,
     /// All files that were read for it; none if it was gone.
     seen: Mutex<Option<Files>>,
+    /// Held from reading the file until its contents are in use.
+    pub(super) turn: tokio::sync::Mutex<()>,
 }
 
 impl ConfigFile {
     /// The configuration in use was read from the files `seen`.
     pub(crate) fn new(path: PathBuf, seen: Option<Files>) -> Self {
         let seen = Mutex::new(seen);
-        Self { path, seen }
+        let turn = tokio::sync::Mutex::default();
+        Self { path, seen, turn }
     }
 
-    /// What it says now, if that is news or `mode` wants it in any case. What is wrong with it is news once.
+    /// Reads the file. Returns `None` if it is unchanged and `mode` allows that, so an error is returned once.
     pub(super) fn read(
         &self,
         mode: ReloadMode,

@@ -21,8 +21,8 @@ pub(super) fn process(page: &mut Exposition, shared: &Shared) {
 pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
     let status = shared.status.lock().clone();
     let config = shared.config.load();
-    let (old_values, moving, tls) = (
-        &shared.old_values,
+    let (progress, moving, tls) = (
+        shared.change.progress.borrow().clone(),
         &shared.change.moving,
         shared.settings.tls.last_reload(),
     );
@@ -37,13 +37,15 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
             "1 if the newest configuration has an error and the router uses an older one";
         counter "router_ejections_total" = shared.ejections.load(Relaxed),
             "Times a server was removed from the key placement because it kept failing (auto_eject_hosts)";
-        counter "router_servers_cleaned_total" = old_values.cleaned.load(Relaxed),
+        counter "router_servers_cleaned_total" = shared.change.cleaned.load(Relaxed),
             "Times the router deleted old values of moved keys from a server";
-        gauge "router_servers_unclean" = old_values.unclean(),
+        gauge "router_servers_unclean" = progress.unclean,
             "Servers that may still hold old values of moved keys. Clients do not read these values";
+        gauge "router_ready" = u8::from(shared.gate.is_ready()),
+            "1 if the router serves, 0 while its list of servers is unknown or may be outdated";
         gauge "router_differing_routers" = shared.server_lists.differing_routers(),
             "Routers that use the same servers with another server list, for longer than --rollout-time";
-        gauge "router_resize_phase" = *shared.change.phase.lock() as u64,
+        gauge "router_resize_phase" = progress.phase as u64,
             "Phase of the current change of servers: 0 none, 1 fence, 2 pull, 3 settle";
         gauge "router_change_needs_force" = u8::from(shared.delays().iter().any(|delay| delay.needs_force)),
             "1 while a change of servers waits for an operator to confirm it with \"force\": true";

@@ -1,32 +1,34 @@
 //! Publishes the server list to clients (`config get cluster`), and checks that routers which share servers
 //! have the same list.
 
-pub(crate) mod config_history;
 pub(crate) mod other_routers;
 mod version;
 
 use std::collections::BTreeSet;
-use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use config_history::{ConfigHistory, PublishedList};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use servers::clock;
-use servers::run_all::run_all;
 use servers::tls::Tls;
 use tracing::warn;
 
+use crate::route::engine::task::join_all;
 use crate::route::tree::Config;
 use other_routers::{Differences, Line};
 pub(crate) use version::VersionBy;
+
+/// A server list as the router returns it for `config get cluster`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PublishedList {
+    pub version: u64,
+    pub servers: String,
+}
 
 #[derive(Debug)]
 pub(crate) struct ServerLists {
     /// The server list and version that `config get cluster` returns to clients.
     published: Mutex<PublishedList>,
-    /// Saves the published list across restarts.
-    history: Option<Arc<ConfigHistory>>,
     /// This router's name, as other routers see it.
     router: String,
     /// Other routers that use the same servers but have a different server list.
@@ -38,13 +40,15 @@ pub(crate) struct ServerLists {
 }
 
 impl ServerLists {
-    pub(crate) fn new(history: Option<Arc<ConfigHistory>>, rollout: Duration) -> Self {
+    pub(crate) fn new(published: Option<PublishedList>, rollout: Duration) -> Self {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let published = history.as_ref().and_then(|history| history.published());
         Self {
             published: Mutex::new(published.unwrap_or_default()),
-            history,
-            router: format!("{}/{:04x}", host.replace([' ', '\n'], "-"), rand::random::<u16>()),
+            router: format!(
+                "{}/{:04x}",
+                host.replace([' ', '\n'], "-"),
+                host::random::u64() >> 48
+            ),
             differences: Mutex::default(),
             reported: Mutex::default(),
             rollout,
@@ -61,10 +65,12 @@ impl ServerLists {
                 version: next,
                 servers,
             };
-            if let Some(history) = &self.history {
-                history.publish(&told);
-            }
         }
+    }
+
+    /// The list that clients get now. `control` saves it.
+    pub(crate) fn last_published(&self) -> PublishedList {
+        self.published.lock().clone()
     }
 
     /// Returns the reply to `config get cluster`: the version of the server list in use, and the servers of
@@ -78,29 +84,26 @@ impl ServerLists {
         (number, version::listed(config))
     }
 
-    /// Compares the server lists of `config` with those of other routers that use the same servers. This call
-    /// blocks.
-    pub(crate) fn compare(&self, config: &Config, tls: &Tls) -> io::Result<()> {
+    /// Compares the server lists of `config` with those of other routers that use the same servers.
+    pub(crate) async fn compare(&self, config: &Config, tls: &Tls) {
         let version = self.published.lock().version;
         let own = Line::of(config, &self.router, version, clock::unix().as_secs());
-        let asked = other_routers::places(config).into_iter().map(|server| {
-            let (own, tls) = (own.clone(), tls.clone());
-            async move {
-                other_routers::exchange(&server, &own, &tls)
-                    .await
-                    .unwrap_or_default()
-            }
-        });
-        let others: Vec<Line> = run_all(asked)?.into_iter().flatten().collect();
+        let places = other_routers::places(config);
+        let asked = places
+            .iter()
+            .map(|server| Box::pin(other_routers::exchange(server, &own, tls)));
+        let others: Vec<Line> = join_all(asked.collect())
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
         // Routers with the same list give it the same version.
         let same = others.iter().filter(|other| other.list == own.list);
         if let Some(version) = same.map(|other| other.version).max() {
             let mut told = self.published.lock();
             if version > told.version {
                 told.version = version;
-                if let Some(history) = &self.history {
-                    history.publish(&told);
-                }
             }
         }
         self.differences.lock().record(&own, &others, clock::now());
@@ -109,7 +112,6 @@ impl ServerLists {
         for why in told.difference(&reported) {
             warn!(why, "routers use different servers");
         }
-        Ok(())
     }
 
     /// Warnings about routers that have used a different server list for longer than a rollout takes.

@@ -37,9 +37,12 @@ const SERVERS_MAX: usize = 32;
 /// A difference that is no longer seen is dropped after this time, because its router may have stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
 
-/// Whether `key` is `hearth.routers`, the item in which routers record their server lists.
-pub(crate) fn is_record(key: &[u8]) -> bool {
-    key == KEY.as_bytes()
+/// Whether a line of `metadump`, `mgdump` or `cachedump` lists a key in which routers keep their own state.
+pub(crate) fn lists_router_state(line: &[u8]) -> bool {
+    let starts: [&[u8]; 3] = [b"key=", b"mg ", b"ITEM "];
+    let rest = starts.iter().find_map(|start| line.strip_prefix(*start));
+    let key = rest.and_then(|rest| rest.split(u8::is_ascii_whitespace).next());
+    key.is_some_and(invalidation::is_routers_item)
 }
 
 fn fingerprint(text: &str) -> u64 {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use servers::clock;
@@ -88,10 +88,10 @@ impl Router {
         let config = Config::for_tests(source);
         let mut config = config.expect("a good configuration");
         config.root = root(config.root);
-        let (tell, told) = mpsc::channel();
+        let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let seat = config_barrier::slots(1).pop().expect("a seat");
         self.0.stop.workers[0].send(Control::Configure(Arc::new(config), seat, tell));
-        assert_eq!(told.recv(), Ok(true));
+        assert_eq!(told.blocking_recv(), Some(true));
     }
 
     fn client(&self) -> Client {

@@ -1,23 +1,21 @@
 //! Sets up the coordinator and server discovery at startup.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use coordination::etcd::{Etcd, Login};
 use coordination::http::Secured;
-use coordination::link::Cluster;
+use coordination::own::{Own, served};
+use coordination::peer::Peer;
+use coordination::store::Store;
 use discovery::members::Gossip;
 use discovery::{Resolver, Sources};
-use invalidation::Ledger;
-use servers::clock;
+use host::disk::Disk;
 use servers::tls::{ServerFiles, Tls};
 use service::admin::{Access, Token};
 
 use super::error::StartError;
 use crate::args::{Coordinator, Options};
-use crate::control::cluster_loop::{Joining, Keeper};
-use crate::control::participant::ClusterConfig;
 use crate::route::config::live_state::LiveState;
 
 /// Creates the resolver for host names and discovery sources.
@@ -40,45 +38,23 @@ pub(super) fn resolver(
     }))
 }
 
-/// The settings for joining the cluster, if there is a coordinator. Other routers know this one by its host
-/// name and the port of `own`.
-pub(super) fn joining(
+/// The store of the coordinator. If that is this router, also the routes by which the others reach it.
+pub(super) fn coordinator(
     options: &Options,
-    own: SocketAddr,
     etcd: Option<Arc<Etcd>>,
     access: &Access,
-    invalidations: &Arc<Ledger>,
-) -> Option<Joining> {
-    let keeper = match (options.coordinator.as_ref()?, etcd) {
-        (Coordinator::Router(address), _) => Keeper::Other(Arc::new(coordination::peer::Peer::new(
-            address.clone(),
-            access.token.clone(),
-        ))),
-        (_, Some(etcd)) => Keeper::Other(etcd),
-        (_, None) => Keeper::Own(Arc::new(coordination::own::Own::open(options.spool.as_deref()))),
+    disk: &Disk,
+) -> (Option<Arc<dyn Store>>, axum::Router) {
+    let store: Arc<dyn Store> = match (&options.coordinator, etcd) {
+        (None, _) => return (None, axum::Router::new()),
+        (Some(Coordinator::Router(address)), _) => Arc::new(Peer::new(address.clone(), access.token.clone())),
+        (_, Some(etcd)) => etcd,
+        (_, None) => {
+            let own = Arc::new(Own::open(options.spool.as_deref().map(|folder| (disk, folder))));
+            return (Some(Arc::clone(&own) as _), served::routes(own));
+        }
     };
-    let (cluster, events) = Cluster::new(options.cluster.clone());
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let name = format!("{host}:{}", own.port());
-    // Without a state folder, the router gets a new ID at each start.
-    let router = match invalidations.router_id.as_str() {
-        "" => format!("{:016x}-", rand::random::<u64>()),
-        kept => format!("{kept}-"),
-    };
-    Some(Joining {
-        keeper,
-        terms: ClusterConfig {
-            id: format!("{router}{:08x}", rand::random::<u32>()),
-            router,
-            first_epoch: clock::unix().as_secs(),
-            name,
-            prefix: format!("/hearth/{}/", options.cluster),
-            on_partition: options.on_partition,
-            lost_router_after: options.lost_router_after,
-        },
-        cluster: Arc::new(cluster),
-        events,
-    })
+    (Some(store), axum::Router::new())
 }
 
 /// The etcd client, if etcd is the coordinator.

@@ -4,17 +4,18 @@ use std::path::PathBuf;
 
 use cache_node::embedded::Handle;
 use discovery::Resolver;
+use host::disk::Disk;
 use serde_json::Value;
 use servers::clock;
 use tracing::error;
 
 use super::error::StartError;
 use crate::args::Options;
+use crate::control::Saved;
 use crate::route::config::check::ConfigError;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree as config;
 use crate::route::tree::Config;
-use crate::server_lists::config_history::ConfigHistory;
 use crate::settings::Settings;
 use crate::shared::ConfigStatus;
 
@@ -76,11 +77,13 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
 /// The last valid configuration from the state folder, for a start with an invalid file.
 fn last_good(
     options: &Options,
+    disk: &Disk,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
 ) -> Option<(ConfigOrigin, Config)> {
     let file = config_path(options)?;
-    let history = ConfigHistory::open(options.spool.as_deref()?);
-    let source = history.configurations().pop()?;
+    let source = Saved::load(disk.files(), options.spool.as_deref())
+        .configurations
+        .pop()?;
     let config = check(&source).ok()?;
     let origin = ConfigOrigin {
         source,
@@ -113,6 +116,7 @@ fn place(error: ConfigError, file: Option<&PathBuf>) -> ConfigError {
 /// Checks the configuration `named`. If it is invalid, returns the last valid one together with the error.
 fn usable(
     options: &Options,
+    disk: &Disk,
     named: Result<ConfigOrigin, StartError>,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
 ) -> Result<(ConfigOrigin, Config, Option<String>), StartError> {
@@ -123,7 +127,7 @@ fn usable(
     match checked {
         Ok((origin, config)) => Ok((origin, config, None)),
         Err(why) => {
-            let Some((origin, config)) = last_good(options, check) else {
+            let Some((origin, config)) = last_good(options, disk, check) else {
                 return Err(why);
             };
             error!(%why, "the configuration has an error: using the last valid one. Correct the file and send SIGHUP");
@@ -140,13 +144,14 @@ pub(super) fn find(
     live: &LiveState,
     names: &Resolver,
     nodes: &[Handle],
+    disk: &Disk,
 ) -> Result<(ConfigOrigin, Config, ConfigStatus), StartError> {
     let nodes = nodes.iter().enumerate();
     let embedded: Vec<String> = nodes
         .map(|(index, node)| format!("node{}={}", index + 1, node.addr()))
         .collect();
     let named = origin(options, settings, &embedded);
-    let (origin, config, refused) = usable(options, named, |source| {
+    let (origin, config, refused) = usable(options, disk, named, |source| {
         Config::check_with_names(&source.clone().into(), &settings.defaults, live, names, 1)
     })?;
     config.log_ignored();

@@ -8,6 +8,7 @@ use invalidation::SpoolError;
 use servers::tls::TlsError;
 use service::admin::{TokenError, client};
 
+use crate::control::ChangeError;
 use crate::database::DatabaseError;
 
 #[derive(Debug, thiserror::Error)]
@@ -44,8 +45,8 @@ pub(crate) enum StartError {
     Spool(#[from] SpoolError),
     #[error("--state: the list of keys in failover pools cannot be opened: {0}")]
     Gutter(io::Error),
-    #[error("cannot delete old values from the servers: {0}")]
-    Clean(io::Error),
+    #[error(transparent)]
+    Continue(#[from] ChangeError),
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }

@@ -17,6 +17,7 @@ use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
+use crate::route::state::gate::ClosedRoute;
 use crate::route::tree::Config;
 use crate::settings::Settings;
 use crate::shared::Shared;
@@ -33,6 +34,11 @@ pub(crate) struct Core {
     pub sessions: Sessions,
     pub servers: Arena<ServerConnection, ServerTag>,
     pub root: Handle,
+    /// It takes the place of the routes while the gate is not open, and keeps them meanwhile.
+    closed: Rc<ClosedRoute>,
+    is_open: bool,
+    /// When the worker's clock began, in the unit of the gate.
+    began_micros: u64,
     trees: RetiredRoutes,
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
@@ -88,6 +94,9 @@ impl Core {
             calls: RequestTable::new(worker),
             servers: Arena::new(),
             root: crate::route::pool::null::handle(),
+            closed: ClosedRoute::new(Arc::clone(&shared.gate), crate::route::pool::null::handle()),
+            is_open: false,
+            began_micros: servers::clock::micros(),
             trees: RetiredRoutes::default(),
             config: Arc::clone(&config),
             settings: Arc::clone(&shared.settings),
@@ -117,6 +126,18 @@ impl Core {
     pub(super) fn set_time(&mut self, now: Micros) {
         self.now = now;
         self.calls.worker.now.set(now);
+        if self.shared.gate.is_open_at(self.began_micros + now.0) != self.is_open {
+            self.follow_gate();
+        }
+    }
+
+    #[cold]
+    fn follow_gate(&mut self) {
+        self.is_open = self.shared.gate.is_open_at(self.began_micros + self.now.0);
+        self.root = match self.is_open {
+            true => Rc::clone(&self.closed.routes.borrow()),
+            false => Rc::clone(&self.closed) as Handle,
+        };
     }
 
     /// Switches the worker to a new configuration. Connections to servers that remain in it are kept.
@@ -170,7 +191,8 @@ impl Core {
         let root = builder.once(&config.root);
         // Only servers of pools that a route uses are connected.
         let Builder { named, .. } = builder;
-        self.root = root;
+        self.closed.routes.replace(root);
+        self.follow_gate();
         self.trees.replaced(named.values());
         self.config = config;
         let gone: Vec<_> = self

@@ -31,6 +31,8 @@ use std::time::{Duration, Instant};
 
 use servers::clock::{self, Micros};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
 use crate::net::ready::{Readiness, SocketWaker, Token};
@@ -63,13 +65,13 @@ const TICK_MIN: Duration = Duration::from_millis(2);
 pub(crate) enum Control {
     /// Switch to a new configuration once all workers reach the barrier. The worker reports whether it
     /// switched.
-    Configure(Arc<Config>, BarrierSlot, mpsc::Sender<bool>),
+    Configure(Arc<Config>, BarrierSlot, UnboundedSender<bool>),
     /// Report whether all requests that started under earlier configurations have ended.
-    OldRequestsEnded(mpsc::Sender<bool>),
+    OldRequestsEnded(UnboundedSender<bool>),
     /// Apply an operator's command to the named server.
     Server(String, AdminState),
     /// Asks the worker for the names of the servers that a request may reach, in order of preference.
-    Route(Op, Vec<u8>, mpsc::Sender<Vec<String>>),
+    Route(Op, Vec<u8>, oneshot::Sender<Vec<String>>),
     /// Serve this socket as a client. The router sends its own requests over it.
     Client(StdUnixStream),
     /// Serve this client of the simulation.

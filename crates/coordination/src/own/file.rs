@@ -1,10 +1,10 @@
 //! The file of a router's own store. It is replaced atomically, so a crash leaves the old or the new version.
 //! A checksum in the first line detects corruption.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use atomic_file::Survives;
+use host::disk::{Disk, Survives};
 use tracing::warn;
 
 use super::table::Table;
@@ -13,11 +13,11 @@ use super::table::Table;
 const HEAD: &str = "hearth coordination store 1 ";
 
 #[derive(Debug)]
-pub(super) struct File(PathBuf);
+pub(super) struct File(PathBuf, Disk);
 
 impl File {
-    pub(super) fn in_folder(folder: &Path) -> Self {
-        Self(folder.join("coordination.store"))
+    pub(super) fn in_folder(disk: &Disk, folder: &Path) -> Self {
+        Self(folder.join("coordination.store"), disk.clone())
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -27,7 +27,7 @@ impl File {
     /// Loads the table. `None` if the file is missing or corrupt.
     pub(super) fn read(&self) -> Option<Table> {
         let read = || -> io::Result<Table> {
-            let text = fs::read_to_string(&self.0)?;
+            let text = String::from_utf8_lossy(&self.1.files().read(&self.0)?).into_owned();
             let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the file is damaged");
             let (head, body) = text.split_once('\n').ok_or_else(damaged)?;
             if head != header(body) {
@@ -49,7 +49,9 @@ impl File {
     pub(super) fn write(&self, table: &Table) -> io::Result<()> {
         let body = serde_json::to_string(table)?;
         let text = format!("{}\n{body}", header(&body));
-        atomic_file::replace(&self.0, text.as_bytes(), Survives::PowerFailure)
+        self.1
+            .files()
+            .replace(&self.0, text.as_bytes(), Survives::PowerFailure)
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use host::disk::Disk;
 use parking_lot::Mutex;
 use servers::clock;
 use tokio::sync::watch;
@@ -26,10 +27,9 @@ pub struct Own {
 }
 
 impl Own {
-    /// Opens the built-in coordination store. If `folder` is given, the store is loaded from and saved to
-    /// that folder.
-    pub fn open(folder: Option<&Path>) -> Self {
-        let file = folder.map(File::in_folder);
+    /// Opens the built-in coordination store. With a disk and a folder, it is loaded from and saved to that folder.
+    pub fn open(saved_in: Option<(&Disk, &Path)>) -> Self {
+        let file = saved_in.map(|(disk, folder)| File::in_folder(disk, folder));
         let table = file.as_ref().and_then(File::read).unwrap_or_else(|| {
             // Start above any revision of an earlier store, so that routers do not confuse the two.
             let first = u64::try_from(clock::unix().as_micros()).unwrap_or_default();
@@ -80,17 +80,18 @@ impl Store for Own {
                 let next_end = self.with(|table| Ok(table.next_end()))?;
                 let rest = next_end.map_or(WATCH_MAX, |end| end.saturating_duration_since(clock::now()));
                 tokio::select! {
-                    // This cannot fail, because we own the sender.
-                    _ = revision.wait_for(|revision| *revision > since) => return Ok(()),
-                    () = sleep(rest) => {}
-                }
+                biased;
+                                    // This cannot fail, because we own the sender.
+                                    _ = revision.wait_for(|revision| *revision > since) => return Ok(()),
+                                    () = sleep(rest) => {}
+                                }
             }
         };
         timeout(WATCH_MAX, changed).await.unwrap_or(Ok(()))
     }
 
     async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
-        let id = SessionId(rand::random::<u64>() >> 1);
+        let id = SessionId(host::random::u64() >> 1);
         self.with(|table| {
             table.open_session(id, ttl, clock::now());
             Ok(id)

@@ -226,7 +226,7 @@ impl Recorder {
             config: fingerprint,
             refused_configs: status.failures,
             drained: shared.drained.lock().clone(),
-            is_changing: *shared.change.phase.lock() != Phase::Steady,
+            is_changing: shared.change.progress.borrow().phase != Phase::Steady,
             delays: shared.delays().into_iter().map(|delay| delay.why).collect(),
         }
     }

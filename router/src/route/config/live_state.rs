@@ -1,5 +1,7 @@
 //! The state of a running router that a new configuration is built on.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use database_log::positions::Positions;
@@ -9,6 +11,7 @@ use servers::health::eject::Ejected;
 use servers::tls::Tls;
 
 use crate::args::Options;
+use crate::route::pool::checked::PoolView;
 use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
@@ -23,8 +26,8 @@ pub(crate) struct LiveState {
     pub names: Arc<Table>,
     /// Servers that are ejected from their pools' rings.
     pub ejected: Arc<Ejected>,
-    /// Stops all requests while the cluster's server list is unknown.
-    pub is_cut_off: bool,
+    /// Pools that keep their earlier placement until their change of servers begins.
+    pub pinned: Pinned,
     /// The pools that have a change of servers in progress.
     pub transitions: Arc<Transitions>,
     /// Leases that were granted by a failover child other than the first.
@@ -45,10 +48,19 @@ impl LiveState {
         let serve_stale = Some(options.serve_stale).filter(|time| !time.is_zero());
         Self {
             secure: tls.clone(),
-            is_cut_off: options.coordinator.is_some(),
             guards: Guards::new(options.protect_database, serve_stale),
             positions: options.database.as_ref().map(|_| Arc::default()),
             ..Self::default()
         }
+    }
+}
+
+/// Pools by name, with the servers and the hash that take the place of those in the configuration.
+#[derive(Clone, Default)]
+pub(crate) struct Pinned(pub Arc<BTreeMap<String, PoolView>>);
+
+impl fmt::Debug for Pinned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
     }
 }

@@ -84,7 +84,11 @@ impl<'v> Checker<'v> {
         hash: Option<HashSettings>,
         buckets: Option<Arc<Buckets>>,
     ) -> Built {
-        let mut settings = self.hash_of(pool, hash, buckets)?;
+        let pinned = Arc::clone(&self.live.pinned.0);
+        let (pool, mut settings) = match pinned.get(&pool.name) {
+            Some(view) => (&view.pool, view.hashed.clone().unwrap_or_default()),
+            None => (pool, self.hash_of(pool, hash, buckets)?),
+        };
         if pool.names.is_empty() {
             return Ok(if pool.error_on_empty {
                 error::blueprint(&format!("pool {} has no servers", pool.name))

@@ -4,7 +4,6 @@ pub(crate) mod amounts;
 pub(crate) mod announced;
 pub(crate) mod checked;
 pub(crate) mod copy;
-pub(crate) mod cut_off;
 pub(crate) mod dialect;
 pub(crate) mod error;
 pub(crate) mod hash;

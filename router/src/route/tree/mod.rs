@@ -4,13 +4,12 @@ pub(crate) mod explain;
 #[cfg(test)]
 pub(crate) mod testing;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ahash::{AHashMap, AHashSet};
 use cluster::Topology;
-use cluster::transition::AlarmingLoss;
 use config_file::DEFAULT_PREFIX;
 use discovery::Resolver;
 use discovery::table::Query;
@@ -27,7 +26,6 @@ use super::config::live_state::LiveState;
 use super::engine::Blueprint;
 use super::handles::{TABLE, big_value, lease, logging, operation, read_after, root};
 use super::pool::checked::PoolView;
-use super::pool::cut_off;
 use super::pool::hash::ring::KeyRing;
 use crate::args::Options;
 use crate::route::config::routing_prefix::routing_prefix;
@@ -69,9 +67,9 @@ fn mixed(pools: &[PoolView]) -> AHashSet<Address> {
 }
 
 /// How long loading a configuration waits for unresolved DNS names.
-const NAMES_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const NAMES_PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum rounds of DNS resolution. An SRV lookup returns host names that need another round.
-const NAMES_ROUNDS: usize = 3;
+pub(crate) const NAMES_ROUNDS: usize = 3;
 
 impl Config {
     pub(crate) fn check(
@@ -83,10 +81,6 @@ impl Config {
         let definition = definition.into();
         let mut checker = Checker::new(&definition, defaults, live, &TABLE, epoch)?;
         let root = checker.within("", |checker| read_root(definition.written(), checker))?;
-        let root = match live.is_cut_off {
-            true => cut_off::blueprint(root),
-            false => root,
-        };
         let Checker {
             pools,
             placed,
@@ -103,6 +97,11 @@ impl Config {
         }
         rings.retain(|pool, _| !listed.contains(pool));
         let pools = pools.into_iter().map(|(name, pool)| {
+            let pool = live
+                .pinned
+                .0
+                .get(&name)
+                .map_or(pool, |pinned| pinned.pool.clone());
             let hashed = placed.get(&name).cloned();
             let topology = hashed.as_ref().map(|settings| Topology {
                 epoch,
@@ -194,44 +193,8 @@ impl Config {
         servers(self) == servers(other)
     }
 
-    /// Returns the old and new view of each pool that has a single ring in both configurations, if the ring
-    /// differs in `new`.
-    pub(crate) fn moves<'c>(&'c self, new: &'c Self) -> Vec<(&'c PoolView, &'c PoolView)> {
-        let here: HashMap<_, _> = self.pools.iter().map(|view| (&view.pool.name, view)).collect();
-        let pairs = new.pools.iter().filter_map(|after| {
-            let before = *here.get(&after.pool.name)?;
-            (!before.ring()?.is_same(after.ring()?)).then_some((before, after))
-        });
-        pairs.collect()
-    }
-
-    /// The names of the servers that `new` adds to existing pools.
-    pub(crate) fn joining(&self, new: &Self) -> BTreeSet<String> {
-        let here: HashMap<_, _> = self.pools.iter().map(|view| (&view.pool.name, view)).collect();
-        let added = new.pools.iter().flat_map(|after| {
-            let before = here.get(&after.pool.name).map(|view| &view.pool.servers);
-            let is_known = |server: &Server| {
-                let mut before = before.into_iter().flatten();
-                before.any(|known| known.address == server.address)
-            };
-            let servers = after.pool.servers.iter().filter(|_| before.is_some());
-            servers.filter(|server| !is_known(server)).collect::<Vec<_>>()
-        });
-        added.map(|server| server.name.clone()).collect()
-    }
-
-    /// Returns a warning if `new` removes a large part of a pool at once.
-    pub(crate) fn alarming_loss(&self, new: &Self) -> Option<String> {
-        let addresses = |view: &PoolView| -> BTreeSet<String> {
-            let servers = view.pool.servers.iter();
-            servers.map(|server| server.address.to_string()).collect()
-        };
-        self.pools.iter().find_map(|before| {
-            let name = &before.pool.name;
-            let after = new.pools.iter().find(|view| view.pool.name == *name)?;
-            let loss = AlarmingLoss::between(&addresses(before), &addresses(after))?;
-            Some(format!("pool {name}: {loss}"))
-        })
+    pub(crate) fn pool(&self, name: &str) -> Option<&PoolView> {
+        self.pools.iter().find(|view| view.pool.name == name)
     }
 
     /// Whether this pool has a single ring and shares servers only with pools that have the same ring.

@@ -3,8 +3,8 @@
 use ahash::AHashMap;
 use protocol::encode::response as lines;
 
-use crate::old_values::own_keys::lists_router_state;
 use crate::route::handles::all::worst;
+use crate::server_lists::other_routers::lists_router_state;
 use crate::stats::OF_SERVERS;
 use crate::wire::reply::{Kind, Reply};
 

@@ -16,7 +16,7 @@ use servers::server::Server;
 use servers::tls::Tls;
 use tokio::sync::mpsc;
 
-use crate::old_values::own_keys::lists_router_state;
+use crate::server_lists::other_routers::lists_router_state;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
 

@@ -24,7 +24,7 @@ pub(crate) struct Bucketizing {
 }
 
 /// The validated bucket settings of a pool.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Buckets {
     total: u32,
     /// Number of buckets for the keys of each prefix, longest prefix first.

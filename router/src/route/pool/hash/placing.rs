@@ -38,6 +38,10 @@ impl Placing {
         })
     }
 
+    pub(super) const fn settings(&self) -> &HashSettings {
+        &self.settings
+    }
+
     pub(crate) fn hash(&self) -> HashKind {
         self.placement.hash()
     }

@@ -4,12 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use cluster::{HashKind, PlacementError, Topology, Weight};
+use serde::{Deserialize, Serialize};
 use servers::server::{Address, Server};
 
+use super::bucket::Buckets;
 use super::{HashSettings, Placing};
 
 /// The mapping from a pool's keys to its servers, without ejected servers.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(into = "SavedRing", try_from = "SavedRing")]
 pub(crate) struct KeyRing {
     placing: Arc<Placing>,
     /// Checksums of the topology and the hash settings. Rings with equal checksums map every key to the same
@@ -18,6 +21,55 @@ pub(crate) struct KeyRing {
     kind: HashKind,
     /// Each server's hashed name, weight and address, in the placing's order.
     servers: Vec<(String, Weight, Address)>,
+}
+
+/// A ring in the state folder.
+#[derive(Serialize, Deserialize)]
+struct SavedRing {
+    topology: Topology,
+    addresses: Vec<String>,
+    salt: Vec<u8>,
+    skip_prefix: Vec<u8>,
+    hash_tag: Option<[u8; 2]>,
+    copies: usize,
+    buckets: Option<Buckets>,
+}
+
+impl From<KeyRing> for SavedRing {
+    fn from(ring: KeyRing) -> Self {
+        let settings = ring.placing.settings().clone();
+        let servers = ring.servers.iter();
+        let servers = servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight));
+        Self {
+            topology: Topology::new(ring.kind, servers),
+            addresses: ring.addresses().map(Address::to_string).collect(),
+            salt: settings.salt,
+            skip_prefix: settings.skip_prefix,
+            hash_tag: settings.hash_tag,
+            copies: settings.copies,
+            buckets: settings.buckets.as_deref().cloned(),
+        }
+    }
+}
+
+impl TryFrom<SavedRing> for KeyRing {
+    type Error = String;
+
+    fn try_from(saved: SavedRing) -> Result<Self, String> {
+        if saved.addresses.len() != saved.topology.servers.len() {
+            return Err("a ring has not one address for each server".to_owned());
+        }
+        let settings = HashSettings {
+            salt: saved.salt,
+            skip_prefix: saved.skip_prefix,
+            hash_tag: saved.hash_tag,
+            copies: saved.copies.max(1),
+            buckets: saved.buckets.map(Arc::new),
+            ..HashSettings::of(saved.topology.hash)
+        };
+        let addresses = saved.addresses.iter().map(|address| Address::written(address));
+        Self::new(&settings, &saved.topology, addresses).map_err(|error| error.to_string())
+    }
 }
 
 impl KeyRing {

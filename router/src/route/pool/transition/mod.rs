@@ -26,6 +26,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster::transition::{LEASE, Phase};
+use invalidation::ServerBacklog;
 
 use super::copy::{Found, Place, claim, fetch, read_key_state};
 use super::hash::ring::KeyRing;
@@ -63,6 +64,12 @@ pub(crate) fn blueprint(
         let route: Handle = Rc::new(TransitionRoute {
             phase,
             old: builder.all(&old),
+            backlogs: moving
+                .servers
+                .iter()
+                .map(|server| builder.invalidations.replica(server))
+                .collect(),
+            saves: builder.invalidations.survive(),
             ends_claim: Rc::new(EndClaim {
                 new: Rc::clone(&new),
                 moving: Arc::clone(&moving),
@@ -80,6 +87,10 @@ struct TransitionRoute {
     phase: Phase,
     /// The routes to the servers from before the change, in the order of the old hash ring.
     old: Box<[Handle]>,
+    /// The ledger's entry for each of these servers.
+    backlogs: Box<[Arc<ServerBacklog>]>,
+    /// Whether pending deletes can outlive this process.
+    saves: bool,
     new: Handle,
     /// Sends the request that ends a claim to `new`, and records the result.
     ends_claim: Handle,
@@ -125,10 +136,10 @@ impl TransitionRoute {
             .map(|place| &self.old[place])
     }
 
-    /// Reads the item from the old owner. Returns `None` outside the pull phase, or if that server may have
-    /// missed a write.
+    /// Reads the item from the old owner. Returns `None` outside the pull phase, or if that server has
+    /// a pending delete for the key.
     async fn read_old(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Found> {
-        if self.phase != Phase::Pull || !self.moving.is_up_to_date(&request.key) {
+        if self.phase != Phase::Pull {
             return None;
         }
         fetch(old, request, cx).await.ok()
@@ -187,9 +198,12 @@ impl TransitionRoute {
             return Ok(Reply::nothing(request));
         };
         let reply = cx.ask(old, &Rc::new(delete)).await;
-        // A failed delete is acceptable only after the fence phase, and only if the key can be recorded as
-        // outdated.
-        if reply.failed() && (self.phase == Phase::Fence || !self.moving.miss(&request.key)) {
+        // The write may go on once no router reads or copies the key there.
+        if reply.failed()
+            && let Some(place) = self.moving.old_owner(&request.hashed, &self.after)
+            && cx.enqueue(&self.backlogs[place], &request.key).await.failed()
+            && self.saves
+        {
             return Err(reply);
         }
         Ok(reply)
@@ -312,12 +326,7 @@ impl Route for TransitionRoute {
             None => Step::Forward(&self.new),
             Some(_) if cx.request.expect == ReplyFormat::MetaDebug => Step::Forward(&self.new),
             Some(old) if self.phase == Phase::Fence && matches!(cx.request.op, Op::Get | Op::Gets) => {
-                // After an aborted change, the old owner may have missed a write.
-                if self.moving.is_up_to_date(cx.request.key) {
-                    Step::Forward(old)
-                } else {
-                    Step::Reply(cx.request.nothing())
-                }
+                Step::Forward(old)
             }
             Some(_) => Step::Task,
         }

@@ -1,14 +1,13 @@
-//! The state of a pool whose servers are changing, shared by all workers: the old ring, and the writes that
-//! old owners missed.
+//! The state of a pool whose servers are changing, shared by all workers: the old ring, and whether
+//! claims may be left.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use bytes::Bytes;
 use cluster::transition::{LEASE, Phase};
 use parking_lot::Mutex;
 use servers::clock;
@@ -16,10 +15,6 @@ use servers::server::Server;
 
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::hash::ring::KeyRing;
-
-/// Maximum number of tracked keys whose delete failed at the old owner. Beyond it, such writes return an
-/// error.
-const MISSED_MAX: usize = 100_000;
 
 /// The pools whose servers are changing, by name, with their current phase.
 pub(crate) type Transitions = BTreeMap<String, (Phase, Arc<Moving>)>;
@@ -46,9 +41,6 @@ pub(crate) struct Moving {
     /// The servers of the old hash ring `before`, in the ring's order.
     pub servers: Vec<Arc<Server>>,
     pub counters: Arc<MovingCounters>,
-    /// Keys that were written during the change, but whose stale values may still be on their old owner.
-    missed: Mutex<HashSet<Bytes>>,
-    missed_max: usize,
     /// When a claim was last possibly left behind on a server.
     claim_lost: Mutex<Option<Instant>>,
 }
@@ -64,23 +56,11 @@ impl fmt::Debug for Moving {
 impl Moving {
     /// Captures the pool's ring before the change. Returns `None` if the pool has no single ring.
     pub(crate) fn new(view: &PoolView, counters: &Arc<MovingCounters>) -> Option<Arc<Self>> {
-        Self::remembering(view, counters, MISSED_MAX)
-    }
-
-    /// Like `new`, for one of several routers. The others cannot see which writes an old owner missed, so no
-    /// missed write is tolerated.
-    pub(crate) fn among_others(view: &PoolView, counters: &Arc<MovingCounters>) -> Option<Arc<Self>> {
-        Self::remembering(view, counters, 0)
-    }
-
-    fn remembering(view: &PoolView, counters: &Arc<MovingCounters>, missed_max: usize) -> Option<Arc<Self>> {
         let before = Arc::clone(view.ring()?);
         Some(Arc::new(Self {
             servers: before.servers_of(&view.pool.servers)?,
             before,
             counters: Arc::clone(counters),
-            missed: Mutex::default(),
-            missed_max,
             claim_lost: Mutex::default(),
         }))
     }
@@ -89,36 +69,6 @@ impl Moving {
     pub(crate) fn old_owner(&self, key: &[u8], after: &KeyRing) -> Option<usize> {
         let place = self.before.placing().owner(key);
         (self.servers[place].address != *after.owner(key)).then_some(place)
-    }
-
-    /// Records that a delete failed at the old owner, so that the key is no longer read there. Returns false
-    /// if the limit is reached.
-    pub(crate) fn miss(&self, key: &Bytes) -> bool {
-        let mut missed = self.missed.lock();
-        let has_room = missed.len() < self.missed_max;
-        if has_room {
-            missed.insert(key.clone());
-        }
-        has_room
-    }
-
-    /// Whether the old owner has missed no write of this key.
-    pub(crate) fn is_up_to_date(&self, key: &[u8]) -> bool {
-        !self.missed.lock().contains(key)
-    }
-
-    /// The old owners that have missed a write.
-    pub(crate) fn behind(&self) -> Vec<Arc<Server>> {
-        let places: HashSet<usize> = self
-            .missed
-            .lock()
-            .iter()
-            .map(|key| self.before.placing().owner(key))
-            .collect();
-        places
-            .into_iter()
-            .map(|place| Arc::clone(&self.servers[place]))
-            .collect()
     }
 
     /// Records a failed copy, whose claim may remain until it expires.

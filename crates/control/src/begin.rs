@@ -1,0 +1,270 @@
+//! A pool without a change: cleans its servers, and begins the change that is wanted.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
+use coordination::records::{PoolRecord, Seen, Want};
+
+use crate::change::differs;
+use crate::decision::{Cleaning, Items, Outcome};
+use crate::observed::Move;
+use crate::round::Round;
+use crate::vetting::{self, Probes};
+use crate::{cleaning, wishes};
+
+/// A change that was withdrawn this often goes on without copies, because that waits for no request.
+pub(crate) const FENCES_MAX: u32 = 3;
+/// When a withdrawn change is tried again, at a router alone and in a cluster.
+const REST_ALONE: Duration = Duration::from_secs(1);
+const REST_IN_CLUSTER: Duration = Duration::from_secs(5);
+/// How many pools of a cluster change at the same time.
+const CHANGES_MAX: usize = 8;
+/// The feature level from which a router can follow several changes.
+const KNOWS_SEVERAL: u32 = 2;
+
+pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+    let (record, view) = (&seen.record, round.view);
+    // Until then, requests of the last change may still store keys at their old servers.
+    if view.unconfirmed(seen.revision).next().is_some() && view.wants.get(pool).is_none() {
+        return;
+    }
+    let want = view.wants.get(pool);
+    if let Some(want) = want.filter(|want| want.record.back || !differs(&want.record, record)) {
+        return fulfil(round, pool, seen, want);
+    }
+    if view.unconfirmed(seen.revision).next().is_some() {
+        return name_absent_routers(round);
+    }
+    let want = want.map(|want| &want.record);
+    if let Some(renamed) = want.and_then(|want| renamed(record, want)) {
+        return round.write(("ring", pool), seen.revision, &renamed);
+    }
+    let wanted = want.map(|want| addresses(&want.servers)).unwrap_or_default();
+    let mut cleaner = record.ring.clone();
+    let mut is_busy = false;
+    for address in addresses(&record.new).difference(&wanted) {
+        let Some(order) = cleaning::of_record(pool, record, address) else {
+            continue;
+        };
+        let is_unproven = order.of == Items::Unproven;
+        match cleaning::need(round, order) {
+            None => is_busy = true,
+            Some(Outcome::Done) => cleaner = cleaner.cleaned(address),
+            Some(Outcome::Failed(why) | Outcome::Refused(why)) if is_unproven => round.delay(why.clone()),
+            Some(_) => {}
+        }
+    }
+    let fence = want.and_then(|want| prepare(round, pool, record, want, &mut cleaner));
+    match fence {
+        Some(fence) => round.write(("ring", pool), seen.revision, &fence),
+        // All at once, because each record that is written has to reach every router.
+        None if !is_busy && want.is_none() && cleaner != record.ring => {
+            round.write(("ring", pool), seen.revision, &record.with(cleaner));
+        }
+        None => {}
+    }
+}
+
+/// Removes a request that needs no change, or that comes too late to take one back.
+fn fulfil(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, want: &Seen<Want>) {
+    let mut next = wishes::granted(seen.record.clone(), &want.record);
+    next.withdrawn = 0;
+    if want.record.force && !want.record.back {
+        next.ring.unproven.clear();
+    }
+    match next == seen.record {
+        true => round.delete(("want", pool), want.revision),
+        false => round.write(("ring", pool), seen.revision, &next),
+    }
+}
+
+/// The record with the addresses as `want` spells them, if that differs.
+fn renamed(record: &PoolRecord, want: &Want) -> Option<PoolRecord> {
+    let mut ring = record.ring.clone();
+    for server in &mut ring.new {
+        if let Some(address) = want.renames.get(&server.address) {
+            server.address.clone_from(address);
+        }
+    }
+    ring.epoch += 1;
+    (ring.new != record.new).then(|| record.with(ring))
+}
+
+fn name_absent_routers(round: &mut Round<'_>) {
+    let view = round.view;
+    let is_absent = |id: &String| {
+        view.routers
+            .get(id)
+            .is_none_or(|router| !view.is_alive(&router.record))
+    };
+    let absent = view
+        .routers
+        .keys()
+        .filter(|id| is_absent(id))
+        .chain(&round.seen.out_of_touch);
+    let name = |id: &String| {
+        view.routers
+            .get(id)
+            .map_or(id, |router| &router.record.name)
+            .clone()
+    };
+    let names = Vec::from_iter(absent.map(name).collect::<BTreeSet<_>>());
+    if !names.is_empty() {
+        round.delay(format!(
+            "the router {} does not reach the coordinator: the change begins when it does, or when it has stopped",
+            names.join(", ")
+        ));
+    }
+}
+
+/// Vets and cleans the wanted servers. Returns the record that begins the change, once nothing is in the way.
+fn prepare(
+    round: &mut Round<'_>,
+    pool: &str,
+    record: &PoolRecord,
+    want: &Want,
+    cleaner: &mut ResizeRecord,
+) -> Option<PoolRecord> {
+    let change = Move {
+        pool: pool.to_owned(),
+        old: record.new.clone(),
+        new: want.servers.clone(),
+    };
+    let probes = vetting::probe(round, &change)?;
+    let is_vetted = match want.force {
+        false => vetting::is_harmless(round, &change, &probes, &want.leaving),
+        true => round.is_alone() || vetting::joining_servers_answer(round, &change, &probes),
+    };
+    if !is_vetted {
+        return None;
+    }
+    let (members, mut notes) = (addresses(&record.new), BTreeSet::new());
+    let mut are_clean = true;
+    for server in &want.servers {
+        let order = |of| Cleaning {
+            pool: pool.to_owned(),
+            address: server.address.clone(),
+            epoch: record.epoch,
+            of,
+            is_awaited: false,
+        };
+        let recorded = cleaning::of_record(pool, record, &server.address);
+        let is_doubted = round
+            .seen
+            .doubted
+            .get(pool)
+            .is_some_and(|all| all.contains(&server.address));
+        let is_known = recorded.is_some() || is_doubted || members.contains(&server.address);
+        let mut orders = Vec::from_iter(recorded);
+        orders.extend(is_doubted.then(|| order(Items::Doubted)));
+        if !is_known {
+            match stranger(round, server, want, &probes) {
+                Stranger::Stays(note) => notes.extend(note),
+                Stranger::IsEmptied => orders.push(order(Items::All)),
+                Stranger::Waits => are_clean = false,
+            }
+        }
+        for order in orders {
+            let may_stay_down = members.contains(&server.address) || want.force;
+            are_clean &= is_cleaned(round, order, may_stay_down);
+        }
+        *cleaner = cleaner.cleaned(&server.address);
+    }
+    if !(may_begin(round, pool, record) && are_clean) {
+        return None;
+    }
+    round.decision.notes.extend(notes);
+    Some(fence(round, &record.with(cleaner.clone()), want, &probes))
+}
+
+fn is_cleaned(round: &mut Round<'_>, order: Cleaning, may_stay_down: bool) -> bool {
+    // This router's own doubt keeps it from reading these keys until the server is back and clean.
+    let is_held = order.of == Items::Doubted && may_stay_down;
+    match cleaning::await_outcome(round, order) {
+        Some(Outcome::Done) => true,
+        Some(Outcome::Failed(_)) if is_held => true,
+        Some(Outcome::Failed(why) | Outcome::Refused(why)) => {
+            round.delay(why.clone());
+            false
+        }
+        _ => false,
+    }
+}
+
+/// What becomes of the items on a server that the pool has never had.
+enum Stranger {
+    Stays(Option<String>),
+    IsEmptied,
+    Waits,
+}
+
+fn stranger(round: &mut Round<'_>, server: &Server, want: &Want, probes: &Probes<'_>) -> Stranger {
+    if round.is_alone() && round.seen.met.contains(&server.address) {
+        return Stranger::Stays(None);
+    }
+    match probes.of(&server.address) {
+        Some(Outcome::Items { count: 0, are_saved }) if *are_saved => Stranger::IsEmptied,
+        Some(Outcome::Items { count: 1.., .. }) if want.force => Stranger::IsEmptied,
+        Some(Outcome::Items {
+            count: count @ 1.., ..
+        }) if round.is_alone() => Stranger::Stays(Some(vetting::unknown_items(server, *count))),
+        Some(Outcome::Items {
+            count: count @ 1.., ..
+        }) => {
+            round.delay_until_forced(format!(
+                "{} has {count} items that do not belong to this cluster. To empty it, send POST /topology with \"force\": true",
+                server.name
+            ));
+            Stranger::Waits
+        }
+        Some(Outcome::Refused(why)) => {
+            round.delay(why.clone());
+            Stranger::Waits
+        }
+        Some(Outcome::Failed(why)) => {
+            Stranger::Stays(Some(format!("{} does not answer: {why}", server.name)))
+        }
+        _ => Stranger::Stays(None),
+    }
+}
+
+fn changes(round: &Round<'_>) -> usize {
+    let rings = round.view.rings.values();
+    rings.filter(|ring| ring.record.phase != Phase::Steady).count()
+}
+
+fn may_begin(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> bool {
+    if !round.are_all_present() {
+        name_absent_routers(round);
+        return false;
+    }
+    let (rest, changes_max) = match round.is_alone() {
+        true => (REST_ALONE, usize::MAX),
+        false if round.view.routers().all(|router| router.knows >= KNOWS_SEVERAL) => {
+            (REST_IN_CLUSTER, CHANGES_MAX)
+        }
+        false => (REST_IN_CLUSTER, 1),
+    };
+    (record.withdrawn == 0 || round.has_lasted(format!("rest/{pool}/{}", record.epoch), rest))
+        && round.seen.rests_until.is_none_or(|until| round.has_come(until))
+        && changes(round) < changes_max
+}
+
+fn fence(round: &Round<'_>, record: &PoolRecord, want: &Want, probes: &Probes<'_>) -> PoolRecord {
+    let hash = want.hash.clone().unwrap_or_else(|| record.hash.clone());
+    let mut ring = record.fence(hash, want.servers.clone(), want.from.clone());
+    ring.found.clone_from(&want.found);
+    // Proxies may lead to the same servers, so that a key has nowhere to move.
+    ring.cold = want.cold || record.withdrawn >= FENCES_MAX || probes.have_proxy();
+    if changes(round) > 0 {
+        ring.format = FORMAT_OF_SEVERAL;
+    }
+    let old = addresses(&record.new).into_iter();
+    let next = PoolRecord {
+        old_hash: (ring.hash != record.hash).then(|| record.hash.clone()),
+        silent: old.filter(|address| probes.is_silent(address)).collect(),
+        ..record.with(ring)
+    };
+    wishes::granted(next, want)
+}

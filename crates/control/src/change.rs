@@ -1,0 +1,112 @@
+//! Takes a change of servers through its phases.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, addresses};
+use coordination::records::{PoolRecord, Seen, Want};
+
+use crate::decision::{Job, Outcome};
+use crate::round::Round;
+
+/// When a copy that failed is tried again.
+const COPY_REST: Duration = Duration::from_secs(1);
+/// How long a copy may keep failing while another change waits.
+const FAILING_MAX: Duration = Duration::from_secs(10);
+/// How long `pull` lasts if a server cannot list its keys or take copies. Clients' gets copy items meanwhile.
+const STAYS_OPEN: Duration = Duration::from_secs(60);
+
+/// Whether `want` asks for other servers than the record leads to.
+pub(crate) fn differs(want: &Want, record: &PoolRecord) -> bool {
+    want.servers != record.new || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
+}
+
+pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+    let (record, view) = (&seen.record, round.view);
+    let want = view.wants.get(pool).map(|want| &want.record);
+    if want.is_some_and(|want| want.back && want.servers == record.old)
+        && let Some(back) = record.taken_back()
+    {
+        return enter(round, pool, seen, back, record.withdrawn);
+    }
+    let began = round.since(format!("phase/{pool}/{}", record.epoch));
+    let are_listed = !round.has_unlisted_router();
+    let confirmed = are_listed && view.unconfirmed(seen.revision).next().is_none();
+    let progress = Progress {
+        heard: are_listed && view.is_heard(seen.revision),
+        confirmed,
+        copied: record.phase == Phase::Pull && copy(round, pool, record, want, confirmed),
+        lasted: round.now.saturating_duration_since(began),
+    };
+    if record.phase == Phase::Fence {
+        round.has_come(began + FENCE_MAX);
+    }
+    let Some(next) = record.next(&progress) else {
+        return;
+    };
+    let is_withdrawn = !confirmed && next.phase == Phase::Steady;
+    let withdrawn = if is_withdrawn { record.withdrawn + 1 } else { 0 };
+    enter(round, pool, seen, next, withdrawn);
+}
+
+fn enter(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, ring: ResizeRecord, withdrawn: u32) {
+    let mut next = seen.record.with(ring);
+    next.withdrawn = withdrawn;
+    if next.phase == Phase::Steady {
+        next.silent.clear();
+        let goes_back = seen.record.phase == Phase::Fence;
+        if let Some(hash) = next.old_hash.take().filter(|_| goes_back) {
+            next.ring.hash = hash;
+        }
+        if round.is_alone() {
+            // The router's own doubts know more: they also cover changes of the hash and of the routes.
+            (next.ring.unclean, next.ring.former) = (BTreeSet::new(), None);
+        }
+    }
+    round.write(("ring", pool), seen.revision, &next);
+}
+
+/// Keeps the copies running. Returns whether each old server is complete, or has had its time.
+fn copy(
+    round: &mut Round<'_>,
+    pool: &str,
+    record: &PoolRecord,
+    want: Option<&Want>,
+    confirmed: bool,
+) -> bool {
+    let timer = |what: &str| format!("{what}/{pool}/{}", record.epoch);
+    if round.has_lasted(timer("pull"), round.terms.copy_timeout) || want.is_some_and(|want| want.cold) {
+        return true;
+    }
+    if !confirmed {
+        return false;
+    }
+    let is_awaited = want.is_some_and(|want| differs(want, record));
+    let mut is_complete = true;
+    for source in addresses(&record.old) {
+        let job = Job::Copy {
+            pool: pool.to_owned(),
+            epoch: record.epoch,
+            source: source.clone(),
+        };
+        let rest = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_)).then_some(COPY_REST);
+        is_complete &= match round.need(job, rest) {
+            None => false,
+            Some(Outcome::Refused(_)) => round.has_lasted(timer("open"), STAYS_OPEN) || is_awaited,
+            Some(Outcome::Failed(_)) if record.silent.contains(&source) || host::without("copy again") => {
+                true
+            }
+            Some(Outcome::Failed(why)) => {
+                let gives_up = round.has_lasted(timer(&source), FAILING_MAX);
+                if gives_up {
+                    round.delay(format!(
+                        "items are still to be copied: {why}. To go on without them, send the same list with \"how\": \"cold\""
+                    ));
+                }
+                gives_up && is_awaited
+            }
+            Some(_) => true,
+        };
+    }
+    is_complete
+}

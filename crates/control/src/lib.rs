@@ -1,0 +1,43 @@
+//! Decides each step of a change of servers or routes. It has no threads, locks, sockets or clocks.
+//!
+//! [`next`] gets the records, what the router has observed, and the time. It returns at most one action, and all
+//! jobs that should run now. The router calls it after every event and once a second, so it misses no wake-up. Every
+//! action can be repeated without harm. A router without a coordinator is a cluster of one.
+//!
+//! Example: an operator wants the server `c` beside `a` and `b`.
+//!
+//! ```text
+//! record of the pool          observed                  decision
+//! steady  a b                 a b c is wanted           jobs: probe a, b and c
+//! steady  a b                 c has old values          job: clean c
+//! steady  a b                 c is clean                write: fence
+//! fence   a b -> a b c        all routers confirm       write: pull
+//! pull    a b -> a b c        all routers confirm       jobs: copy from a, copy from b
+//! pull    a b -> a b c        both are complete         write: settle
+//! settle  a b -> a b c        all routers confirm       write: steady, a and b are unclean
+//! steady  a b c               nothing is wanted         jobs: clean a, clean b
+//! ```
+
+mod decision;
+mod observed;
+
+mod round;
+
+mod vetting;
+mod wishes;
+
+mod change;
+mod cleaning;
+mod routes;
+
+mod begin;
+
+mod member;
+
+#[cfg(test)]
+mod tests;
+
+pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome};
+pub use member::{LEAVE_MAX, next};
+pub use observed::{Mode, Move, Observed, Offer, Pool, Terms};
+pub use round::Timers;

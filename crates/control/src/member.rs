@@ -1,0 +1,210 @@
+//! A router's part in its cluster.
+//!
+//! ```text
+//! session ─▶ registered ─▶ follows the records ─▶ confirms them ─▶ leads changes, if it is the first live router
+//! ```
+
+use std::time::{Duration, Instant};
+
+use cluster::transition::{Phase, ResizeRecord};
+use coordination::records::{KNOWS, OnPartition, PoolRecord, Router, View};
+use coordination::store::{SESSION_TTL, SessionId, Swap};
+
+use crate::decision::{Action, Decision};
+use crate::observed::{Observed, Terms};
+use crate::round::{Round, Timers};
+pub use crate::wishes::LEAVE_MAX;
+use crate::{begin, change, cleaning, routes, wishes};
+
+/// Decides what the router does next. Without a live session, it only cleans what it doubts itself.
+pub fn next(terms: &Terms, view: &View, seen: &Observed, timers: &mut Timers, now: Instant) -> Decision {
+    let mut round = Round::new(terms, view, seen, timers, now);
+    for doubt in &seen.doubts {
+        cleaning::need(&mut round, doubt.clone());
+    }
+    if let Some((session, _)) = seen.session.filter(|(_, ends)| now < *ends) {
+        take_part(&mut round, session);
+    }
+    round.decision
+}
+
+fn take_part(round: &mut Round<'_>, session: SessionId) {
+    let (terms, view, seen) = (round.terms, round.view, round.seen);
+    if !view.alive.contains(&session) {
+        let swap = round.swap(("alive", &session.0.to_string()), 0, &terms.name);
+        let session = Some(session);
+        return round.act(Action::Write(Swap { session, ..swap }));
+    }
+    let own = view.routers.get(&terms.id);
+    let Some(own) = own.filter(|own| own.record.session == session) else {
+        // The router follows the records only after this, when the others wait for it.
+        let says = statement(round, session);
+        return round.write(("router", &terms.id), own.map_or(0, |own| own.revision), &says);
+    };
+    if found_missing_records(round) && (view.published() > seen.heard || seen.heard == 0) {
+        round.act(Action::Follow);
+    }
+    if seen.heard == 0 {
+        return;
+    }
+    remove_predecessor(round);
+    if !seen.is_astray {
+        if seen.is_suspicious {
+            round.act(Action::Distrust(distrust(round)));
+        }
+        wishes::submit(round);
+    }
+    let before = round.decision.action.take();
+    if !seen.is_astray {
+        if !round.is_alone() {
+            wishes::discover(round);
+        }
+        routes::offer(round);
+    }
+    let own_delays = round.decision.delays.clone();
+    if view.leader() == Some(&terms.id) && !seen.is_astray {
+        lead(round);
+    }
+    // The router's own statement comes first, so that busy leading cannot hold back a confirmation.
+    let after = std::mem::replace(&mut round.decision.action, before);
+    let mut says = statement(round, session);
+    for delay in round.decision.delays.difference(&own_delays) {
+        let waits = if delay.needs_force {
+            &mut says.waits_for_force
+        } else {
+            &mut says.waits
+        };
+        waits.push(delay.why.clone());
+    }
+    if says != own.record {
+        round.write(("router", &terms.id), own.revision, &says);
+    }
+    round.decision.action = round.decision.action.take().or(after);
+}
+
+fn statement(round: &Round<'_>, session: SessionId) -> Router {
+    let seen = round.seen;
+    let finds = seen
+        .pools
+        .iter()
+        .filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
+    Router {
+        name: round.terms.name.clone(),
+        knows: KNOWS,
+        session,
+        heard: seen.heard,
+        // No change may begin while old values may be left.
+        confirmed: if seen.is_astray { 0 } else { seen.confirmed },
+        on_partition: round.terms.on_partition,
+        finds: finds.collect(),
+        waits: Vec::new(),
+        waits_for_force: Vec::new(),
+        routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),
+    }
+}
+
+/// Writes the record of a new pool, or one that the store has lost. Returns whether all pools have one.
+///
+/// If the store has lost everything, an outdated list would bring back servers that left long ago. So a router that
+/// is not sure first gives the others the time to write the list that they know.
+fn found_missing_records(round: &mut Round<'_>) -> bool {
+    let (terms, seen) = (round.terms, round.seen);
+    let mut is_complete = true;
+    for (name, pool) in seen
+        .pools
+        .iter()
+        .filter(|(name, _)| !round.view.rings.contains_key(*name))
+    {
+        is_complete = false;
+        let followed = seen.followed.get(name);
+        let is_sure = followed.is_some() && seen.knew_until.is_some_and(|until| round.now < until);
+        let others_may_know = terms.on_partition == OnPartition::Miss || seen.used_by_others.contains(name);
+        let is_cautious = !round.is_alone() && !is_sure && seen.heard == 0 && others_may_know;
+        if is_cautious && !round.has_lasted(format!("missing/{name}"), SESSION_TTL) {
+            continue;
+        }
+        let record = match followed {
+            Some(followed) if round.is_alone() => followed.clone(),
+            Some(followed) => followed.with(followed.distrusted()),
+            None => {
+                let (hash, servers) = (pool.hash.clone(), pool.servers.clone());
+                let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
+                ring.found = pool.found();
+                if round.is_alone() {
+                    ring.unclean.clear();
+                    ring.unproven.clear();
+                }
+                PoolRecord::from(ring)
+            }
+        };
+        let swap = round.swap(("ring", name), 0, &record);
+        let addresses = record.new.iter().map(|server| server.address.clone()).collect();
+        round.act(Action::Found { swap, addresses });
+    }
+    is_complete
+}
+
+/// Removes the record of an earlier process of this router, so that no change waits for it.
+fn remove_predecessor(round: &mut Round<'_>) {
+    let terms = round.terms;
+    let is_predecessor = |id: &String| *id != terms.id && id.starts_with(&terms.router);
+    if let Some((id, ended)) = round.view.routers.iter().find(|(id, _)| is_predecessor(id)) {
+        round.delete(("router", id), ended.revision);
+    }
+}
+
+/// Does what one router does for all.
+fn lead(round: &mut Round<'_>) {
+    expel(round);
+    routes::end_switches(round);
+    for (pool, seen) in &round.view.rings {
+        if round.is_alone() && !round.seen.pools.contains_key(pool) {
+            round.delete(("ring", pool), seen.revision);
+        } else if seen.record.phase == Phase::Steady {
+            begin::steady(round, pool, seen);
+        } else {
+            change::go_on(round, pool, seen);
+        }
+    }
+    for (pool, want) in &round.view.wants {
+        if round.is_alone() && !round.view.rings.contains_key(pool) {
+            round.delete(("want", pool), want.revision);
+        }
+    }
+}
+
+/// Removes routers that are gone, so that changes no longer wait for them.
+fn expel(round: &mut Round<'_>) {
+    let view = round.view;
+    for (id, router) in view
+        .routers
+        .iter()
+        .filter(|(_, router)| !view.is_alive(&router.record))
+    {
+        let goes_on = router.record.on_partition == OnPartition::Serve;
+        if goes_on && round.seen.out_of_touch.contains(id) {
+            continue;
+        }
+        // With `miss`, the router stopped by its own clock before its session ended.
+        let patience = if goes_on {
+            round.terms.lost_router_after
+        } else {
+            Duration::ZERO
+        };
+        if round.has_lasted(format!("lost/{id}/{}", router.revision), patience) {
+            match distrust(round).filter(|_| goes_on) {
+                Some(swap) => round.act(Action::Write(swap)),
+                None => round.delete(("router", id), router.revision),
+            }
+        }
+    }
+}
+
+/// The next write that calls all servers of a pool unclean: a router without the coordinator may store any key there.
+fn distrust(round: &Round<'_>) -> Option<Swap> {
+    let mut rings = round.view.rings.iter();
+    let (pool, seen) = rings.find(|(_, seen)| !seen.record.is_distrusted())?;
+    // The new epoch makes running cleanings void.
+    let record = seen.record.with(seen.record.distrusted());
+    Some(round.swap(("ring", pool), seen.revision, &record))
+}

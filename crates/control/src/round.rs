@@ -1,0 +1,142 @@
+//! The inputs and the growing result of one call of [`next`](crate::next).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use coordination::records::{Delay, View};
+use coordination::store::{Revision, Swap};
+use serde::Serialize;
+
+use crate::decision::{Action, Decision, Job, Outcome};
+use crate::observed::{Mode, Observed, Terms};
+
+/// When conditions were first seen. A router that loses these times only waits longer.
+#[derive(Debug, Default)]
+pub struct Timers(BTreeMap<String, Instant>);
+
+pub(crate) struct Round<'r> {
+    pub terms: &'r Terms,
+    pub view: &'r View,
+    pub seen: &'r Observed,
+    pub now: Instant,
+    pub decision: Decision,
+    earlier: Timers,
+    timers: &'r mut Timers,
+}
+
+impl<'r> Round<'r> {
+    pub(crate) fn new(
+        terms: &'r Terms,
+        view: &'r View,
+        seen: &'r Observed,
+        timers: &'r mut Timers,
+        now: Instant,
+    ) -> Self {
+        Self {
+            terms,
+            view,
+            seen,
+            now,
+            decision: Decision::default(),
+            earlier: std::mem::take(timers),
+            timers,
+        }
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.terms.mode == Mode::Alone
+    }
+
+    /// The first action of a round wins. Later ones come up again in the next round.
+    pub(crate) fn act(&mut self, action: Action) {
+        self.decision.action.get_or_insert(action);
+    }
+
+    pub(crate) fn swap(
+        &self,
+        (kind, name): (&str, &str),
+        expected: Revision,
+        record: &impl Serialize,
+    ) -> Swap {
+        Swap {
+            key: format!("{}{kind}/{name}", self.terms.prefix),
+            expected,
+            value: Some(serde_json::to_string(record).expect("records have nothing that JSON has not")),
+            session: None,
+        }
+    }
+
+    pub(crate) fn write(&mut self, key: (&str, &str), expected: Revision, record: &impl Serialize) {
+        if self.decision.action.is_none() {
+            self.act(Action::Write(self.swap(key, expected, record)));
+        }
+    }
+
+    pub(crate) fn delete(&mut self, key: (&str, &str), expected: Revision) {
+        let value = None;
+        self.act(Action::Write(Swap {
+            value,
+            ..self.swap(key, expected, &())
+        }));
+    }
+
+    /// Since when each round has asked about the condition `name`.
+    pub(crate) fn since(&mut self, name: String) -> Instant {
+        let since = self.earlier.0.get(&name).copied().unwrap_or(self.now);
+        self.timers.0.insert(name, since);
+        since
+    }
+
+    /// Whether `time` has come. If not, the router decides again then.
+    pub(crate) fn has_come(&mut self, time: Instant) -> bool {
+        if time > self.now {
+            self.decision.wake = self.decision.wake.into_iter().chain([time]).min();
+        }
+        time <= self.now
+    }
+
+    /// Whether the condition `name` has held for `span`.
+    pub(crate) fn has_lasted(&mut self, name: String, span: Duration) -> bool {
+        let since = self.since(name);
+        self.has_come(since + span)
+    }
+
+    /// The last outcome of `job`. The job runs if there is none, and again when `rest` says so for that outcome.
+    pub(crate) fn need(
+        &mut self,
+        job: Job,
+        rest: impl Fn(&Outcome) -> Option<Duration>,
+    ) -> Option<&'r Outcome> {
+        let last = self.seen.outcomes.get(&job);
+        let is_due = match last {
+            None => true,
+            Some((outcome, ended)) => rest(outcome).is_some_and(|rest| self.has_come(*ended + rest)),
+        };
+        if is_due {
+            self.decision.jobs.insert(job.clone());
+        }
+        self.decision.consulted.insert(job);
+        last.map(|(outcome, _)| outcome)
+    }
+
+    pub(crate) fn delay(&mut self, why: String) {
+        let needs_force = false;
+        self.decision.delays.insert(Delay { why, needs_force });
+    }
+
+    pub(crate) fn delay_until_forced(&mut self, why: String) {
+        let needs_force = true;
+        self.decision.delays.insert(Delay { why, needs_force });
+    }
+
+    /// Whether a router serves that the records do not list. It cannot confirm anything.
+    pub(crate) fn has_unlisted_router(&self) -> bool {
+        let mut routers = self.seen.out_of_touch.iter();
+        routers.any(|id| !self.view.routers.contains_key(id))
+    }
+
+    /// Whether all routers that may serve can follow a change now.
+    pub(crate) fn are_all_present(&self) -> bool {
+        self.seen.out_of_touch.is_empty() && self.view.routers().all(|router| self.view.is_alive(router))
+    }
+}

@@ -1,0 +1,129 @@
+//! Switches to routes that place keys in another way. An edited file reaches routers at different times, so each
+//! router keeps its routes until all routers with the same ones offer the same successor.
+//!
+//! ```text
+//! all offer X ─▶ record: undecided ─▶ all pause ─▶ record: decided ─▶ all switch ─▶ no record
+//!                        └─ not within 2 s ─▶ no record: all go on as before
+//! ```
+
+use std::time::Duration;
+
+use cluster::transition::FENCE_MAX;
+use coordination::records::{Router, Routes, Switch};
+
+use crate::decision::{Action, Cleaning, Items, Outcome};
+use crate::observed::Offer;
+use crate::round::Round;
+use crate::{cleaning, vetting};
+
+/// How long after the first attempt a switch is tried again, and again.
+const ATTEMPT_PERIOD: Duration = Duration::from_secs(7);
+
+/// Takes this router's offer a step further.
+pub(crate) fn offer(round: &mut Round<'_>) {
+    let (view, own) = (round.view, &round.seen.routes);
+    let (Some(offer), Some(offers)) = (&round.seen.offer, &own.offers) else {
+        return;
+    };
+    let shape = own.shape.fingerprint();
+    let switch = view.switches.get(&shape);
+    if switch.is_some_and(|switch| switch.record.is_decided) {
+        return round.act(Action::SwitchRoutes);
+    }
+    let group: Vec<(&String, &Router, &Routes)> = view
+        .routers
+        .iter()
+        .filter_map(|(id, router)| Some((id, &router.record, router.record.routes.as_ref()?)))
+        .filter(|(id, _, routes)| routes.shape == own.shape || **id == round.terms.id)
+        .collect();
+    let first = group.iter().find(|(_, router, _)| view.is_alive(router));
+    let leads = first.is_some_and(|(id, ..)| **id == round.terms.id);
+    let is_vetted = is_vetted(round, offer);
+    if let Some(switch) = switch {
+        if leads && group.iter().all(|(.., routes)| routes.paused == switch.revision) {
+            let decided = Switch {
+                is_decided: true,
+                ..switch.record.clone()
+            };
+            round.write(("routes", &shape), switch.revision, &decided);
+        }
+        return;
+    }
+    let is_free = offer.force || host::without("routes switch together");
+    if is_vetted && (is_free || group.len() == 1 && !round.has_unlisted_router()) {
+        return round.act(Action::SwitchRoutes);
+    }
+    let behind = group.iter().filter(|(id, router, routes)| {
+        **id != round.terms.id && (routes.offers.as_ref() != Some(offers) || !view.is_alive(router))
+    });
+    let behind: Vec<&str> = behind.map(|(_, router, _)| router.name.as_str()).collect();
+    if !behind.is_empty() {
+        return round.delay_until_forced(format!(
+            "the new configuration moves keys, and the router {} does not have it yet: all routers switch when they have it",
+            behind.join(", ")
+        ));
+    }
+    if leads && is_vetted && round.seen.out_of_touch.is_empty() {
+        let since = round.since(format!("offer/{offers}"));
+        let period = round.now.duration_since(since).as_millis() % ATTEMPT_PERIOD.as_millis();
+        // An attempt that times out ends outside this window, so the routers serve between attempts.
+        if period < FENCE_MAX.as_millis() {
+            let (to, is_decided) = (offers.clone(), false);
+            round.write(("routes", &shape), 0, &Switch { to, is_decided });
+        }
+    }
+}
+
+/// Whether the servers of an offer are fit for use.
+fn is_vetted(round: &mut Round<'_>, offer: &Offer) -> bool {
+    let mut are_fit = true;
+    for change in &offer.moves {
+        let Some(probes) = vetting::probe(round, change) else {
+            are_fit = false;
+            continue;
+        };
+        are_fit &= offer.force || vetting::is_harmless(round, change, &probes, &offer.leaving);
+        for server in vetting::joining(&change.old, &change.new) {
+            let Some(Outcome::Items {
+                count: count @ 1.., ..
+            }) = probes.of(&server.address)
+            else {
+                continue;
+            };
+            if round.seen.met.contains(&server.address) {
+                continue;
+            }
+            if !offer.force {
+                round
+                    .decision
+                    .notes
+                    .insert(vetting::unknown_items(server, *count));
+                continue;
+            }
+            let order = Cleaning {
+                pool: change.pool.clone(),
+                address: server.address.clone(),
+                epoch: 0,
+                of: Items::All,
+                is_awaited: true,
+            };
+            are_fit &= cleaning::need(round, order).is_some();
+        }
+    }
+    are_fit
+}
+
+/// Removes the records of switches that are over, or that not all routers have confirmed in time.
+pub(crate) fn end_switches(round: &mut Round<'_>) {
+    let view = round.view;
+    for (shape, switch) in &view.switches {
+        let mut routes = view.routers().filter_map(|router| router.routes.as_ref());
+        let is_over = match switch.record.is_decided {
+            true => !routes.any(|routes| routes.paused != 0 && routes.shape.fingerprint() == *shape),
+            false => round.has_lasted(format!("switch/{}", switch.revision), FENCE_MAX),
+        };
+        if is_over {
+            round.delete(("routes", shape), switch.revision);
+        }
+    }
+}

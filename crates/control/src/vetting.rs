@@ -1,0 +1,105 @@
+//! Checks another list of servers before it is used: new servers must answer, and many working servers must not go
+//! at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cluster::transition::{AlarmingLoss, Server, addresses};
+
+use crate::decision::{Job, Outcome};
+use crate::observed::Move;
+use crate::round::Round;
+
+/// How long the answer to a probe is used, while a change waits for another reason.
+const ANSWER_LASTS: Duration = Duration::from_secs(3);
+/// When a silent server is probed again.
+const SILENCE_LASTS: Duration = Duration::from_secs(1);
+
+/// What the probes found, by address.
+pub(crate) struct Probes<'r>(BTreeMap<&'r str, &'r Outcome>);
+
+impl Probes<'_> {
+    pub(crate) fn of(&self, address: &str) -> Option<&Outcome> {
+        self.0.get(address).copied()
+    }
+
+    pub(crate) fn is_silent(&self, address: &str) -> bool {
+        matches!(self.of(address), Some(Outcome::Failed(_)))
+    }
+
+    pub(crate) fn have_proxy(&self) -> bool {
+        self.0.values().any(|outcome| **outcome == Outcome::Proxy)
+    }
+}
+
+/// The servers of `new` that `old` does not have.
+pub(crate) fn joining<'m>(old: &[Server], new: &'m [Server]) -> Vec<&'m Server> {
+    let known = addresses(old);
+    let servers = new.iter();
+    servers
+        .filter(|server| !known.contains(&server.address))
+        .collect()
+}
+
+/// Probes the servers before and after a change. `None` until each has answered or failed.
+pub(crate) fn probe<'r: 'm, 'm>(round: &mut Round<'r>, change: &'m Move) -> Option<Probes<'m>> {
+    let rest = |outcome: &Outcome| match outcome {
+        Outcome::Failed(_) => Some(SILENCE_LASTS),
+        _ => Some(ANSWER_LASTS),
+    };
+    let servers = change.old.iter().chain(&change.new);
+    let outcomes: Vec<_> = servers
+        .map(|server| {
+            let (pool, address) = (change.pool.clone(), server.address.clone());
+            let outcome = round.need(Job::Probe { pool, address }, rest)?;
+            Some((server.address.as_str(), outcome))
+        })
+        .collect();
+    outcomes.into_iter().collect::<Option<_>>().map(Probes)
+}
+
+/// Whether a change that nobody has forced may go on. If not, the decision says why.
+pub(crate) fn is_harmless(
+    round: &mut Round<'_>,
+    change: &Move,
+    probes: &Probes<'_>,
+    leaving: &BTreeSet<String>,
+) -> bool {
+    let old = addresses(&change.old);
+    // The guard protects only servers that answer and have not asked to leave.
+    let mut spared = addresses(&change.new);
+    let is_dispensable = |address: &&String| probes.is_silent(address) && !host::without("guard");
+    spared.extend(old.iter().filter(is_dispensable).chain(leaving).cloned());
+    if let Some(loss) = AlarmingLoss::between(&old, &spared) {
+        round.delay_until_forced(format!("pool {}: {loss}", change.pool));
+        return false;
+    }
+    joining_servers_answer(round, change, probes)
+}
+
+/// Whether all servers that join answer. If not, the decision says so.
+pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probes: &Probes<'_>) -> bool {
+    let mut silent = joining(&change.old, &change.new);
+    silent.retain(|server| probes.is_silent(&server.address));
+    // If no old server answers either, waiting for some of the new ones would keep all keys down.
+    let are_all_down = change.old.iter().all(|server| probes.is_silent(&server.address));
+    let has_working = change.new.iter().any(|server| !probes.is_silent(&server.address));
+    if silent.is_empty() || round.is_alone() && are_all_down && has_working {
+        return true;
+    }
+    let names: Vec<&str> = silent.iter().map(|server| server.name.as_str()).collect();
+    round.delay(format!(
+        "{} does not answer: it joins the pool when it does. Until then its keys stay on the other servers",
+        names.join(", ")
+    ));
+    false
+}
+
+/// The warning for a new server with items that stay there.
+pub(crate) fn unknown_items(server: &Server, count: u64) -> String {
+    format!(
+        "{} has {count} items that this router did not store. They may be old, unless another router has just stored \
+         them. To empty the server, remove it and add it again",
+        server.name
+    )
+}

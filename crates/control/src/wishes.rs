@@ -1,0 +1,114 @@
+//! Which requested lists of servers go into the store. The last request wins, and a repeated one changes nothing.
+
+use std::time::Duration;
+
+use coordination::records::{PoolRecord, Want};
+
+use crate::decision::Action;
+use crate::round::Round;
+
+/// A request that waited longer for the store is compared with those of other routers by the clock.
+const PROMPT: Duration = Duration::from_secs(2);
+/// How many lists from files a pool's record remembers.
+const EDITS_MAX: usize = 8;
+/// How long a server that was told to leave may still be discovered. Kubernetes gives a pod this long to stop.
+pub const LEAVE_MAX: Duration = Duration::from_secs(30);
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Writes the first list that was requested at this router.
+pub(crate) fn submit(round: &mut Round<'_>) {
+    let Some((pool, want)) = round.seen.wants.first_key_value() else {
+        return;
+    };
+    let stored = round.view.wants.get(pool);
+    let merged = round.view.rings.get(pool).and_then(|ring| {
+        let stored = stored.map(|stored| &stored.record);
+        let is_outdated = !round.is_alone() && is_outdated(round, want, &ring.record, stored);
+        merge(want, stored).filter(|_| !is_outdated || host::without("last list wins"))
+    });
+    let revision = stored.map_or(0, |stored| stored.revision);
+    let swap = merged.map(|want| round.swap(("want", pool), revision, &want));
+    let pool = pool.clone();
+    round.act(Action::Want { pool, swap });
+}
+
+/// Whether a later request has reached the store before `want`.
+fn is_outdated(round: &Round<'_>, want: &Want, ring: &PoolRecord, stored: Option<&Want>) -> bool {
+    let now = round.seen.unix_ms;
+    let latest = stored.map_or(0, |stored| stored.unix_ms).max(ring.wanted_unix_ms);
+    if now.saturating_sub(want.unix_ms) > millis(PROMPT) && latest > want.unix_ms {
+        return true;
+    }
+    // Another router has had this version of the file. An edit of the newest version is news again.
+    let Some((before, after)) = &want.edit else {
+        return false;
+    };
+    let edits = with_edit(&ring.edits, stored);
+    let is_recent = |at: u64| now.saturating_sub(at) < millis(round.terms.rollout_time);
+    let is_known = edits.iter().any(|(list, at)| list == after && is_recent(*at));
+    is_known && edits.last().is_none_or(|(newest, _)| newest != before)
+}
+
+/// What to store in the place of `stored`. `None` if that says it all.
+fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
+    let is_same = |stored: &&Want| (&stored.servers, &stored.hash) == (&want.servers, &want.hash);
+    let Some(stored) = stored.filter(is_same) else {
+        return Some(want.clone());
+    };
+    let merged = Want {
+        force: stored.force || want.force,
+        cold: stored.cold || want.cold,
+        back: want.back,
+        edit: want.edit.clone().or_else(|| stored.edit.clone()),
+        leaving: &stored.leaving | &want.leaving,
+        ..stored.clone()
+    };
+    (merged != *stored).then_some(merged)
+}
+
+fn with_edit(edits: &[(String, u64)], want: Option<&Want>) -> Vec<(String, u64)> {
+    let mut edits = edits.to_vec();
+    if let Some((want, (_, list))) = want.and_then(|want| Some((want, want.edit.as_ref()?))) {
+        edits.retain(|(known, _)| known != list);
+        edits.push((list.clone(), want.unix_ms));
+    }
+    edits.split_off(edits.len().saturating_sub(EDITS_MAX))
+}
+
+/// The record after `want` has taken effect.
+pub(crate) fn granted(record: PoolRecord, want: &Want) -> PoolRecord {
+    PoolRecord {
+        wanted_unix_ms: record.wanted_unix_ms.max(want.unix_ms),
+        edits: with_edit(&record.edits, Some(want)),
+        ..record
+    }
+}
+
+/// Requests the servers that this router and most others discover, if that is news.
+pub(crate) fn discover(round: &mut Round<'_>) {
+    let view = round.view;
+    // A partial view may not show what most routers find by now.
+    for (name, pool) in round.seen.pools.iter().filter(|_| !view.is_partial) {
+        let (Some(found), Some(ring)) = (pool.found(), view.rings.get(name)) else {
+            continue;
+        };
+        let stored = view.wants.get(name);
+        let is_known = pool.servers == ring.record.new
+            || ring.record.found.as_ref() == Some(&found)
+            || stored.is_some_and(|want| want.record.found.as_ref() == Some(&found));
+        // A server that was told to leave is still discovered for a while.
+        let is_early = ring.record.found.is_none()
+            && !round.has_lasted(format!("left/{name}/{}", ring.record.epoch), LEAVE_MAX);
+        if view.found(name) == Some(&found) && !is_known && !is_early {
+            let want = Want {
+                found: Some(found),
+                unix_ms: round.seen.unix_ms,
+                ..Want::nothing_but(pool.servers.clone(), "discovery")
+            };
+            round.write(("want", name), stored.map_or(0, |want| want.revision), &want);
+        }
+    }
+}

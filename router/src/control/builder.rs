@@ -1,0 +1,240 @@
+//! Builds the configuration that the records call for: this router's own routes, with the servers and phases of the
+//! records in the place of its own lists.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use cluster::transition::Phase;
+use control::Mode;
+use coordination::records::PoolRecord;
+
+use super::error::ChangeError;
+use super::layout::{Layout, Placement};
+use crate::route::config::check::ConfigError;
+use crate::route::config::definition::Definition;
+use crate::route::config::live_state::{LiveState, Pinned};
+use crate::route::pool::checked::PoolView;
+use crate::route::pool::transition::{Moving, Transitions};
+use crate::route::tree::Config;
+use crate::shared::Shared;
+
+/// How many earlier configurations are kept, and how many placements of each pool.
+const EARLIER_MAX: usize = 8;
+
+pub(super) type Records = BTreeMap<String, PoolRecord>;
+
+/// A pool with one placement, and a configuration that has it.
+#[derive(Clone)]
+pub(super) struct Placed {
+    placement: Placement,
+    pub view: PoolView,
+    pub definition: Definition,
+}
+
+pub(super) struct Builder {
+    shared: Arc<Shared>,
+    mode: Mode,
+    /// The configurations that were in use, oldest first. A record may still name one of their placements.
+    pub earlier: Vec<Definition>,
+    placed: BTreeMap<String, VecDeque<Placed>>,
+    /// By record, the two sides of its change and their state.
+    moving: BTreeMap<String, (Placement, Placement, Arc<Moving>)>,
+}
+
+impl Builder {
+    pub(super) fn new(shared: Arc<Shared>, mode: Mode, earlier: Vec<Definition>) -> Self {
+        Self {
+            shared,
+            mode,
+            earlier,
+            placed: BTreeMap::new(),
+            moving: BTreeMap::new(),
+        }
+    }
+
+    /// Checks a configuration as it is written, without changes or ejected servers.
+    pub(super) fn check(&self, definition: &Definition) -> Result<Config, ConfigError> {
+        self.check_with(definition, self.shared.live.clone())
+    }
+
+    fn check_with(&self, definition: &Definition, mut live: LiveState) -> Result<Config, ConfigError> {
+        live.names = self.shared.names.table();
+        let epoch = self.shared.config.load().epoch + 1;
+        Config::check(definition.clone(), &self.shared.settings.defaults, &live, epoch)
+    }
+
+    /// Keeps the pools of `config` at hand, for records that name their placements.
+    pub(super) fn remember(&mut self, config: &Config) {
+        for view in config.pools.iter().filter(|view| view.ring().is_some()) {
+            self.remember_pool(view, &config.definition);
+        }
+        self.placed.retain(|_, placed| !placed.is_empty());
+    }
+
+    fn remember_pool(&mut self, view: &PoolView, definition: &Definition) -> Placed {
+        let placed = Placed {
+            placement: Placement::of(view, self.mode),
+            view: view.clone(),
+            definition: definition.clone(),
+        };
+        let known = self.placed.entry(view.pool.name.clone()).or_default();
+        known.retain(|known| known.placement != placed.placement);
+        known.push_front(placed.clone());
+        known.truncate(EARLIER_MAX);
+        placed
+    }
+
+    /// Notes that `config` is in use. Earlier configurations are dropped unless `earlier_matter`.
+    pub(super) fn used(&mut self, config: &Config, earlier_matter: bool) {
+        let json = config.definition.to_json();
+        self.earlier
+            .retain(|earlier| earlier_matter && earlier.to_json() != json);
+        self.earlier.push(config.definition.clone());
+        self.earlier
+            .drain(..self.earlier.len().saturating_sub(EARLIER_MAX));
+        let is_used = |name: &String| config.pools.iter().any(|view| view.pool.name == *name);
+        self.placed.retain(|name, _| earlier_matter || is_used(name));
+    }
+
+    /// The pool with this placement, as `base` or an earlier configuration would have it.
+    pub(super) fn find(&mut self, base: &Definition, pool: &str, placement: &Placement) -> Option<Placed> {
+        let mut known = self.placed.get(pool).into_iter().flatten();
+        if let Some(placed) = known.find(|placed| placed.placement == *placement) {
+            return Some(placed.clone());
+        }
+        let definitions = [base].into_iter().chain(self.earlier.iter().rev());
+        let mut definitions = definitions.flat_map(|written| {
+            [
+                written.clone().with_agreed(pool, &placement.servers),
+                written.clone(),
+            ]
+        });
+        let (view, definition) = definitions.find_map(|definition| {
+            let view = self.check(&definition).ok()?.pool(pool)?.clone();
+            self.fits(&view, placement).then_some((view, definition))
+        })?;
+        drop(definitions);
+        Some(self.remember_pool(&view, &definition))
+    }
+
+    fn fits(&self, view: &PoolView, placement: &Placement) -> bool {
+        let found = Placement::of(view, self.mode);
+        let addresses = |placement: &Placement| cluster::transition::addresses(&placement.servers);
+        // In a cluster, weights may stand in a router's own routes. All routers then have the same ones.
+        found == *placement || self.mode == Mode::Cluster && addresses(&found) == addresses(placement)
+    }
+
+    /// The configuration with the routes of `base` and the servers of `layout` and `records`.
+    pub(super) fn build(
+        &mut self,
+        base: &Definition,
+        layout: &Layout,
+        records: &Records,
+    ) -> Result<Config, ChangeError> {
+        let mut live = LiveState {
+            ejected: self.shared.ejected.load_full(),
+            transitions: Arc::new(self.transitions(base, layout, records)),
+            ..self.shared.live.clone()
+        };
+        let recorded = |pool: &str| records.get(layout.record_of(pool)?).map(Placement::after);
+        let mut config = self.check_with(base, live.clone())?;
+        let mut patched = base.clone();
+        let mut differing = Vec::new();
+        for view in &config.pools {
+            let (name, found) = (&view.pool.name, Placement::of(view, self.mode));
+            let listed = layout.shape.0.get(name).map(|shape| &shape.servers);
+            if let Some(placement) = recorded(name).filter(|placement| *placement != found) {
+                patched = patched.with_agreed(name, &placement.servers);
+                differing.push((name.clone(), Some(placement)));
+            } else if let Some(listed) =
+                listed.filter(|listed| !listed.is_empty() && **listed != found.servers)
+            {
+                patched = patched.with_agreed(name, listed);
+                differing.push((name.clone(), None));
+            }
+        }
+        if differing.is_empty() {
+            return Ok(config);
+        }
+        let checked = self.check_with(&patched, live.clone());
+        if self.mode == Mode::Cluster {
+            config = checked?;
+            expect_same_hashes(&Layout::of(&config, self.mode), records)?;
+            return Ok(config);
+        }
+        let has_it = |config: &Config, name: &str, placement: &Option<Placement>| {
+            let fits = |placement| config.pool(name).is_some_and(|view| self.fits(view, placement));
+            placement.as_ref().is_none_or(fits)
+        };
+        if let Ok(config) = checked
+            && differing
+                .iter()
+                .all(|(name, placement)| has_it(&config, name, placement))
+        {
+            return Ok(config);
+        }
+        // The hash or the settings of single servers change with the list, so a list alone cannot say it.
+        let mut pinned = BTreeMap::new();
+        for (name, placement) in differing {
+            let placed = placement.and_then(|placement| self.find(base, &name, &placement));
+            pinned.extend(placed.map(|placed| (name, placed.view)));
+        }
+        live.pinned = Pinned(Arc::new(pinned));
+        Ok(self.check_with(base, live)?)
+    }
+
+    /// The pools whose records are in the middle of a change.
+    fn transitions(&mut self, base: &Definition, layout: &Layout, records: &Records) -> Transitions {
+        let mut known = std::mem::take(&mut self.moving);
+        for (name, record) in records.iter().filter(|(_, record)| record.phase != Phase::Steady) {
+            let (before, after) = (Placement::before(record), Placement::after(record));
+            let moving = match known.remove(name) {
+                _ if layout.record_of(name).is_none() => None,
+                Some((old, new, moving)) if old == before && new == after => Some(moving),
+                _ => self.find(base, name, &before).and_then(|placed| {
+                    let moving = Moving::new(&placed.view, &self.shared.change.moving)?;
+                    // An earlier process may have died while it held claims.
+                    if record.phase != Phase::Fence && !record.cold {
+                        moving.expect_claims();
+                    }
+                    Some(moving)
+                }),
+            };
+            self.moving
+                .extend(moving.map(|moving| (name.clone(), (before, after, moving))));
+        }
+        let transitions = layout.shape.0.keys().filter_map(|pool| {
+            let record = layout.record_of(pool)?;
+            Some((pool.clone(), (records.get(record)?.phase, self.moving(record)?)))
+        });
+        transitions.collect()
+    }
+
+    pub(super) fn moving(&self, record: &str) -> Option<Arc<Moving>> {
+        self.moving.get(record).map(|(.., moving)| Arc::clone(moving))
+    }
+
+    /// The state of each change, by the name of its record.
+    pub(super) fn all_moving(&self) -> impl Iterator<Item = (&String, &Arc<Moving>)> {
+        self.moving.iter().map(|(name, (.., moving))| (name, moving))
+    }
+}
+
+/// Fails if a pool of `layout` has another hash than its cluster.
+pub(super) fn expect_same_hashes(layout: &Layout, records: &Records) -> Result<(), ChangeError> {
+    let pairs = layout
+        .pools
+        .iter()
+        .filter_map(|(name, pool)| Some((name, pool, records.get(name)?)));
+    match pairs
+        .into_iter()
+        .find(|(_, pool, record)| record.hash != pool.hash)
+    {
+        Some((name, pool, record)) => Err(ChangeError::OtherHash {
+            pool: name.clone(),
+            agreed: record.hash.clone(),
+            configured: pool.hash.clone(),
+        }),
+        None => Ok(()),
+    }
+}

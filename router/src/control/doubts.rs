@@ -1,0 +1,339 @@
+//! Which servers may hold values of keys that this router's earlier configurations placed there. It has no sockets
+//! and no clock, and is saved with the records.
+//!
+//! A server gets a doubt when it loses keys. Clients do not read those keys there, so it is cleaned at leisure. If it
+//! gets keys back before that, the doubt *is due*: the ledger holds those keys until the server is clean.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use invalidation::Rings;
+use serde::{Deserialize, Serialize};
+use servers::server::Address;
+
+use crate::route::pool::hash::ring::KeyRing;
+use crate::route::pool::transition::Moving;
+use crate::route::tree::Config;
+
+/// How many rings a doubt keeps. Above it, the doubt covers more keys than needed.
+const RINGS_MAX: usize = 8;
+/// How many servers that have left are remembered. One that left before them is a stranger when it returns.
+const LEFT_MAX: usize = 256;
+
+/// The keys that a server has in one pool.
+#[derive(Debug, Clone)]
+pub(super) enum Share {
+    /// Those that the ring gives it.
+    Of(Arc<KeyRing>),
+    /// Any, as in a replicated pool.
+    Any,
+}
+
+impl Share {
+    /// Whether `other` has all its keys. False if that is not certain.
+    fn is_within(&self, other: &Self) -> bool {
+        match (self, other) {
+            (_, Self::Any) => true,
+            (Self::Of(this), Self::Of(other)) => this.only_takes_from(other),
+            (Self::Any, Self::Of(_)) => false,
+        }
+    }
+
+    fn has(&self, server: &Address, key: &[u8]) -> bool {
+        match self {
+            Self::Of(ring) => ring.owner(key) == server,
+            Self::Any => true,
+        }
+    }
+}
+
+fn are_within(these: &[Share], those: &[Share]) -> bool {
+    let mut these = these.iter();
+    these.all(|share| those.iter().any(|other| share.is_within(other)))
+}
+
+/// The keys of each server, by its address, with the names of their pools.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Shares(BTreeMap<String, Vec<(String, Share)>>);
+
+impl Shares {
+    /// During a change, a server has the keys of both rings.
+    pub(super) fn of<'m>(
+        config: &Config,
+        moving: impl Iterator<Item = (&'m String, &'m Arc<Moving>)>,
+    ) -> Self {
+        let mut shares = Self::default();
+        for view in &config.pools {
+            if view.rings.is_empty() {
+                for server in &view.pool.servers {
+                    shares.add(&server.address, &view.pool.name, Share::Any);
+                }
+            }
+            view.rings
+                .iter()
+                .for_each(|ring| shares.add_ring(&view.pool.name, ring));
+        }
+        moving.for_each(|(pool, moving)| shares.add_ring(pool, &moving.before));
+        shares
+    }
+
+    fn add_ring(&mut self, pool: &str, ring: &Arc<KeyRing>) {
+        for address in ring.addresses() {
+            self.add(address, pool, Share::Of(Arc::clone(ring)));
+        }
+    }
+
+    fn add(&mut self, address: &Address, pool: &str, share: Share) {
+        let shares = self.0.entry(address.to_string()).or_default();
+        shares.push((pool.to_owned(), share));
+    }
+
+    pub(super) fn at(&self, address: &str) -> Vec<Share> {
+        let shares = self.0.get(address).into_iter().flatten();
+        shares.map(|(_, share)| share.clone()).collect()
+    }
+}
+
+/// The keys that one server must forget: those that it had, except those that it has had all the time.
+#[derive(Debug, Clone)]
+pub(super) struct Doubt {
+    address: Address,
+    had: Vec<Share>,
+    /// A key stays only if each of these has it.
+    keeps: Vec<Vec<Share>>,
+    /// Grows when the doubt covers more keys.
+    pub version: u64,
+}
+
+impl Doubt {
+    pub(super) fn new(address: &str, had: Vec<Share>, keeps: Vec<Share>) -> Self {
+        Self {
+            address: Address::written(address),
+            had,
+            keeps: vec![keeps],
+            version: 0,
+        }
+    }
+
+    /// Whether a server with these keys may be asked for a key that it must forget.
+    pub(super) fn is_due_with(&self, shares: &[Share]) -> bool {
+        !self.keeps.iter().all(|keeps| are_within(shares, keeps))
+    }
+
+    fn widen(&mut self, other: Self) {
+        for share in other.had {
+            if !self.had.iter().any(|had| share.is_within(had)) {
+                self.had.push(share);
+            }
+        }
+        for keeps in other.keeps {
+            self.keeps.retain(|earlier| !are_within(&keeps, earlier));
+            self.keeps.push(keeps);
+        }
+        if self.had.len() > RINGS_MAX {
+            self.had = vec![Share::Any];
+        }
+        if self.keeps.len() > RINGS_MAX || self.keeps_nothing() {
+            self.keeps = vec![Vec::new()];
+        }
+    }
+
+    fn has(&self, shares: &[Share], key: &[u8]) -> bool {
+        shares.iter().any(|share| share.has(&self.address, key))
+    }
+}
+
+impl Rings for Doubt {
+    fn is_due(&self, key: &[u8]) -> bool {
+        self.has(&self.had, key) && !self.keeps.iter().all(|keeps| self.has(keeps, key))
+    }
+
+    fn is_stray(&self, key: &[u8]) -> bool {
+        !self.has(&self.had, key) && !self.keeps.iter().any(|keeps| self.has(keeps, key))
+    }
+
+    fn keeps_nothing(&self) -> bool {
+        self.keeps.iter().any(Vec::is_empty)
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(into = "SavedDoubts", from = "SavedDoubts")]
+pub(super) struct Doubts {
+    /// The keys of each server in the configuration in use.
+    pub shares: Shares,
+    by_address: BTreeMap<String, Doubt>,
+    version: u64,
+}
+
+impl Doubts {
+    /// Notes that servers have the keys `next` from now on. Losses in pools that `are_recorded` are left to the
+    /// cluster's records. Returns the addresses of the servers that have left.
+    pub(super) fn advance(&mut self, next: Shares, are_recorded: impl Fn(&str) -> bool) -> Vec<String> {
+        let before = std::mem::replace(&mut self.shares, next);
+        let mut left = Vec::new();
+        for (address, had) in before.0 {
+            let keeps = self.shares.at(&address);
+            left.extend(keeps.is_empty().then(|| address.clone()));
+            let had = had.into_iter().filter(|(pool, _)| !are_recorded(pool));
+            let had: Vec<Share> = had.map(|(_, share)| share).collect();
+            if !are_within(&had, &keeps) {
+                self.add(Doubt::new(&address, had, keeps));
+            }
+        }
+        let mut gone: Vec<(u64, String)> = self
+            .by_address
+            .iter()
+            .filter(|(address, _)| !self.shares.0.contains_key(*address))
+            .map(|(address, doubt)| (doubt.version, address.clone()))
+            .collect();
+        gone.sort();
+        for (_, address) in &gone[..gone.len().saturating_sub(LEFT_MAX)] {
+            self.by_address.remove(address);
+        }
+        left
+    }
+
+    pub(super) fn add(&mut self, doubt: Doubt) {
+        self.version += 1;
+        let known = self.by_address.entry(doubt.address.to_string());
+        let known = known
+            .and_modify(|known| known.widen(doubt.clone()))
+            .or_insert(doubt);
+        known.version = self.version;
+    }
+
+    /// Removes a doubt, unless it has grown since `version`.
+    pub(super) fn settle(&mut self, address: &str, version: u64) {
+        if self.get(address).is_some_and(|doubt| doubt.version == version) {
+            self.by_address.remove(address);
+        }
+    }
+
+    pub(super) fn get(&self, address: &str) -> Option<&Doubt> {
+        self.by_address.get(address)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_address.is_empty()
+    }
+
+    /// The doubts of servers that have keys now, and whether each is due.
+    pub(super) fn in_use(&self) -> impl Iterator<Item = (&String, &Doubt, bool)> {
+        let used = self.by_address.iter();
+        let used = used.filter(|(address, _)| self.shares.0.contains_key(*address));
+        used.map(|(address, doubt)| (address, doubt, doubt.is_due_with(&self.shares.at(address))))
+    }
+
+    /// The addresses of all servers whose history is known.
+    pub(super) fn met(&self) -> BTreeSet<String> {
+        self.shares
+            .0
+            .keys()
+            .chain(self.by_address.keys())
+            .cloned()
+            .collect()
+    }
+
+    /// Goes on with servers under the new spelling of their addresses.
+    pub(super) fn rename(&mut self, renames: &BTreeMap<String, String>) {
+        if renames.is_empty() {
+            return;
+        }
+        let now = |address: &str| renames.get(address).map_or(address, String::as_str).to_owned();
+        let mut saved = SavedDoubts::from(std::mem::take(self));
+        for ring in &mut saved.rings {
+            *ring = ring.readdressed(|address| Address::written(&now(&address.to_string())));
+        }
+        saved.shares = saved
+            .shares
+            .into_iter()
+            .map(|(at, shares)| (now(&at), shares))
+            .collect();
+        saved.doubts = saved
+            .doubts
+            .into_iter()
+            .map(|(at, doubt)| (now(&at), doubt))
+            .collect();
+        *self = saved.into();
+    }
+}
+
+/// [`Doubts`] with each ring written once. A share is the index of its ring, or `None` for any key.
+#[derive(Serialize, Deserialize)]
+struct SavedDoubts {
+    rings: Vec<KeyRing>,
+    shares: BTreeMap<String, Vec<(String, Option<usize>)>>,
+    doubts: BTreeMap<String, SavedDoubt>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedDoubt {
+    had: Vec<Option<usize>>,
+    keeps: Vec<Vec<Option<usize>>>,
+    version: u64,
+}
+
+impl From<Doubts> for SavedDoubts {
+    fn from(doubts: Doubts) -> Self {
+        let mut rings: Vec<Arc<KeyRing>> = Vec::new();
+        let mut index = |share: &Share| {
+            let Share::Of(ring) = share else { return None };
+            let known = rings
+                .iter()
+                .position(|known| Arc::ptr_eq(known, ring) || known.is_same(ring));
+            known.or_else(|| {
+                rings.push(Arc::clone(ring));
+                Some(rings.len() - 1)
+            })
+        };
+        let mut shares = BTreeMap::new();
+        for (address, of_pools) in doubts.shares.0 {
+            let of_pools = of_pools.into_iter().map(|(pool, share)| (pool, index(&share)));
+            shares.insert(address, of_pools.collect());
+        }
+        let mut saved = BTreeMap::new();
+        for (address, doubt) in doubts.by_address {
+            let mut indexes = |shares: &Vec<Share>| shares.iter().map(&mut index).collect();
+            let had = indexes(&doubt.had);
+            let keeps = doubt.keeps.iter().map(indexes).collect();
+            let version = doubt.version;
+            saved.insert(address, SavedDoubt { had, keeps, version });
+        }
+        Self {
+            rings: rings.iter().map(|ring| KeyRing::clone(ring)).collect(),
+            shares,
+            doubts: saved,
+        }
+    }
+}
+
+impl From<SavedDoubts> for Doubts {
+    fn from(saved: SavedDoubts) -> Self {
+        let rings: Vec<Arc<KeyRing>> = saved.rings.into_iter().map(Arc::new).collect();
+        let share = |index: Option<usize>| {
+            let ring = index.and_then(|index| rings.get(index));
+            ring.map_or(Share::Any, |ring| Share::Of(Arc::clone(ring)))
+        };
+        let all = |indexes: Vec<Option<usize>>| indexes.into_iter().map(share).collect();
+        let shares = saved.shares.into_iter().map(|(address, of_pools)| {
+            let of_pools = of_pools.into_iter().map(|(pool, index)| (pool, share(index)));
+            (address, of_pools.collect())
+        });
+        let version = saved.doubts.values().map(|doubt| doubt.version).max();
+        let doubts = saved.doubts.into_iter().map(|(address, doubt)| {
+            let doubt = Doubt {
+                address: Address::written(&address),
+                had: all(doubt.had),
+                keeps: doubt.keeps.into_iter().map(all).collect(),
+                version: doubt.version,
+            };
+            (address, doubt)
+        });
+        Self {
+            shares: Shares(shares.collect()),
+            by_address: doubts.collect(),
+            version: version.unwrap_or(0),
+        }
+    }
+}

@@ -1,0 +1,643 @@
+//! Makes the workers follow the records: builds their configuration, saves what a restart must know, and opens or
+//! closes the gate.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::transition::{Phase, ResizeRecord, addresses};
+use control::{Job, Move, Offer};
+use coordination::records::{OnPartition, PoolRecord};
+use coordination::store::{MARGIN, SESSION_TTL};
+use discovery::table::{DiscoveredServer, Query};
+use invalidation::Rings as _;
+use servers::clock;
+use servers::server::{Address, Listed};
+use tracing::{info, warn};
+
+use super::state::{Driver, Watched};
+use crate::control::builder::{Records, expect_same_hashes};
+use crate::control::doubts::{Doubt, Share, Shares};
+use crate::control::error::ChangeError;
+use crate::control::layout::{Layout, Placement, REPLICATED, SHARDED};
+use crate::control::saved::{Saved, SavedRecord};
+use crate::control::workers::SwitchMode;
+use crate::route::state::gate::GateState;
+use crate::route::tree::{Config, NAMES_PATIENCE};
+use crate::shared::Shared;
+
+/// How long to wait after records could not be followed.
+const FAILURE_REST: Duration = Duration::from_millis(500);
+/// How long a router that was paused looks at the servers for newer records, before it serves without its coordinator.
+const LOOK_AGAIN: Duration = Duration::from_millis(2500);
+/// The epochs of the shortest change, and of one change after all servers were called unclean.
+const EPOCHS_OF_A_CHANGE: u64 = 4;
+const EPOCHS_OF_ONE_CHANGE_MAX: u64 = 5;
+
+/// Waits until these names have been looked up, or for a few seconds. Returns whether any was unknown.
+pub(in crate::control) async fn resolve<'q>(
+    shared: &Shared,
+    queries: impl IntoIterator<Item = &'q Query>,
+) -> bool {
+    let table = shared.names.table();
+    let unknown = queries.into_iter().filter(|query| !table.knows(query));
+    let unknown: std::collections::BTreeSet<Query> = unknown.cloned().collect();
+    if unknown.is_empty() {
+        return false;
+    }
+    shared.names.resolve(unknown, NAMES_PATIENCE).await;
+    true
+}
+
+impl Driver {
+    /// Routes new requests by the records in the view.
+    pub(super) async fn follow(&mut self) {
+        let view = Arc::clone(&self.view);
+        let records = view
+            .rings
+            .iter()
+            .map(|(pool, ring)| (pool.clone(), ring.record.clone()));
+        match self.follow_records(records.collect()).await {
+            Ok(()) => {
+                self.seen.heard = view.revision;
+                self.seen.knew_until = self.in_touch_until().or(self.seen.knew_until);
+                self.is_confirming = true;
+                self.set_trouble(None);
+            }
+            Err(error) => {
+                self.rests_until = Some(clock::now() + FAILURE_REST);
+                self.set_trouble(Some(error.to_string()));
+                let is_news = self.shared.status.lock().last_error != Some(error.to_string());
+                if is_news {
+                    self.failed(error);
+                }
+            }
+        }
+    }
+
+    async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
+        if !self.is_alone() {
+            expect_same_hashes(&self.layout, &records)?;
+            if !self.has_records {
+                self.join_routes()?;
+            }
+        }
+        let before = self.seen.followed.clone();
+        let routing =
+            |record: &PoolRecord| (record.phase, Placement::before(record), Placement::after(record));
+        let config = self.shared.config.load_full();
+        let is_in_use = |pool: &str, record: &PoolRecord| {
+            let placement = config
+                .pool(pool)
+                .map(|view| Placement::of(view, self.place.terms.mode));
+            record.phase == Phase::Steady
+                && placement.is_none_or(|placement| placement == Placement::after(record))
+        };
+        let is_same = |(pool, record): (&String, &PoolRecord)| match before.get(pool) {
+            Some(known) => routing(known) == routing(record),
+            None => is_in_use(pool, record),
+        };
+        let is_next = |(pool, record): (&String, &PoolRecord)| {
+            before
+                .get(pool)
+                .is_some_and(|known| (known.epoch..=known.epoch + 1).contains(&record.epoch))
+        };
+        if self.has_records && records.iter().all(is_same) {
+            self.is_unsaved |= before != records;
+            self.seen.followed = records;
+            self.show_records();
+        } else {
+            if self.is_alone() {
+                self.carry_over_renames(&records);
+            }
+            let mode = match self.has_records && records.iter().all(is_next) {
+                true => SwitchMode::Independent,
+                false => SwitchMode::Barrier,
+            };
+            self.adopt(self.layout.clone(), records, mode).await?;
+            self.log_phases(&before);
+            self.hold_discovered();
+        }
+        if let Some(served) = self.served_blind.take().filter(|_| self.was_unlisted) {
+            self.doubt_what_became_old(&served);
+        }
+        self.was_unlisted = false;
+        Ok(())
+    }
+
+    /// Makes a router without saved records place keys like the routers that already serve.
+    fn join_routes(&mut self) -> Result<(), ChangeError> {
+        let (view, own) = (Arc::clone(&self.view), self.own.layout.shape.clone());
+        let serving = view
+            .routers()
+            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let serving: Vec<_> = serving
+            .filter_map(|router| Some((router, router.routes.as_ref()?)))
+            .collect();
+        self.layout.shape.clone_from(&own);
+        if serving.iter().any(|(_, routes)| routes.shape == own) {
+            return Ok(());
+        }
+        for (router, routes) in &serving {
+            for (name, ours) in &mut self.layout.shape.0 {
+                let Some(theirs) = routes.shape.0.get(name) else {
+                    continue;
+                };
+                let kinds = [ours.kind.as_str(), theirs.kind.as_str()];
+                if kinds.contains(&SHARDED) && kinds.contains(&REPLICATED) {
+                    return Err(ChangeError::OtherKind {
+                        pool: name.clone(),
+                        router: router.name.clone(),
+                        theirs: theirs.kind.clone(),
+                        ours: ours.kind.clone(),
+                    });
+                }
+                if ours.kind == theirs.kind
+                    && !addresses(&ours.servers).is_disjoint(&addresses(&theirs.servers))
+                {
+                    ours.servers.clone_from(&theirs.servers);
+                }
+            }
+        }
+        let is_ahead = |(_, routes): &&(_, &coordination::records::Routes)| {
+            routes.offers == Some(own.fingerprint()) && routes.shape != self.layout.shape
+        };
+        match serving.iter().find(is_ahead) {
+            Some((router, _)) => Err(ChangeError::RoutesAreChanging(router.name.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Keeps what is known of servers whose address a record spells in another way now.
+    fn carry_over_renames(&mut self, records: &Records) {
+        let mut renames = BTreeMap::new();
+        for (pool, record) in records.iter().filter(|(_, record)| record.phase == Phase::Steady) {
+            let known = self
+                .seen
+                .followed
+                .get(pool)
+                .filter(|known| known.phase == Phase::Steady);
+            let pairs = known
+                .into_iter()
+                .flat_map(|known| known.new.iter().zip(&record.new));
+            let renamed = pairs.filter(|(old, new)| old.name == new.name && old.address != new.address);
+            renames.extend(renamed.map(|(old, new)| (old.address.clone(), new.address.clone())));
+        }
+        self.doubts.rename(&renames);
+        // The ledger knows a server by its address, so its entries would not reach the server any more.
+        for status in self.shared.pending().iter().filter(|status| status.depth > 0) {
+            if let Some(address) = renames.get(&status.replica.address.to_string()) {
+                self.doubts.add(Doubt::new(address, vec![Share::Any], Vec::new()));
+            }
+        }
+    }
+
+    /// The router served by the records `served` while the others went on: its writes may have missed the owners.
+    fn doubt_what_became_old(&mut self, served: &Records) {
+        for (pool, was) in served {
+            let Some(now) = self.seen.followed.get(pool).cloned() else {
+                continue;
+            };
+            let steps = now.epoch.checked_sub(was.epoch).unwrap_or(u64::MAX);
+            let is_same = now.new == was.new && now.old == was.old && steps < EPOCHS_OF_A_CHANGE;
+            if steps <= 1 || is_same {
+                continue;
+            }
+            warn!(
+                pool,
+                "the coordinator can be reached again, and the servers have changed meanwhile: deleting values that may be old"
+            );
+            // After several changes, any key may have moved and come back.
+            let placed = self.builder.find(&self.base(), pool, &Placement::after(was));
+            let ring = placed.and_then(|placed| placed.view.ring().cloned());
+            let ring = ring.filter(|_| steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady);
+            for address in &addresses(&now.new) | &addresses(&now.old) {
+                let kept = Vec::from_iter(ring.clone().map(Share::Of));
+                self.doubts.add(Doubt::new(&address, vec![Share::Any], kept));
+                self.astray.insert(address);
+            }
+        }
+        self.watch_doubts();
+    }
+
+    /// Uses the routes that this router offers.
+    pub(super) async fn switch_routes(&mut self) {
+        let (layout, records) = (self.own.layout.clone(), self.seen.followed.clone());
+        match self.adopt(layout, records, SwitchMode::Barrier).await {
+            Ok(()) => self.offer = Offer::default(),
+            Err(error) => {
+                self.rests_until = Some(clock::now() + FAILURE_REST);
+                self.failed(error);
+            }
+        }
+    }
+
+    /// Builds the configuration in use anew, if something that it depends on has changed.
+    pub(super) async fn rebuild_if_needed(&mut self) {
+        if self.is_stale
+            && let Err(error) = self.rebuild().await
+        {
+            // An error in the configuration stays until the next change.
+            self.is_stale = error.is_temporary();
+            self.failed(error);
+        }
+    }
+
+    pub(super) async fn rebuild(&mut self) -> Result<(), ChangeError> {
+        let is_own = self.layout.shape == self.own.layout.shape || !self.has_records;
+        let layout = if is_own { &self.own.layout } else { &self.layout }.clone();
+        let has_records = self.has_records;
+        let adopted = self.adopt_if(
+            has_records,
+            layout,
+            self.seen.followed.clone(),
+            SwitchMode::Barrier,
+        );
+        adopted.await
+    }
+
+    async fn adopt(&mut self, layout: Layout, records: Records, mode: SwitchMode) -> Result<(), ChangeError> {
+        self.adopt_if(true, layout, records, mode).await
+    }
+
+    /// Makes all workers use `layout` and `records`. Without `serves`, the gate stays closed and nothing is recorded.
+    async fn adopt_if(
+        &mut self,
+        serves: bool,
+        layout: Layout,
+        records: Records,
+        mode: SwitchMode,
+    ) -> Result<(), ChangeError> {
+        let base = match layout.shape == self.own.layout.shape {
+            true => self.own.config.definition.clone(),
+            false => self.base(),
+        };
+        let mut config = self.builder.build(&base, &layout, &records)?;
+        if resolve(&self.shared, &config.queries).await {
+            config = self.builder.build(&base, &layout, &records)?;
+        }
+        let config = Arc::new(config);
+        self.take_note(serves, &config, layout, records);
+        // The file comes first: no worker may act on a record that a restart would not find.
+        self.save_if_needed().await;
+        self.is_stale = !self.workers.switch(&config, mode).await;
+        if self.is_stale {
+            return Err(ChangeError::ThreadsStuck);
+        }
+        self.announce(config);
+        Ok(())
+    }
+
+    /// Updates everything that follows from using `config`, before the workers get it.
+    pub(super) fn take_note(&mut self, serves: bool, config: &Config, layout: Layout, records: Records) {
+        let before = std::mem::replace(&mut self.layout, layout);
+        self.seen.followed = records;
+        self.has_records = serves;
+        if serves {
+            let (is_cluster, layout) = (!self.is_alone(), &self.layout);
+            let is_recorded = |pool: &str| is_cluster && layout.record_of(pool).is_some();
+            let shares = Shares::of(config, self.builder.all_moving());
+            self.left.extend(self.doubts.advance(shares, |pool| {
+                is_recorded(pool) && before.record_of(pool).is_some()
+            }));
+            let ended = self.seen.followed.iter();
+            let ended = ended
+                .filter(|(pool, _)| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
+            for (pool, record) in ended {
+                // No leader cleans this pool any more. What a server holds beside its own keys is old.
+                let placed = self
+                    .builder
+                    .find(&config.definition, pool, &Placement::after(record));
+                let ring = placed.and_then(|placed| placed.view.ring().cloned());
+                for address in record.unclean.difference(&record.unproven) {
+                    let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
+                    self.doubts.add(Doubt::new(
+                        address,
+                        vec![Share::Any],
+                        Vec::from_iter(owner.map(Share::Of)),
+                    ));
+                }
+            }
+            let is_changing = self.builder.all_moving().next().is_some() || !self.view.wants.is_empty();
+            let earlier_matter = is_changing || !self.seen.wants.is_empty() || !self.doubts.is_empty();
+            self.builder.remember(config);
+            self.builder.used(config, earlier_matter);
+            self.is_unsaved = true;
+        }
+        self.is_confirming = true;
+        self.watch_doubts();
+        let mut recipients = config.recipients();
+        for server in self.builder.all_moving().flat_map(|(_, moving)| &moving.servers) {
+            recipients
+                .servers
+                .entry(server.address.clone())
+                .or_insert_with(|| Arc::clone(server));
+        }
+        self.shared.invalidations.configure(recipients);
+        self.update_offer(config);
+    }
+
+    /// Tells the rest of the router that `config` is in use.
+    pub(super) fn announce(&mut self, config: Arc<Config>) {
+        self.shared.server_lists.publish(&config);
+        let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
+        let servers = config
+            .servers()
+            .chain(self.own.config.servers())
+            .map(|(_, server)| server);
+        let files = servers
+            .chain(old_owners)
+            .filter_map(|server| Some(&server.tls.as_ref()?.files));
+        self.shared.settings.tls.keep(files);
+        info!(
+            epoch = config.epoch,
+            checksum = format!("{:016x}", config.checksum()),
+            "configuration in use"
+        );
+        self.shared.config.store(config);
+        self.want_names();
+        self.show_records();
+    }
+
+    pub(super) fn want_names(&self) {
+        let used = &self.shared.config.load().queries | &self.own.config.queries;
+        self.shared.names.want(&(&used | &self.wanted_names));
+    }
+
+    fn show_records(&self) {
+        let Some(cluster) = &self.shared.cluster else {
+            return;
+        };
+        let records = self.seen.followed.iter();
+        let records = records.filter(|(pool, _)| self.layout.record_of(pool).is_some());
+        let rings: BTreeMap<String, ResizeRecord> = records
+            .map(|(pool, record)| (pool.clone(), record.ring.clone()))
+            .collect();
+        let epochs = rings.iter().map(|(pool, ring)| (pool.clone(), ring.epoch));
+        self.shared.invalidations.set_epochs(epochs.collect());
+        *cluster.rings.lock() = rings;
+    }
+
+    fn log_phases(&self, before: &Records) {
+        for (pool, record) in &self.seen.followed {
+            match before.get(pool) {
+                Some(known) if known.phase != record.phase => {
+                    info!(pool, phase = record.phase.name(), "change of servers");
+                }
+                Some(_) => {}
+                None => self.warn_of_other_list(pool, record),
+            }
+        }
+    }
+
+    /// Says so if the router's own configuration has other servers than the record.
+    pub(super) fn warn_of_other_list(&self, pool: &str, record: &PoolRecord) {
+        let own = self.own.layout.pools.get(pool);
+        let Some(own) = own.filter(|own| !self.is_alone() && !own.is_discovered && own.servers != record.new)
+        else {
+            return;
+        };
+        let names = |servers: &[cluster::transition::Server]| {
+            Vec::from_iter(servers.iter().map(|server| server.name.as_str())).join(", ")
+        };
+        warn!(
+            pool,
+            cluster = names(&record.new),
+            configuration = names(&own.servers),
+            "this router's configuration has other servers than its cluster: it uses those of the cluster. To change them, send POST /topology"
+        );
+    }
+
+    /// Makes discovery go on from the servers that the cluster uses, whatever this router has found.
+    fn hold_discovered(&self) {
+        let records = self.seen.followed.iter().filter(|_| !self.is_alone());
+        for (pool, record) in records.filter(|(_, record)| record.phase == Phase::Steady) {
+            let list = self.own.config.definition.servers(pool).unwrap_or_default();
+            if let [entry] = list.servers.as_slice()
+                && let Ok(Listed::Several { source, .. }) = Listed::read(entry)
+                && self.layout.record_of(pool).is_some()
+            {
+                let members = record.new.iter().map(|server| DiscoveredServer {
+                    name: server.name.clone(),
+                    ..DiscoveredServer::at(server.address.clone())
+                });
+                self.shared.names.hold(source, members);
+            }
+        }
+    }
+
+    /// Compares the router's own layout with that of `used`, for the crate `control`.
+    pub(super) fn update_offer(&mut self, used: &Config) {
+        let (own, mode) = (&self.own.layout, self.place.terms.mode);
+        let pools = self
+            .layout
+            .shape
+            .0
+            .keys()
+            .filter(|pool| self.layout.record_of(pool) == Some(pool));
+        let pools = pools.filter_map(|pool| {
+            own.pools
+                .get_key_value(pool)
+                .or(self.layout.pools.get_key_value(pool))
+        });
+        self.seen.pools = pools.map(|(name, pool)| (name.clone(), pool.clone())).collect();
+        self.seen.routes.shape.clone_from(&self.layout.shape);
+        let differs = own.shape != self.layout.shape && self.has_records;
+        self.seen.routes.offers = differs.then(|| own.shape.fingerprint());
+        let moves = self.own.config.pools.iter().filter_map(|view| {
+            let pool = view.pool.name.clone();
+            let old = Placement::of(used.pool(&pool)?, mode).servers;
+            let new = Placement::of(view, mode).servers;
+            let has_record = own.record_of(&pool).is_some() && self.layout.record_of(&pool).is_some();
+            (!has_record && addresses(&old) != addresses(&new)).then_some(Move { pool, old, new })
+        });
+        self.seen.offer = differs.then(|| Offer {
+            moves: moves.collect(),
+            ..self.offer.clone()
+        });
+    }
+
+    /// Keeps clients from reading keys at servers whose doubts are due.
+    pub(super) fn watch_doubts(&mut self) {
+        let mut earlier = std::mem::take(&mut self.watched);
+        for (address, doubt, is_due) in self.doubts.in_use() {
+            let known = earlier
+                .get_mut(address)
+                .filter(|known| known.version == doubt.version);
+            let (quiet_since, hold) =
+                known.map_or((None, None), |known| (known.quiet_since, known.hold.take()));
+            let ledger = &self.shared.invalidations;
+            let is_held = is_due && !host::without("doubts hold keys");
+            let hold = is_held.then(|| {
+                hold.unwrap_or_else(|| ledger.hold(&Address::written(address), Arc::new(doubt.clone())))
+            });
+            let version = doubt.version;
+            self.watched.insert(
+                address.clone(),
+                Watched {
+                    version,
+                    quiet_since,
+                    hold,
+                },
+            );
+            self.is_confirming |= quiet_since.is_none();
+        }
+        self.astray.retain(|address| self.watched.contains_key(address));
+        self.seen.is_suspicious |= self.seen.is_astray && self.astray.is_empty();
+        self.seen.is_astray = !self.astray.is_empty();
+        self.seen.met = self.doubts.met();
+        self.is_unsaved = true;
+    }
+
+    /// The names of the servers that are read again only after they have been emptied.
+    pub(super) fn withheld(&self) -> Vec<String> {
+        let held = self
+            .doubts
+            .in_use()
+            .filter(|(_, doubt, is_due)| *is_due && doubt.keeps_nothing());
+        held.map(|(address, ..)| self.name_of(address)).collect()
+    }
+
+    pub(super) fn name_of(&self, address: &str) -> String {
+        let config = self.shared.config.load();
+        let mut servers = config.servers().chain(self.own.config.servers());
+        let server = servers.find(|(_, server)| server.address.to_string() == address);
+        server.map_or(address, |(_, server)| &server.name).to_owned()
+    }
+
+    /// Holds the clients' requests while the routers of this shape decide on a switch.
+    pub(super) fn pause_for_switch(&mut self) {
+        let routes = &self.seen.routes;
+        let switch = self.view.switches.get(&routes.shape.fingerprint());
+        let pausing = switch.and_then(|switch| match switch.record.is_decided {
+            true => self.pausing.filter(|_| routes.offers.is_some()),
+            false => (routes.offers.as_ref() == Some(&switch.record.to)).then_some(switch.revision),
+        });
+        if pausing != self.pausing {
+            (self.pausing, self.seen.routes.paused) = (pausing, 0);
+            self.set_gate();
+            // Requests count as old only once their routes have been replaced.
+            self.is_stale |= pausing.is_some();
+        }
+    }
+
+    /// Notes that all requests of earlier configurations have ended, if they have.
+    pub(super) async fn confirm(&mut self) {
+        let has_claims = |(pool, moving): (&String, &Arc<crate::route::pool::transition::Moving>)| {
+            let is_pull = self
+                .seen
+                .followed
+                .get(pool)
+                .is_some_and(|record| record.phase == Phase::Pull);
+            let is_copying = |job: &Job| matches!(job, Job::Copy { pool: of, .. } if of == pool);
+            !is_pull && (!moving.claims_are_over() || self.running.keys().any(is_copying))
+        };
+        if !self.is_confirming || self.is_stale || self.builder.all_moving().any(has_claims) {
+            return;
+        }
+        // A request that ends may leave a claim behind, so look at the claims again afterwards.
+        if !self.workers.old_requests_ended().await || self.builder.all_moving().any(has_claims) {
+            return;
+        }
+        self.is_confirming = false;
+        self.seen.confirmed = self.seen.heard;
+        self.seen.routes.paused = self.pausing.unwrap_or(0);
+        for watched in self.watched.values_mut() {
+            watched.quiet_since.get_or_insert_with(clock::now);
+        }
+        for address in std::mem::take(&mut self.left) {
+            if self.doubts.shares.at(&address).is_empty() {
+                self.shared.invalidations.dismiss(&Address::written(&address));
+            }
+        }
+    }
+
+    pub(super) fn set_gate(&mut self) {
+        let state = self.gate_state();
+        self.open_until = match state {
+            GateState::OpenUntil(until) => Some(until),
+            GateState::Open | GateState::Paused | GateState::Closed => None,
+        };
+        self.shared.gate.set(state);
+    }
+
+    fn gate_state(&mut self) -> GateState {
+        if self.is_alone() {
+            return GateState::Open;
+        }
+        let (now, terms) = (clock::now(), &self.place.terms);
+        let lacks_record = self
+            .seen
+            .pools
+            .keys()
+            .any(|pool| !self.seen.followed.contains_key(pool));
+        // The others go on without a router only after its session and `--router-dead-after`.
+        let horizon = now + SESSION_TTL + terms.lost_router_after / 2;
+        if let Some(until) = self.in_touch_until() {
+            return match terms.on_partition {
+                _ if self.pausing.is_some() || lacks_record => GateState::Paused,
+                OnPartition::Serve => GateState::OpenUntil(horizon),
+                OnPartition::Miss => GateState::OpenUntil(until - MARGIN),
+            };
+        }
+        if host::without("serve only by the record") {
+            return GateState::Open;
+        }
+        let is_behind = |(pool, epoch): (&String, &u64)| {
+            self.seen
+                .followed
+                .get(pool)
+                .is_some_and(|record| *epoch > record.epoch + 1)
+        };
+        let is_outdated = self.peers.epochs.iter().any(is_behind);
+        let may_serve = terms.on_partition == OnPartition::Serve && self.has_records && !lacks_record;
+        if !may_serve || is_outdated || self.pausing.is_some() {
+            return GateState::Closed;
+        }
+        if self.open_until.is_some_and(|until| until <= now) {
+            self.looks_until = Some(now + LOOK_AGAIN);
+        }
+        if !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
+            let open = self.open_until.filter(|until| now < *until);
+            return open.map_or(GateState::Closed, GateState::OpenUntil);
+        }
+        self.served_blind
+            .get_or_insert_with(|| self.seen.followed.clone());
+        GateState::OpenUntil(horizon)
+    }
+
+    /// Writes the state file, if anything in it has changed.
+    pub(super) async fn save_if_needed(&mut self) {
+        let published = self.shared.server_lists.last_published();
+        let is_news =
+            std::mem::take(&mut self.is_unsaved) || self.has_failed_to_save || published != self.saved_list;
+        let Some(folder) = self.place.folder.as_ref().filter(|_| is_news && self.has_records) else {
+            return;
+        };
+        let pools = self.seen.followed.keys().filter(|_| self.is_alone());
+        let record = SavedRecord {
+            cluster: self.shared.cluster.as_ref().map(|cluster| cluster.name.clone()),
+            source: self.own.source.clone(),
+            own: self.own.config.definition.to_json(),
+            shape: self.layout.shape.clone(),
+            pools: self.seen.followed.clone(),
+            wants: pools
+                .filter_map(|pool| Some((pool.clone(), self.open_want(pool)?.clone())))
+                .collect(),
+            doubts: self.doubts.clone(),
+        };
+        let configurations = self
+            .builder
+            .earlier
+            .iter()
+            .map(|earlier| earlier.to_json())
+            .collect();
+        let record = Some(record).filter(|_| !host::without("a restart continues"));
+        let saved = Saved::new(configurations, published.clone(), record);
+        let written = saved.write(&self.place.disk, folder).await;
+        if let (Err(error), false) = (&written, self.has_failed_to_save) {
+            warn!(folder = %folder.display(), %error, "cannot save the list of servers that are in use: no change of servers begins until this is repaired");
+        }
+        (self.has_failed_to_save, self.saved_list) = (written.is_err(), published);
+    }
+}

@@ -1,0 +1,338 @@
+//! Turns files and operators' requests into wanted lists and offered routes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use cluster::transition::Phase;
+use control::{LEAVE_MAX, Offer, Pool};
+use coordination::records::{Want, fingerprint};
+use servers::clock;
+
+use super::state::{Driver, Own, Waiter};
+use crate::control::builder::expect_same_hashes;
+use crate::control::error::ChangeError;
+use crate::control::layout::{Layout, Placement};
+use crate::control::order::{Answer, KeyMigration, ListChange, Order};
+use crate::control::renames;
+use crate::route::config::definition::Definition;
+use crate::route::tree::Config;
+
+impl Driver {
+    /// Whoever gave the order may have stopped waiting, so errors of sending are ignored.
+    pub(super) async fn obey(&mut self, order: Order) {
+        match order {
+            Order::Load(definition, file, answer) => {
+                drop(answer.send(self.load(definition, file.as_deref()).await))
+            }
+            Order::Change(change, answer) => self.change(change, answer).await,
+            Order::Force(answer) => {
+                self.force();
+                let _ = answer.send(Ok(()));
+            }
+            Order::Abort(answer) => drop(answer.send(Ok(self.abort()))),
+            Order::Leave(server, answer) => drop(answer.send(self.leave(&server))),
+        }
+    }
+
+    /// Checks a configuration that is to become the router's own.
+    fn check(&self, definition: &Definition, file: Option<&Path>) -> Result<(Config, Layout), ChangeError> {
+        let checked = self.builder.check(definition).map_err(|error| match file {
+            Some(file) => error.of_file(file),
+            None => error,
+        });
+        let config = checked.map_err(|error| self.failed(error.into()))?;
+        let layout = Layout::of(&config, self.place.terms.mode);
+        if !self.is_alone() {
+            expect_same_hashes(&layout, &self.seen.followed).map_err(|error| self.failed(error))?;
+        }
+        Ok((config, layout))
+    }
+
+    /// Replaces the router's own configuration. Returns the layout of the one before.
+    pub(super) fn set_own(&mut self, config: Config, layout: Layout) -> Layout {
+        self.builder.remember(&config);
+        if layout.shape != self.own.layout.shape {
+            self.offer = Offer::default();
+        }
+        let source = std::mem::take(&mut self.own.source);
+        let before = std::mem::replace(
+            &mut self.own,
+            Own {
+                source,
+                config,
+                layout,
+            },
+        );
+        self.update_offer(&self.shared.config.load_full());
+        self.want_names();
+        self.is_unsaved = true;
+        before.layout
+    }
+
+    fn succeeded(&self) {
+        let mut status = self.shared.status.lock();
+        let now = clock::unix().as_secs();
+        (
+            status.last_attempt_unix,
+            status.last_success_unix,
+            status.last_error,
+        ) = (now, now, None);
+    }
+
+    async fn load(&mut self, definition: Definition, file: Option<&Path>) -> Result<(), ChangeError> {
+        let (config, layout) = self.check(&definition, file)?;
+        config.log_ignored();
+        self.own.source = fingerprint(definition.written());
+        let before = self.set_own(config, layout);
+        for (name, pool) in self.own.layout.pools.clone() {
+            let earlier = before.pools.get(&name);
+            // In a cluster, a file that says what it said before asks for nothing, whatever the cluster has decided since.
+            let is_edited =
+                earlier.is_some_and(|earlier| earlier.servers != pool.servers) && !pool.is_discovered;
+            if is_edited || self.is_alone() {
+                let edit = earlier.map(|earlier| (fingerprint(&earlier.servers), fingerprint(&pool.servers)));
+                let want = Want {
+                    edit: edit.filter(|_| !self.is_alone()),
+                    ..self.want_of(&name, &pool, "file")
+                };
+                self.request(&name, want);
+            }
+        }
+        if self.seen.offer.is_none() {
+            self.rebuild().await.map_err(|error| self.failed(error))?;
+        }
+        self.succeeded();
+        Ok(())
+    }
+
+    /// The request for the servers that the router's own configuration gives a pool.
+    pub(super) fn want_of(&mut self, name: &str, pool: &Pool, cause: &str) -> Want {
+        let mut want = Want {
+            cold: self.shared.settings.warm_for.is_zero(),
+            unix_ms: u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX),
+            ..Want::nothing_but(pool.servers.clone(), cause)
+        };
+        if let Some(record) = self.seen.followed.get(name).filter(|_| self.is_alone()) {
+            want.hash = Some(pool.hash.clone());
+            want.renames = renames::between(&self.shared.config.load(), &self.own.config);
+            let mut renamed = Placement::after(record);
+            for server in &mut renamed.servers {
+                server.address = want
+                    .renames
+                    .get(&server.address)
+                    .unwrap_or(&server.address)
+                    .clone();
+            }
+            if !want.renames.is_empty() && self.builder.find(&self.base(), name, &renamed).is_none() {
+                // Copying would take each item from the server that it is meant for.
+                (want.renames, want.cold) = (Default::default(), true);
+            }
+        }
+        want
+    }
+
+    /// Queues a list for the store. It replaces the one that waited.
+    pub(super) fn request(&mut self, pool: &str, want: Want) {
+        if self.layout.record_of(pool) != Some(pool) {
+            return;
+        }
+        let record = self.seen.followed.get(pool);
+        let is_in_force = record.is_some_and(|record| {
+            record.new == want.servers && want.hash.as_ref().is_none_or(|hash| *hash == record.hash)
+        });
+        if self.is_alone() && is_in_force && self.open_want(pool).is_none() {
+            return;
+        }
+        if !is_in_force {
+            self.notes.clear();
+        }
+        self.seen.wants.insert(pool.to_owned(), want);
+        self.is_unsaved = true;
+    }
+
+    async fn change(&mut self, change: ListChange, answer: Answer<bool>) {
+        match self.begin_change(&change).await {
+            Ok((pool, placement)) => self.waiters.push(Waiter {
+                pool,
+                placement,
+                answer,
+            }),
+            Err(error) => drop(answer.send(Err(error))),
+        }
+    }
+
+    /// Returns the name of the record and the placement that it will have, if the pool has a record.
+    async fn begin_change(
+        &mut self,
+        change: &ListChange,
+    ) -> Result<(String, Option<Placement>), ChangeError> {
+        let name = &change.pool;
+        let mut definition = self.own.config.with_servers(name, change.list.clone())?;
+        if let Some(hash) = &change.hash {
+            definition = definition.with_hash(name, hash.clone());
+        }
+        let (config, layout) = self.check(&definition, None)?;
+        let pool = layout
+            .pools
+            .get(name)
+            .filter(|_| self.layout.record_of(name) == Some(name))
+            .cloned();
+        // A cluster keeps the list in its record. Routers take a discovered list only when most of them find it.
+        if self.is_alone() || pool.as_ref().is_none_or(|pool| pool.is_discovered) {
+            self.set_own(config, layout);
+            self.offer.force |= change.force && self.seen.offer.is_some();
+            self.update_offer(&self.shared.config.load_full());
+        }
+        self.notes.clear();
+        if let Some(pool) = pool
+            .as_ref()
+            .filter(|pool| self.is_alone() || !pool.is_discovered)
+        {
+            let mut want = self.want_of(name, pool, "POST /topology");
+            want.force = change.force;
+            want.cold |= change.how == KeyMigration::Drop;
+            want.found = self.view.found(name).cloned();
+            self.request(name, want);
+        } else if self.seen.offer.is_none() {
+            self.rebuild().await?;
+        }
+        self.succeeded();
+        Ok((name.clone(), pool.as_ref().map(Placement::wanted)))
+    }
+
+    fn force(&mut self) {
+        let pools: BTreeSet<String> = self
+            .view
+            .wants
+            .keys()
+            .chain(self.seen.wants.keys())
+            .cloned()
+            .collect();
+        for pool in pools {
+            if let Some(want) = self.open_want(&pool).cloned() {
+                self.seen.wants.insert(pool, Want { force: true, ..want });
+            }
+        }
+        self.offer.force = self.seen.offer.is_some();
+        self.update_offer(&self.shared.config.load_full());
+    }
+
+    /// Withdraws the changes that wait, or else takes back those that run. Returns why neither is possible.
+    fn abort(&mut self) -> Option<&'static str> {
+        let records = self.seen.followed.clone();
+        let waiting = records.iter().filter(|(pool, record)| {
+            record.phase == Phase::Steady
+                && self
+                    .open_want(pool)
+                    .is_some_and(|want| want.servers != record.new)
+        });
+        let mut back: Vec<_> = waiting
+            .map(|(pool, record)| (pool, Placement::after(record), false))
+            .collect();
+        if self.seen.offer.is_some() {
+            self.take_own(&self.base());
+        } else if back.is_empty() {
+            let running: Vec<_> = records
+                .iter()
+                .filter(|(_, record)| record.phase != Phase::Steady)
+                .collect();
+            if running.is_empty() {
+                return Some("no change of servers is in progress");
+            }
+            let early = running
+                .into_iter()
+                .filter(|(_, record)| record.taken_back().is_some());
+            back.extend(early.map(|(pool, record)| (pool, Placement::before(record), true)));
+            if back.is_empty() {
+                return Some(
+                    "the change is almost complete and cannot be cancelled: send a new server list instead",
+                );
+            }
+        }
+        for (pool, placement, is_running) in back {
+            let is_written = self
+                .own
+                .layout
+                .pools
+                .get(pool)
+                .is_some_and(|own| !own.is_discovered);
+            if let Some(placed) = self
+                .builder
+                .find(&self.base(), pool, &placement)
+                .filter(|_| self.is_alone() && is_written)
+            {
+                match self.own.layout.pools[pool].hash == placement.hash {
+                    true => self.take_own(
+                        &self
+                            .own
+                            .config
+                            .definition
+                            .clone()
+                            .with_agreed(pool, &placement.servers),
+                    ),
+                    false => self.take_own(&placed.definition),
+                }
+            }
+            let want = Want {
+                back: is_running,
+                hash: self.is_alone().then_some(placement.hash),
+                unix_ms: self.seen.unix_ms,
+                ..Want::nothing_but(placement.servers, "POST /change/abort")
+            };
+            self.seen.wants.insert(pool.clone(), want);
+        }
+        None
+    }
+
+    /// Makes a configuration that was valid before the router's own again.
+    fn take_own(&mut self, definition: &Definition) {
+        if let Ok((config, layout)) = self.check(definition, None) {
+            self.set_own(config, layout);
+        }
+    }
+
+    /// Takes a server out of all its pools. Repeating this changes nothing.
+    fn leave(&mut self, name: &str) -> Result<(), ChangeError> {
+        self.leaving.insert(name.to_owned(), clock::now() + LEAVE_MAX);
+        self.adopt_discovered();
+        let used = self.shared.config.load_full();
+        let leaving = used
+            .servers()
+            .filter(|(_, server)| self.leaving.contains_key(&server.name));
+        let leaving: BTreeSet<String> = leaving.map(|(_, server)| server.address.to_string()).collect();
+        let (config, layout) = self.check(&self.own.config.definition.clone().without_server(name), None)?;
+        if self.is_alone() || layout.shape != self.own.layout.shape {
+            self.set_own(config, layout);
+            self.offer.leaving.clone_from(&leaving);
+            self.update_offer(&used);
+        }
+        for (pool, record) in self.seen.followed.clone() {
+            let open = self.open_want(&pool).filter(|want| !want.back);
+            let mut servers = open.map_or(&record.new, |want| &want.servers).clone();
+            if !servers.iter().any(|server| server.name == name) {
+                continue;
+            }
+            servers.retain(|server| server.name != name);
+            let own = self
+                .own
+                .layout
+                .pools
+                .get(&pool)
+                .filter(|_| self.is_alone())
+                .cloned();
+            let without = own.unwrap_or(Pool {
+                hash: record.hash.clone(),
+                servers,
+                is_discovered: false,
+            });
+            if !without.servers.is_empty() {
+                let want = Want {
+                    leaving: leaving.clone(),
+                    ..self.want_of(&pool, &without, "POST /servers/leave")
+                };
+                self.request(&pool, want);
+            }
+        }
+        Ok(())
+    }
+}

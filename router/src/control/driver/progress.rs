@@ -1,0 +1,124 @@
+//! Shows the state of changes to the admin API and the metrics, and answers operators who wait for one.
+
+use std::collections::BTreeSet;
+
+use cluster::transition::Phase;
+use control::{Decision, Job, Outcome};
+use coordination::records::Delay;
+use servers::clock;
+use tracing::warn;
+
+use super::state::{Driver, Waiter};
+use crate::control::layout::Placement;
+use crate::shared::Progress;
+
+impl Driver {
+    pub(super) fn publish(&mut self, decision: &Decision) {
+        let before = self.shared.change.progress.borrow().clone();
+        let records = self
+            .seen
+            .followed
+            .iter()
+            .filter(|(pool, _)| self.layout.record_of(pool).is_some());
+        let changing = records
+            .clone()
+            .filter(|(_, record)| record.phase != Phase::Steady);
+        let phase = changing
+            .clone()
+            .map(|(_, record)| record.phase)
+            .min()
+            .unwrap_or(Phase::Steady);
+        let cleaning = self.running.keys().filter_map(|job| match job {
+            Job::Clean(cleaning) if cleaning.is_awaited && !self.has_failed(job) => {
+                Some(self.name_of(&cleaning.address))
+            }
+            _ => None,
+        });
+        let recorded = records.flat_map(|(_, record)| {
+            let members = record.new.iter().map(|server| &server.address);
+            members.filter(|address| record.unclean.contains(*address))
+        });
+        let is_waiting =
+            !self.seen.wants.is_empty() || !self.view.wants.is_empty() || self.seen.offer.is_some();
+        let progress = Progress {
+            phase,
+            since: before
+                .since
+                .filter(|_| before.phase == phase)
+                .or_else(|| Some(clock::now())),
+            pools: changing
+                .map(|(pool, record)| (pool.clone(), record.ring.clone()))
+                .collect(),
+            copied: self
+                .copies
+                .values()
+                .map(|copying| copying.done())
+                .reduce(f64::min)
+                .unwrap_or(0.0),
+            is_waiting,
+            delays: self.delays(decision),
+            cleaning: cleaning.collect(),
+            withheld: self.withheld().into_iter().collect(),
+            unclean: recorded.chain(self.watched.keys()).collect::<BTreeSet<_>>().len(),
+            notes: self.notes.clone(),
+        };
+        for delay in progress.delays.difference(&before.delays) {
+            warn!(why = delay.why, "a change of servers waits");
+        }
+        if !is_waiting && !self.wanted_names.is_empty() {
+            self.wanted_names.clear();
+            self.want_names();
+        }
+        // In a cluster, the delays may be those of an earlier request.
+        let is_delayed = self.is_alone() && !progress.delays.is_empty();
+        self.shared.change.progress.send_replace(progress);
+        for waiter in std::mem::take(&mut self.waiters) {
+            let is_used = self.uses(&waiter);
+            if is_used || is_delayed && !self.seen.wants.contains_key(&waiter.pool) {
+                // The operator may have stopped waiting.
+                let _ = waiter.answer.send(Ok(is_used));
+            } else if !waiter.answer.is_closed() {
+                self.waiters.push(waiter);
+            }
+        }
+    }
+
+    pub(super) fn has_failed(&self, job: &Job) -> bool {
+        matches!(self.seen.outcomes.get(job), Some((Outcome::Failed(_), _)))
+    }
+
+    fn delays(&self, decision: &Decision) -> BTreeSet<Delay> {
+        let mut delays = decision.delays.clone();
+        if self.view.leader() != Some(&self.place.terms.id) {
+            delays.extend(self.view.delays());
+        }
+        let is_waiting =
+            !self.seen.wants.is_empty() || !self.view.wants.is_empty() || self.seen.offer.is_some();
+        let obstacle = match is_waiting {
+            true if !self.is_reachable => Some("this router does not reach its coordinator"),
+            true if self.has_failed_to_save => Some("this router cannot write to its --state folder"),
+            _ => None,
+        };
+        delays.extend(obstacle.map(|why| Delay {
+            why: why.to_owned(),
+            needs_force: false,
+        }));
+        delays
+    }
+
+    /// Whether requests go to the servers that an operator has asked for.
+    fn uses(&self, waiter: &Waiter) -> bool {
+        let is_cleaning = self
+            .seen
+            .doubts
+            .iter()
+            .any(|cleaning| cleaning.is_awaited && !self.has_failed(&Job::Clean(cleaning.clone())));
+        let Some(placement) = &waiter.placement else {
+            return self.seen.offer.is_none() && !self.is_confirming && !is_cleaning;
+        };
+        let record = self.seen.followed.get(&waiter.pool);
+        !self.seen.wants.contains_key(&waiter.pool)
+            && record
+                .is_some_and(|record| record.phase != Phase::Fence && Placement::after(record) == *placement)
+    }
+}

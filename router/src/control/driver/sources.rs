@@ -1,0 +1,134 @@
+//! Changes that no file and no operator asks for: discovery finds other servers, or a server is ejected.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use coordination::records::Want;
+use discovery::membership_damping::Standing;
+use discovery::table::DiscoveredServer;
+use servers::clock;
+use servers::health::ServerState;
+use tracing::warn;
+
+use super::state::Driver;
+use crate::control::layout::Layout;
+
+/// How often to check whether discovered server lists have settled.
+const SETTLE_TICK: Duration = Duration::from_secs(1);
+
+impl Driver {
+    pub(super) fn poll_sources(&mut self) {
+        if clock::now() >= self.discovered_at + SETTLE_TICK {
+            self.adopt_discovered();
+        }
+        self.update_ejections();
+    }
+
+    /// Checks the router's own configuration again, because names may stand for other servers now.
+    pub(super) fn names_changed(&mut self) {
+        let used = self.shared.config.load_full();
+        if self.own.config.queries.is_empty() && used.queries.is_empty() {
+            return;
+        }
+        let config = match self.builder.check(&self.own.config.definition) {
+            Ok(config) => config,
+            Err(error) => return drop(self.failed(error.into())),
+        };
+        let layout = Layout::of(&config, self.place.terms.mode);
+        let before = self.set_own(config, layout);
+        for (name, pool) in self.own.layout.pools.clone() {
+            if self.is_alone() && before.pools.get(&name).is_some_and(|known| *known != pool) {
+                let leaving = used
+                    .servers()
+                    .filter(|(_, server)| self.leaving.contains_key(&server.name));
+                let want = Want {
+                    leaving: leaving.map(|(_, server)| server.address.to_string()).collect(),
+                    ..self.want_of(&name, &pool, "discovery")
+                };
+                self.request(&name, want);
+            }
+        }
+        if self.layout.shape == self.own.layout.shape {
+            self.layout = self.own.layout.clone();
+        }
+        let built = self
+            .builder
+            .build(&self.base(), &self.layout, &self.seen.followed);
+        self.is_stale |= built.is_ok_and(|config| !config.has_the_servers_of(&used));
+    }
+
+    /// Takes over the lists of DNS and other sources that have settled.
+    pub(super) fn adopt_discovered(&mut self) {
+        let now = clock::now();
+        self.discovered_at = now;
+        self.leaving.retain(|_, until| now < *until);
+        let shared = &self.shared;
+        let standing = |member: &DiscoveredServer| match shared.registry.state(&member.name) {
+            _ if self.leaving.contains_key(&member.name) || shared.drained.lock().contains(&member.name) => {
+                Standing::Leaves
+            }
+            ServerState::New | ServerState::Up => Standing::Answers,
+            ServerState::Closed | ServerState::SoftTko | ServerState::HardTko => Standing::Silent,
+        };
+        shared
+            .names
+            .adopt_stable_lists(standing, shared.settings.replace_after);
+    }
+
+    /// Whether a pool ejects servers that keep failing.
+    pub(super) fn ejects(&self) -> bool {
+        let config = self.shared.config.load();
+        config.pools.iter().any(|view| view.pool.eject.is_some())
+    }
+
+    fn update_ejections(&mut self) {
+        let (config, before) = (self.shared.config.load_full(), self.shared.ejected.load_full());
+        let mut pools = BTreeSet::new();
+        for (pool, terms) in config
+            .pools
+            .iter()
+            .filter_map(|view| Some((&view.pool, view.pool.eject?)))
+        {
+            pools.insert(pool.name.as_str());
+            let seen = pool.servers.iter().map(|server| {
+                let seen = self.shared.registry.seen(&server.name);
+                // A server that cannot be emptied gets no reads, so these would not show its failure.
+                let is_failing = self.cannot_be_cleaned(&server.address.to_string());
+                (
+                    server.name.as_str(),
+                    if is_failing { seen.failing(terms) } else { seen },
+                )
+            });
+            let seen: Vec<_> = seen.collect();
+            self.ejector.update(&pool.name, terms, &seen, clock::now());
+        }
+        self.ejector.keep(&pools);
+        let out = self.ejector.ejected();
+        if *before == out {
+            return;
+        }
+        for (pool, servers) in &out {
+            for server in servers
+                .iter()
+                .filter(|server| !before.get(pool).is_some_and(|out| out.contains(*server)))
+            {
+                self.shared.ejections.fetch_add(1, Relaxed);
+                warn!(
+                    pool,
+                    server,
+                    "server removed from the key placement because it kept failing: the other servers get its keys until it returns"
+                );
+            }
+        }
+        self.shared.ejected.store(Arc::new(out));
+        self.is_stale = true;
+    }
+
+    fn cannot_be_cleaned(&self, address: &str) -> bool {
+        let mut awaited = self.seen.doubts.iter().filter(|cleaning| cleaning.is_awaited);
+        let cleaning = awaited.find(|cleaning| cleaning.address == address);
+        cleaning.is_some_and(|cleaning| self.has_failed(&control::Job::Clean(cleaning.clone())))
+    }
+}

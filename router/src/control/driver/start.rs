@@ -1,0 +1,196 @@
+//! Continues where the saved records stand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster::transition::Phase;
+use control::{Mode, Observed, Offer, Timers};
+use coordination::records::fingerprint;
+use servers::clock;
+use tokio::task::JoinSet;
+use tracing::warn;
+
+use super::state::{Driver, Own, Place};
+use crate::control::builder::Builder;
+use crate::control::doubts::{Doubts, Shares};
+use crate::control::error::ChangeError;
+use crate::control::layout::{Layout, Placement};
+use crate::control::saved::{Saved, SavedRecord};
+use crate::control::workers::Workers;
+use crate::route::config::definition::Definition;
+use crate::route::state::gate::GateState;
+use crate::route::tree::Config;
+use crate::shared::Shared;
+
+impl Driver {
+    /// Replaces the configuration in `shared`, which is the router's own, by the one that the saved records call for.
+    /// It may wait for DNS.
+    pub(crate) fn new(shared: Arc<Shared>, place: Place, saved: Saved) -> Result<Self, ChangeError> {
+        let mut driver = Self::fresh(shared, place, &saved);
+        let cluster = driver.shared.cluster.as_ref().map(|cluster| cluster.name.clone());
+        match saved.record {
+            Some(record) if record.cluster == cluster => driver.restore(record),
+            Some(record) => driver.doubts = record.doubts,
+            None if driver.is_alone() => driver.doubt_earlier_configurations(),
+            None => {}
+        }
+        let config = match driver.first_configuration() {
+            Ok(config) => config,
+            // The saved routes or servers are not valid any more, for example without their certificates.
+            Err(error) => {
+                warn!(%error, "cannot continue with the saved list of servers");
+                (driver.layout, driver.has_records) = (driver.own.layout.clone(), driver.is_alone());
+                (driver.seen.followed, driver.seen.wants) = Default::default();
+                driver.first_configuration()?
+            }
+        };
+        let records = driver.seen.followed.clone();
+        records
+            .iter()
+            .for_each(|(pool, record)| driver.warn_of_other_list(pool, record));
+        driver.take_note(driver.has_records, &config, driver.layout.clone(), records);
+        driver.announce(Arc::new(config));
+        // Clients wait until the first round has saved the records.
+        driver.shared.gate.set(if driver.is_alone() {
+            GateState::Paused
+        } else {
+            GateState::Closed
+        });
+        Ok(driver)
+    }
+
+    fn fresh(shared: Arc<Shared>, place: Place, saved: &Saved) -> Self {
+        let mode = place.terms.mode;
+        let config = Config::clone(&shared.config.load());
+        let layout = Layout::of(&config, mode);
+        let earlier = saved.configurations.iter().cloned().map(Definition::from);
+        Self {
+            builder: Builder::new(Arc::clone(&shared), mode, earlier.collect()),
+            own: Own {
+                source: fingerprint(config.definition.written()),
+                config,
+                layout: layout.clone(),
+            },
+            shared,
+            place,
+            layout,
+            workers: Workers::default(),
+            offer: Offer::default(),
+            view: Arc::default(),
+            seen: Observed::default(),
+            timers: Timers::default(),
+            peers: invalidation::Peers::default(),
+            is_reachable: false,
+            written: None,
+            rests_until: None,
+            has_records: mode == Mode::Alone,
+            is_stale: false,
+            is_confirming: false,
+            pausing: None,
+            open_until: None,
+            looks_until: None,
+            served_blind: None,
+            was_unlisted: true,
+            doubts: Doubts::default(),
+            watched: BTreeMap::new(),
+            astray: BTreeSet::new(),
+            left: Vec::new(),
+            is_unsaved: true,
+            has_failed_to_save: false,
+            saved_list: saved.published.clone().unwrap_or_default(),
+            work: JoinSet::new(),
+            running: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            wanted_names: BTreeSet::new(),
+            waiters: Vec::new(),
+            notes: BTreeSet::new(),
+            leaving: BTreeMap::new(),
+            ejector: servers::health::eject::Ejector::default(),
+            discovered_at: clock::now(),
+        }
+    }
+
+    fn checked(&self, definition: &Definition) -> Option<Config> {
+        let shared = &self.shared;
+        Config::check_with_names(
+            definition,
+            &shared.settings.defaults,
+            &shared.live,
+            &shared.names,
+            1,
+        )
+        .ok()
+    }
+
+    fn restore(&mut self, record: SavedRecord) {
+        let mode = self.place.terms.mode;
+        // Lists that operators have sent stay in force until the file or the command line changes.
+        let is_same_source = record.source == self.own.source;
+        let is_edited = is_same_source && record.own != *self.own.config.definition.written();
+        if let Some(config) = is_edited.then(|| self.checked(&record.own.into())).flatten() {
+            warn!(
+                "this router uses the servers that it had before its restart, not those of its configuration. To change them, send POST /topology"
+            );
+            self.own.layout = Layout::of(&config, mode);
+            self.own.config = config;
+            self.layout = self.own.layout.clone();
+        }
+        (self.doubts, self.seen.followed, self.has_records) = (record.doubts, record.pools, true);
+        if !self.is_alone() {
+            let earlier = self
+                .builder
+                .earlier
+                .last()
+                .filter(|_| record.shape != self.layout.shape);
+            if let Some(config) = earlier.and_then(|earlier| self.checked(earlier)) {
+                self.layout = Layout::of(&config, mode);
+                self.layout.shape = record.shape;
+            }
+            return;
+        }
+        let base = self.own.config.definition.clone();
+        for (pool, saved) in std::mem::take(&mut self.seen.followed) {
+            let Some(own) = self.own.layout.pools.get(&pool) else {
+                continue;
+            };
+            let (before, after) = (Placement::before(&saved), Placement::after(&saved));
+            let continues = after == Placement::wanted(own) || is_same_source && !own.is_discovered;
+            let mut is_known = |placement| self.builder.find(&base, &pool, placement).is_some();
+            // Otherwise the new list is used at once, and the doubts cover the keys that move.
+            if continues && is_known(&after) && (saved.phase == Phase::Steady || is_known(&before)) {
+                let want = record.wants.get(&pool).filter(|_| is_same_source);
+                self.seen
+                    .wants
+                    .extend(want.map(|want| (pool.clone(), want.clone())));
+                self.seen.followed.insert(pool, saved);
+            }
+        }
+    }
+
+    /// Derives the doubts from the configurations that an earlier release has saved.
+    fn doubt_earlier_configurations(&mut self) {
+        for definition in self.builder.earlier.clone() {
+            if let Some(config) = self.checked(&definition) {
+                self.doubts
+                    .advance(Shares::of(&config, std::iter::empty()), |_| false);
+            }
+        }
+    }
+
+    fn first_configuration(&mut self) -> Result<Config, ChangeError> {
+        let (base, shared) = (self.base(), Arc::clone(&self.shared));
+        let mut config = self.builder.build(&base, &self.layout, &self.seen.followed)?;
+        if !config
+            .queries
+            .iter()
+            .all(|query| shared.names.table().knows(query))
+        {
+            shared
+                .names
+                .ask(&config.queries, crate::route::tree::NAMES_PATIENCE);
+            config = self.builder.build(&base, &self.layout, &self.seen.followed)?;
+        }
+        config.epoch = 1;
+        Ok(config)
+    }
+}

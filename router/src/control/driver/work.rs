@@ -1,0 +1,338 @@
+//! Starts and stops the jobs that the decisions name, and keeps their outcomes.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::transition::{Phase, addresses};
+use control::{Cleaning, Decision, Items, Job, Outcome};
+use coordination::link::{LinkError, expect_free};
+use servers::clock;
+use servers::server::Server;
+use tokio::task::JoinError;
+use tokio::time::sleep_until;
+use tracing::error;
+
+use super::state::{Driver, Running};
+use crate::control::copy_keys::{Copying, Source};
+use crate::control::doubts::{Doubt, Share};
+use crate::control::jobs;
+use crate::control::layout::Placement;
+
+/// How long a server keeps the keys that it has lost. Routers without a coordinator may still copy them.
+const GRACE: Duration = Duration::from_secs(2);
+/// A router that begins to copy this long after the phase began has taken over from another one.
+const TAKEN_OVER_AFTER: Duration = Duration::from_secs(1);
+
+type Work = Pin<Box<dyn Future<Output = Outcome>>>;
+
+impl Driver {
+    /// Tells the crate `control` which doubts to clean, and which ones a wanted list must wait for.
+    pub(super) fn observe_doubts(&mut self) {
+        let is_changing = self.builder.all_moving().next().is_some();
+        let quiet = self
+            .watched
+            .iter()
+            .filter(|(_, watched)| watched.quiet_since.is_some());
+        let orders = quiet.map(|(address, watched)| Cleaning {
+            pool: String::new(),
+            address: address.clone(),
+            epoch: watched.version,
+            of: Items::Doubted,
+            is_awaited: watched.hold.is_some() || self.astray.contains(address),
+        });
+        self.seen.doubts = orders.filter(|order| order.is_awaited || !is_changing).collect();
+        self.seen.doubted.clear();
+        let view = Arc::clone(&self.view);
+        for (pool, want) in view.wants.iter().filter(|_| !self.doubts.is_empty()) {
+            let Some(record) = view
+                .rings
+                .get(pool)
+                .filter(|ring| ring.record.phase == Phase::Steady)
+            else {
+                continue;
+            };
+            let placement = Placement {
+                hash: want.record.hash.as_ref().unwrap_or(&record.record.hash).clone(),
+                servers: want.record.servers.clone(),
+            };
+            let placed = self.builder.find(&self.base(), pool, &placement);
+            let ring = placed.and_then(|placed| placed.view.ring().cloned());
+            let shares = [ring.map_or(Share::Any, Share::Of)];
+            let mut doubted = addresses(&placement.servers);
+            doubted.retain(|address| {
+                self.doubts
+                    .get(address)
+                    .is_some_and(|doubt| doubt.is_due_with(&shares))
+            });
+            self.seen.doubted.insert(pool.clone(), doubted);
+        }
+    }
+
+    pub(super) fn run_jobs(&mut self, decision: &Decision) {
+        self.seen
+            .outcomes
+            .retain(|job, _| decision.consulted.contains(job));
+        self.running.retain(|job, running| match &running.copying {
+            _ if decision.jobs.contains(job) => true,
+            Some(copying) => {
+                copying.stop();
+                true
+            }
+            None => {
+                running.task.abort();
+                false
+            }
+        });
+        self.end_copies();
+        for job in &decision.jobs {
+            if self.running.contains_key(job) {
+                continue;
+            }
+            let copying = matches!(job, Job::Copy { .. }).then(Arc::<Copying>::default);
+            let work = self.work_for(job, copying.as_ref()).unwrap_or_else(|why| {
+                let failed = std::future::ready(Outcome::Failed(why));
+                Box::pin(failed)
+            });
+            let name = job.clone();
+            let task = self
+                .work
+                .spawn_local(host::ordered(async move { (name, work.await) }));
+            self.copies
+                .extend(copying.clone().map(|copying| (job.clone(), copying)));
+            let doubt = match job {
+                Job::Clean(cleaning) => self.doubts.get(&cleaning.address),
+                Job::Probe { .. } | Job::Copy { .. } => None,
+            };
+            let version = doubt.map(|doubt| doubt.version);
+            self.running.insert(
+                job.clone(),
+                Running {
+                    task,
+                    copying,
+                    version,
+                },
+            );
+        }
+    }
+
+    /// Says how many items were left on servers whose copies ended early.
+    fn end_copies(&mut self) {
+        let is_current = |job: &Job| {
+            let Job::Copy { pool, epoch, .. } = job else {
+                return false;
+            };
+            self.seen
+                .followed
+                .get(pool)
+                .is_some_and(|record| record.epoch == *epoch)
+        };
+        let ended: Vec<_> = self.copies.extract_if(.., |job, _| !is_current(job)).collect();
+        for (job, copying) in ended {
+            let Job::Copy { pool, source, .. } = job else {
+                continue;
+            };
+            let is_taken_back = self
+                .seen
+                .followed
+                .get(&pool)
+                .is_some_and(|record| record.given_up);
+            if !copying.is_complete() && !is_taken_back {
+                let name = self.name_of(&source);
+                self.add_notes([match copying.left() {
+                    Some(left) => {
+                        format!("the copy from {name} ended early: up to {left} items were left there")
+                    }
+                    None => format!("the items of {name} were not copied in the background"),
+                }]);
+            }
+        }
+    }
+
+    pub(super) fn job_ended(&mut self, done: Result<(Job, Outcome), JoinError>) {
+        let (job, mut outcome) = match done {
+            Ok(done) => done,
+            Err(aborted) if aborted.is_cancelled() => return,
+            Err(panic) => {
+                error!(%panic, "a background job had an internal error. Please report this");
+                let mut running = self.running.iter();
+                let Some((job, _)) = running.find(|(_, running)| running.task.id() == panic.id()) else {
+                    return;
+                };
+                (job.clone(), Outcome::Failed("an internal error".to_owned()))
+            }
+        };
+        let Some(running) = self.running.remove(&job) else {
+            return;
+        };
+        if running.copying.is_some_and(|copying| copying.is_stopped()) {
+            return;
+        }
+        if let Job::Clean(cleaning) = &job {
+            if let Outcome::Refused(note) = &outcome {
+                self.add_notes([note.clone()]);
+                // The server can be neither listed nor emptied. Without this, its pool could never change again.
+                if cleaning.is_awaited && cleaning.of != Items::All || cleaning.of == Items::Unproven {
+                    outcome = Outcome::Done;
+                }
+            }
+            if let (Items::Doubted, Outcome::Done, Some(version)) = (cleaning.of, &outcome, running.version) {
+                self.doubts.settle(&cleaning.address, version);
+                self.watch_doubts();
+                return;
+            }
+        }
+        self.seen.outcomes.insert(job, (outcome, clock::now()));
+    }
+
+    fn work_for(&mut self, job: &Job, copying: Option<&Arc<Copying>>) -> Result<Work, String> {
+        let (shared, store) = (Arc::clone(&self.shared), Arc::clone(&self.place.store));
+        let prefix = self.place.terms.prefix.clone();
+        match job {
+            Job::Probe { pool, address } => {
+                let server = self.server(pool, address)?;
+                let is_new = !self.is_alone() && self.doubts.shares.at(address).is_empty();
+                let free = Vec::from_iter(is_new.then(|| address.clone()));
+                Ok(Box::pin(async move {
+                    match expect_free(&*store, &prefix, &free).await {
+                        Ok(()) => jobs::probe(&server, &shared.settings.tls).await,
+                        Err(taken @ LinkError::Taken { .. }) => Outcome::Refused(taken.to_string()),
+                        Err(error) => Outcome::Failed(error.to_string()),
+                    }
+                }))
+            }
+            Job::Clean(cleaning) => {
+                let server = self.server(&cleaning.pool, &cleaning.address)?;
+                let (doubt, of, is_awaited) = (self.doubt_for(cleaning)?, cleaning.of, cleaning.is_awaited);
+                let is_ordered = of != Items::Doubted && cleaning.epoch > 0;
+                let epoch = (cleaning.epoch > 0 && !cleaning.pool.is_empty())
+                    .then(|| (self.epoch_scope(&cleaning.pool), cleaning.epoch));
+                let free = Vec::from_iter((is_ordered && !self.is_alone()).then(|| cleaning.address.clone()));
+                let quiet_since = self
+                    .watched
+                    .get(&cleaning.address)
+                    .and_then(|watched| watched.quiet_since);
+                let begins = quiet_since.filter(|_| of == Items::Doubted && !is_awaited);
+                Ok(Box::pin(async move {
+                    if let Some(quiet_since) = begins {
+                        sleep_until((quiet_since + GRACE).into()).await;
+                    }
+                    if let Err(error) = expect_free(&*store, &prefix, &free).await {
+                        return Outcome::Failed(error.to_string());
+                    }
+                    if of == Items::Unproven
+                        && let Err(why) = jobs::expect_its_own(&shared, &server, &doubt).await
+                    {
+                        return Outcome::Failed(why);
+                    }
+                    jobs::clean(&shared, &server, doubt, jobs::sweep_order(is_awaited, epoch)).await
+                }))
+            }
+            Job::Copy { pool, epoch, source } => {
+                let source = self.source(job, pool, *epoch, source, copying.cloned().unwrap_or_default());
+                let source = source.ok_or_else(|| format!("this router has no pool {pool}"))?;
+                Ok(Box::pin(source.copy()))
+            }
+        }
+    }
+
+    /// The name under which servers compare the epochs of a pool.
+    fn epoch_scope(&self, pool: &str) -> String {
+        let terms = &self.place.terms;
+        let cluster = if self.is_alone() {
+            &terms.router
+        } else {
+            &terms.prefix
+        };
+        format!(
+            "{:016x}",
+            cluster::spooky64(format!("{cluster}{pool}").as_bytes())
+        )
+    }
+
+    fn source(
+        &self,
+        job: &Job,
+        pool: &str,
+        epoch: u64,
+        address: &str,
+        copying: Arc<Copying>,
+    ) -> Option<Source> {
+        let (config, moving) = (self.shared.config.load(), self.builder.moving(pool)?);
+        let view = config.pool(pool)?;
+        let is_first_here = !self.copies.keys().any(|known| known == job);
+        if is_first_here && self.shared.change.progress.borrow().lasted() > TAKEN_OVER_AFTER {
+            moving.expect_claims();
+        }
+        Some(Source {
+            shared: Arc::clone(&self.shared),
+            server: Arc::clone(
+                moving
+                    .servers
+                    .iter()
+                    .find(|server| server.address.to_string() == address)?,
+            ),
+            after: Arc::clone(view.ring()?),
+            targets: view.ring()?.servers_of(&view.pool.servers)?,
+            epoch: (self.epoch_scope(pool), epoch),
+            moving,
+            copying,
+        })
+    }
+
+    /// The keys that a cleaning deletes.
+    fn doubt_for(&mut self, cleaning: &Cleaning) -> Result<Doubt, String> {
+        let (pool, address) = (&cleaning.pool, &cleaning.address);
+        let keeps = self.doubts.shares.at(address);
+        if cleaning.of == Items::Doubted {
+            let doubt = self.doubts.get(address).cloned();
+            return doubt.ok_or_else(|| format!("{address} has no old values"));
+        }
+        if self.layout.record_of(pool).is_none() && cleaning.of != Items::All {
+            return Err(format!("the leading router has no sharded pool {pool}"));
+        }
+        let (view, base) = (Arc::clone(&self.view), self.base());
+        let record = view.rings.get(pool).filter(|_| cleaning.of == Items::Moved);
+        let had = record.and_then(|ring| {
+            let lists = ring.record.placed_by(address)?.into_iter();
+            let shares = lists.map(|servers| {
+                let (hash, servers) = (ring.record.hash.clone(), servers.to_vec());
+                let placed = self.builder.find(&base, pool, &Placement { hash, servers })?;
+                placed.view.ring().cloned().map(Share::Of)
+            });
+            shares.collect()
+        });
+        Ok(Doubt::new(
+            address,
+            had.unwrap_or_else(|| vec![Share::Any]),
+            keeps,
+        ))
+    }
+
+    /// The server at `address`, with the settings that `pool` gives it.
+    fn server(&mut self, pool: &str, address: &str) -> Result<Arc<Server>, String> {
+        let is_it = |server: &&Arc<Server>| server.address.to_string() == address;
+        let config = self.shared.config.load_full();
+        let known = config
+            .servers()
+            .chain(self.own.config.servers())
+            .map(|(_, server)| server);
+        let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
+        if let Some(server) = known.chain(old_owners).find(is_it) {
+            return Ok(Arc::clone(server));
+        }
+        // Another router was asked for it.
+        let wanted = self.open_want(pool).map(|want| want.servers.clone());
+        let definition = self.base().with_agreed(pool, &wanted.unwrap_or_default());
+        let config = self
+            .builder
+            .check(&definition)
+            .map_err(|error| error.to_string())?;
+        self.wanted_names.extend(config.queries.iter().cloned());
+        self.want_names();
+        let server = config.servers().map(|(_, server)| server).find(is_it);
+        server
+            .cloned()
+            .ok_or_else(|| format!("the leading router has no pool {pool}"))
+    }
+}

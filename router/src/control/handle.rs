@@ -1,0 +1,170 @@
+//! How the admin API, signals and the file watcher reach the driver.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use servers::tls::ReloadMode;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::driver::{Driver, report_failure, resolve};
+use super::error::ChangeError;
+use super::order::{Answer, ListChange, Order};
+use super::watched_file::ConfigFile;
+use super::workers::Workers;
+use crate::route::config::definition::Definition;
+use crate::route::config::live_state::LiveState;
+use crate::route::tree::{Config, NAMES_ROUNDS};
+use crate::shared::Shared;
+use crate::worker::WorkerHandle;
+
+/// How many orders wait for the driver. Further callers wait for room.
+const ORDERS_MAX: usize = 64;
+/// How long a starting router waits for its coordinator, before it reports that it has started.
+const MEET_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(crate) struct Control {
+    shared: Arc<Shared>,
+    orders: mpsc::Sender<Order>,
+    file: Option<Arc<ConfigFile>>,
+    pub workers: Workers,
+}
+
+impl Control {
+    /// Returns the handle, and the driver's work until the router has `ended`.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        driver: Driver,
+        workers: Vec<WorkerHandle>,
+        file: Option<ConfigFile>,
+        ended: watch::Receiver<bool>,
+    ) -> (Self, impl Future<Output = ()> + use<>) {
+        let (orders, ordered) = mpsc::channel(ORDERS_MAX);
+        let workers = Workers(workers);
+        let work = driver.run(workers.clone(), ordered, ended);
+        let file = file.map(Arc::new);
+        (
+            Self {
+                shared,
+                orders,
+                file,
+                workers,
+            },
+            work,
+        )
+    }
+
+    async fn order<T>(&self, order: impl FnOnce(Answer<T>) -> Order) -> Result<T, ChangeError> {
+        let (answer, answered) = oneshot::channel();
+        // A driver that has ended drops the answer.
+        let _ = self.orders.send(order(answer)).await;
+        answered.await.unwrap_or(Err(ChangeError::Ending))
+    }
+
+    /// Waits until the router serves, or for a few seconds.
+    pub(crate) async fn started(&self) {
+        let mut progress = self.shared.change.progress.subscribe();
+        let serves = progress.wait_for(|progress| progress.since.is_some() && self.shared.gate.is_open());
+        if timeout(MEET_MAX, serves).await.is_err() && !self.shared.gate.is_open() {
+            warn!(
+                "this router does not have its cluster's list of servers yet: gets are misses and writes fail until it does"
+            );
+        }
+    }
+
+    /// Looks up the names in a configuration, so that the driver does not wait for them.
+    async fn resolve_names(&self, definition: &Definition) {
+        for _ in 0..NAMES_ROUNDS {
+            let live = LiveState {
+                names: self.shared.names.table(),
+                ..self.shared.live.clone()
+            };
+            // The driver reports errors.
+            let Ok(config) = Config::check(definition.clone(), &self.shared.settings.defaults, &live, 0)
+            else {
+                return;
+            };
+            if !resolve(&self.shared, &config.queries).await {
+                return;
+            }
+        }
+    }
+
+    /// Makes `definition` the router's own configuration. Other servers come into use afterwards.
+    pub(crate) async fn load(
+        &self,
+        definition: Definition,
+        file: Option<PathBuf>,
+    ) -> Result<(), ChangeError> {
+        self.resolve_names(&definition).await;
+        self.order(|answer| Order::Load(definition, file, answer)).await
+    }
+
+    /// Asks for other servers. Returns true once they are in use, or false if the change is known to wait.
+    pub(crate) async fn change(&self, change: ListChange) -> Result<bool, ChangeError> {
+        let definition = self
+            .shared
+            .config
+            .load()
+            .with_servers(&change.pool, change.list.clone())?;
+        self.resolve_names(&definition).await;
+        self.order(|answer| Order::Change(change, answer)).await
+    }
+
+    /// Forces the changes that wait for an operator.
+    pub(crate) async fn force(&self) -> Result<(), ChangeError> {
+        self.order(Order::Force).await
+    }
+
+    /// Gives up the changes that wait or run. Returns why that is not possible, if it is not.
+    pub(crate) async fn abort(&self) -> Result<Option<&'static str>, ChangeError> {
+        self.order(Order::Abort).await
+    }
+
+    /// Asks for the pools without the server called `name`.
+    pub(crate) async fn leave(&self, name: String) -> Result<(), ChangeError> {
+        self.order(|answer| Order::Leave(name, answer)).await
+    }
+
+    /// Reads the file of users again. One that cannot be used changes nothing.
+    pub(crate) fn reread_users(&self) {
+        if let Some(users) = &self.shared.users
+            && let Err(error) = users.reload()
+        {
+            warn!(file = %users.path().display(), %error, "cannot read the file of users: the router keeps using the old users");
+        }
+    }
+
+    /// Reads the configuration file and the certificates again. Errors go to the log and the status.
+    pub(crate) async fn reread(&self, mode: ReloadMode) {
+        let Some(file) = self.file.clone() else {
+            let shared = Arc::clone(&self.shared);
+            let _ = tokio::task::spawn_blocking(move || shared.settings.tls.reread(mode)).await;
+            return;
+        };
+        // Versions of the file must reach the driver in the order in which they were read.
+        let _turn = file.turn.lock().await;
+        let (shared, watched) = (Arc::clone(&self.shared), Arc::clone(&file));
+        let read = tokio::task::spawn_blocking(move || {
+            let _ = shared.settings.tls.reread(mode);
+            watched.read(mode, &shared.settings.outside)
+        });
+        match read.await {
+            Ok(Some(Ok(source))) => {
+                let sources = config_file::digests(&source.files);
+                if self
+                    .load(source.value.into(), Some(file.path.clone()))
+                    .await
+                    .is_ok()
+                {
+                    self.shared.status.lock().sources = sources;
+                }
+            }
+            Ok(Some(Err(error))) => report_failure(&self.shared, &error.into()),
+            Ok(None) | Err(_) => {}
+        }
+    }
+}

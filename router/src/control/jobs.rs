@@ -1,0 +1,114 @@
+//! Probes and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use control::Outcome;
+use invalidation::{Pace, Rings, SweepOrder, Swept};
+use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::proxy::{self, ServerKind};
+use servers::server::Server;
+use servers::tls::Tls;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::doubts::Doubt;
+use crate::server_lists::other_routers;
+use crate::shared::Shared;
+
+/// The least time that a server gets for a probe, beside the time to connect.
+const PROBE_MIN: Duration = Duration::from_secs(1);
+
+pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
+    let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
+    let probed = timeout(patience, count_items(server, tls)).await;
+    probed
+        .map_err(io::Error::from)
+        .flatten()
+        .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
+}
+
+async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
+    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+        return Ok(Outcome::Proxy);
+    }
+    let stats = open(server, tls).await?.stats().await?;
+    let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
+    let mut count = number("curr_items").unwrap_or(0);
+    if count > 0 {
+        count -= u64::from(other_routers::has_record(server, tls).await?);
+    }
+    let are_saved = number("contents_restored") == Some(1);
+    Ok(Outcome::Items { count, are_saved })
+}
+
+/// Deletes the keys of `doubt` at the server.
+pub(super) async fn clean(shared: &Shared, server: &Server, doubt: Doubt, order: SweepOrder) -> Outcome {
+    let (name, emptied) = (&server.name, doubt.keeps_nothing());
+    match shared.invalidations.sweep(server, Arc::new(doubt), order).await {
+        Swept::Deleted(deleted) => {
+            info!(server = name, deleted, emptied, "server cleaned");
+            shared.change.cleaned.fetch_add(1, Relaxed);
+            Outcome::Done
+        }
+        Swept::Proxy => {
+            info!(
+                server = name,
+                "this server is a proxy: the servers behind it are not changed"
+            );
+            Outcome::Done
+        }
+        Swept::Shared(others) => Outcome::Refused(format!(
+            "{name} has at least {others} items that this router did not store: another program seems to use it too. The router deletes its \
+             old values when {name} gets keys back. This may delete items of the other program. To prevent it, list the prefixes of your \
+             own keys with --own-keys"
+        )),
+        Swept::Refused(why) => Outcome::Refused(format!(
+            "cannot delete old values from {name}, so clients may read them when it gets keys back: {why}"
+        )),
+        Swept::Unreached(why) => Outcome::Failed(format!("cannot delete old values from {name}: {why}")),
+        Swept::Outdated => Outcome::Failed(format!("{name} has had a newer order from another router")),
+    }
+}
+
+/// The order for a cleaning that a change or a client waits for, or that nothing waits for.
+pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> SweepOrder {
+    SweepOrder {
+        pace: if is_awaited { Pace::Hurry } else { Pace::Leisure },
+        epoch,
+        spares_shared: !is_awaited,
+    }
+}
+
+/// Fails if the server does not own most of its items. It then probably belongs to another cluster.
+pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(), String> {
+    let name = &server.name;
+    match survey(shared, server, doubt).await {
+        Ok((foreign, all)) if foreign * 2 > all => Err(format!(
+            "{foreign} of {all} items of {name} do not belong there: it may be the server of another cluster. To delete them, \
+             send POST /topology with the same servers and \"force\": true"
+        )),
+        Err(error) if error.is_retryable() => Err(format!("cannot delete old values from {name}: {error}")),
+        // Keys that a server does not list are not deleted either.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// How many items the server must forget, and how many it has.
+async fn survey(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(u64, u64), InspectError> {
+    let tls = &shared.settings.tls;
+    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+        return Ok((0, 0));
+    }
+    let mut list = KeyList::begin(open(server, tls).await?).await?;
+    let (mut foreign, mut all) = (0, 0);
+    while let Some(line) = list.next().await? {
+        if let Some(key) = listed_key(&line).filter(|key| !invalidation::is_routers_item(key)) {
+            all += 1;
+            foreign += u64::from(doubt.is_due(&key) && shared.settings.own_keys.have(&key));
+        }
+    }
+    Ok((foreign, all))
+}

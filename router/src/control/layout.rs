@@ -1,0 +1,133 @@
+//! How a configuration places keys, in the terms of the records.
+
+use std::collections::BTreeMap;
+
+use cluster::Weight;
+use cluster::transition::Server;
+use control::{Mode, Pool};
+use coordination::records::{PoolRecord, PoolShape, Shape, fingerprint};
+
+use crate::route::pool::checked::PoolView;
+use crate::route::tree::Config;
+
+/// The kinds of pool that cannot share a name in one cluster.
+pub(super) const SHARDED: &str = "sharded";
+pub(super) const REPLICATED: &str = "replicated";
+
+/// A pool's hash and servers, which decide the owner of every key.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Placement {
+    pub hash: String,
+    pub servers: Vec<Server>,
+}
+
+impl Placement {
+    pub(super) fn of(view: &PoolView, mode: Mode) -> Self {
+        let kind = view.topology.as_ref().map(|topology| topology.hash.to_string());
+        // Older routers of a cluster compare the bare name of the hash.
+        let settings = view.hashed.as_ref().filter(|_| mode == Mode::Alone);
+        let detail = settings.map(|settings| (settings.checksum(), &settings.tags));
+        let detail = detail.filter(|(checksum, tags)| *checksum != 0 || tags.is_some());
+        let detail = detail.map(|detail| format!(" with settings {}", fingerprint(&detail)));
+        let placed = view
+            .topology
+            .as_ref()
+            .map_or(&[][..], |topology| &topology.servers);
+        let servers = view
+            .pool
+            .servers
+            .iter()
+            .enumerate()
+            .map(|(place, server)| Server {
+                name: server.name.clone(),
+                address: server.address.to_string(),
+                weight: placed.get(place).map_or(Weight::ONE, |placed| placed.weight),
+            });
+        Self {
+            hash: kind.unwrap_or_default() + &detail.unwrap_or_default(),
+            servers: servers.collect(),
+        }
+    }
+
+    /// The placement that a record has, or leads to.
+    pub(super) fn after(record: &PoolRecord) -> Self {
+        Self {
+            hash: record.hash.clone(),
+            servers: record.new.clone(),
+        }
+    }
+
+    /// The placement that a record's change began with.
+    pub(super) fn before(record: &PoolRecord) -> Self {
+        Self {
+            hash: record.old_hash.as_ref().unwrap_or(&record.hash).clone(),
+            servers: record.old.clone(),
+        }
+    }
+
+    pub(super) fn wanted(pool: &Pool) -> Self {
+        Self {
+            hash: pool.hash.clone(),
+            servers: pool.servers.clone(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Layout {
+    /// The pools that have a record: each key has one owner, and no other pool places keys differently there.
+    pub pools: BTreeMap<String, Pool>,
+    /// Pools with the same ring as another pool, whose record they follow.
+    pub twins: BTreeMap<String, String>,
+    pub shape: Shape,
+}
+
+impl Layout {
+    pub(super) fn of(config: &Config, mode: Mode) -> Self {
+        let mut layout = Self::default();
+        let mut recorded: Vec<&PoolView> = Vec::new();
+        let mut views: Vec<&PoolView> = config.pools.iter().collect();
+        views.sort_by_key(|view| &view.pool.name);
+        for view in views {
+            let name = &view.pool.name;
+            let Placement { hash, mut servers } = Placement::of(view, mode);
+            let list = config.definition.servers(name);
+            let is_replicated = config.replicated.iter().any(|pool| pool.name == *name);
+            // Other routers can take over only a list that the pool has for itself.
+            let can_have_record = view.pool.eject.is_none() && (list.is_some() || mode == Mode::Alone);
+            let kind = if is_replicated {
+                REPLICATED.to_owned()
+            } else if can_have_record && servers.is_empty() {
+                SHARDED.to_owned()
+            } else if can_have_record && config.is_alone(view) {
+                let servers = std::mem::take(&mut servers);
+                let is_twin =
+                    |other: &&&PoolView| other.ring().zip(view.ring()).is_some_and(|(a, b)| a.is_same(b));
+                match recorded.iter().find(is_twin).filter(|_| mode == Mode::Alone) {
+                    Some(first) => drop(layout.twins.insert(name.clone(), first.pool.name.clone())),
+                    None => {
+                        let is_discovered = list.is_some_and(|list| list.is_discovered());
+                        let pool = Pool {
+                            hash,
+                            servers,
+                            is_discovered,
+                        };
+                        layout.pools.insert(name.clone(), pool);
+                        recorded.push(view);
+                    }
+                }
+                SHARDED.to_owned()
+            } else {
+                format!("listed {hash}")
+            };
+            layout.shape.0.insert(name.clone(), PoolShape { kind, servers });
+        }
+        layout
+    }
+
+    /// The name of the record that `pool` follows, if it is sharded.
+    pub(super) fn record_of<'l>(&'l self, pool: &'l str) -> Option<&'l str> {
+        let is_sharded = self.shape.0.get(pool).is_some_and(|shape| shape.kind == SHARDED);
+        is_sharded.then(|| self.twins.get(pool).map_or(pool, String::as_str))
+    }
+}

@@ -1,0 +1,28 @@
+//! Finds servers whose address a configuration spells in another way than the one before it, such as `localhost` for
+//! `127.0.0.1`. They are the same servers, and keep their items.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use crate::route::tree::Config;
+
+/// The new spelling of each address that only `old` has.
+pub(super) fn between(old: &Config, new: &Config) -> BTreeMap<String, String> {
+    let (before, after) = (places(old), places(new));
+    let gone = before
+        .iter()
+        .filter(|(from, place)| !after.contains_key(*from) && !place.is_empty());
+    let renamed = gone.filter_map(|(from, place)| {
+        let mut new = after.iter().filter(|(to, _)| !before.contains_key(*to));
+        let (to, _) = new.find(|(_, other)| *other == place)?;
+        Some((from.clone(), to.clone()))
+    });
+    renamed.collect()
+}
+
+fn places(config: &Config) -> BTreeMap<String, &[SocketAddr]> {
+    let servers = config.servers();
+    servers
+        .map(|(_, server)| (server.address.to_string(), server.at.as_slice()))
+        .collect()
+}

@@ -1,0 +1,88 @@
+//! The file in which a router keeps its records and recent configurations, so that a restart continues where it
+//! stood. Earlier releases read `configurations` alone, and drop `record` when they write the file.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use coordination::records::{Shape, Want};
+use host::disk::{Disk, Files, Survives};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tracing::warn;
+
+use super::builder::Records;
+use super::doubts::Doubts;
+use crate::server_lists::PublishedList;
+
+const FILE: &str = "configurations.json";
+/// The version of the fields that all releases read.
+const FORMAT: u32 = 1;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    format: u32,
+    /// Oldest first. The last one was in use.
+    pub configurations: Vec<Value>,
+    /// The server list that clients got last, with its version.
+    #[serde(rename = "told_list", default, skip_serializing_if = "Option::is_none")]
+    pub published: Option<PublishedList>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) record: Option<SavedRecord>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedRecord {
+    /// The name of the cluster that the records are from. `None` for a router without a coordinator.
+    pub cluster: Option<String>,
+    /// The fingerprint of the file or command line as it was read.
+    pub source: String,
+    /// That configuration with the lists that operators have sent since.
+    pub own: Value,
+    pub shape: Shape,
+    pub pools: Records,
+    /// The lists that wait, for a router without a coordinator.
+    pub wants: BTreeMap<String, Want>,
+    pub doubts: Doubts,
+}
+
+impl Saved {
+    pub(super) fn new(
+        configurations: Vec<Value>,
+        published: PublishedList,
+        record: Option<SavedRecord>,
+    ) -> Self {
+        Self {
+            format: FORMAT,
+            configurations,
+            published: Some(published),
+            record,
+        }
+    }
+
+    /// Reads the file in `folder`. The result is empty if there is none, or if it cannot be read.
+    pub(crate) fn load(files: &dyn Files, folder: Option<&Path>) -> Self {
+        let Some(path) = folder.map(|folder| folder.join(FILE)) else {
+            return Self::default();
+        };
+        let read = || -> io::Result<Self> {
+            let saved: Self = serde_json::from_slice(&files.read(&path)?)?;
+            match saved.format {
+                FORMAT => Ok(saved),
+                other => Err(io::Error::other(format!("format {other} is not known"))),
+            }
+        };
+        read().unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                warn!(path = %path.display(), %error, "cannot read the list of servers that were in use: they may have old values");
+            }
+            Self::default()
+        })
+    }
+
+    pub(super) async fn write(&self, disk: &Disk, folder: &Path) -> io::Result<()> {
+        let (path, bytes) = (folder.join(FILE), serde_json::to_vec(self)?);
+        disk.run(move |files| files.replace(&path, &bytes, Survives::PowerFailure))
+            .await
+    }
+}

@@ -1,0 +1,129 @@
+//! Whether the router may send requests to servers. A router serves only what its records say, so `control` closes
+//! the gate while they are unknown or may be outdated. The gate also closes by itself at a deadline, which makes a
+//! process safe that was paused for long.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use servers::clock;
+
+use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::wire::reply::Reply;
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+/// How long a request waits during a pause, and how often it checks.
+const PAUSE_MAX: Duration = Duration::from_millis(2500);
+const PAUSE_TICK: Duration = Duration::from_millis(2);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GateState {
+    Open,
+    OpenUntil(Instant),
+    /// Requests wait, because the gate opens again within milliseconds.
+    Paused,
+    /// Gets are misses, and writes fail.
+    Closed,
+}
+
+/// A new gate is closed.
+#[derive(Debug, Default)]
+pub(crate) struct Gate {
+    /// In the unit of [`clock::micros`].
+    open_until: AtomicU64,
+    is_paused: AtomicBool,
+}
+
+impl Gate {
+    pub(crate) fn set(&self, state: GateState) {
+        let until = match state {
+            GateState::Open => u64::MAX,
+            GateState::OpenUntil(until) => {
+                let micros = clock::micros();
+                let left = until.saturating_duration_since(clock::now()).as_micros();
+                micros.saturating_add(u64::try_from(left).unwrap_or(u64::MAX))
+            }
+            GateState::Paused | GateState::Closed => 0,
+        };
+        // A worker may see a closed gate for a moment after it opened. Its requests must then wait, not fail.
+        self.is_paused.store(
+            state != GateState::Closed && self.may_pause(state),
+            Ordering::Release,
+        );
+        self.open_until.store(until, Ordering::Release);
+    }
+
+    fn may_pause(&self, state: GateState) -> bool {
+        state == GateState::Paused || self.is_paused.load(Ordering::Acquire) && !self.is_open()
+    }
+
+    #[inline]
+    pub(crate) fn is_open_at(&self, micros: u64) -> bool {
+        micros < self.open_until.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open_at(clock::micros())
+    }
+
+    /// Whether clients should be sent here.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_open() || self.is_paused.load(Ordering::Acquire)
+    }
+}
+
+/// Takes the place of a worker's routes while the gate is not open.
+pub(crate) struct ClosedRoute {
+    gate: Arc<Gate>,
+    /// The worker's newest routes.
+    pub routes: RefCell<Handle>,
+}
+
+impl ClosedRoute {
+    pub(crate) fn new(gate: Arc<Gate>, routes: Handle) -> Rc<Self> {
+        let routes = RefCell::new(routes);
+        Rc::new(Self { gate, routes })
+    }
+
+    async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let deadline = cx.now().after(PAUSE_MAX);
+        while cx.now() < deadline && self.gate.is_ready() {
+            if self.gate.is_open() {
+                let routes = Rc::clone(&self.routes.borrow());
+                return cx.ask(&routes, &request).await;
+            }
+            cx.sleep(PAUSE_TICK).await;
+        }
+        match request.op.is_get() {
+            true => Reply::nothing(&request),
+            false => refusal(),
+        }
+    }
+}
+
+fn refusal() -> Reply {
+    Reply::server_error("this router does not reach its coordinator")
+}
+
+impl Route for ClosedRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        if self.gate.is_ready() && !cx.explains {
+            Step::Task
+        } else if cx.request.op.is_get() {
+            Step::Nothing
+        } else {
+            Step::Reply(refusal())
+        }
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(self.wait(request, cx))
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some("no server: the coordinator cannot be reached".into())
+    }
+}

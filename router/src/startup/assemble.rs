@@ -1,0 +1,195 @@
+//! Builds a router from its options, without threads for clients and without listening sockets. The program and the
+//! simulation both start from here.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use arc_swap::ArcSwap;
+use cache_node::embedded::Handle;
+use control::{Mode, Terms};
+use coordination::etcd::Etcd;
+use coordination::own::Own;
+use coordination::status::Cluster;
+use coordination::store::Store;
+use discovery::Resolver;
+use host::disk::Disk;
+use invalidation::key_set::KeySet;
+use invalidation::{Ledger, Membership, SyncPolicy};
+use login::Users;
+use parking_lot::Mutex;
+use servers::clock;
+
+use super::error::StartError;
+use super::{cluster, configuration};
+use crate::args::Options;
+use crate::control::{ConfigFile, Driver, Place, Saved};
+use crate::database::Database;
+use crate::route::config::live_state::LiveState;
+use crate::route::engine::gutter_writes::GutterWrites;
+use crate::route::tree::Config;
+use crate::server_lists::ServerLists;
+use crate::settings::Settings;
+use crate::shared::{ChangeStatus, ConfigStatus, Shared};
+use crate::worker::common::Common;
+
+/// A router whose options and configuration are valid. It has not touched its state folder yet.
+pub(crate) struct Checked {
+    pub settings: Arc<Settings>,
+    /// The client of etcd, if that is the coordinator.
+    pub etcd: Option<Arc<Etcd>>,
+    live: LiveState,
+    database: Option<Arc<Database>>,
+    users: Option<Users>,
+    names: Resolver,
+    file: Option<ConfigFile>,
+    config: Config,
+    status: ConfigStatus,
+}
+
+/// The parts of a router. Run the ledger with `membership`, start workers, and give `driver` to `Control::new`.
+pub(crate) struct Assembled {
+    pub shared: Arc<Shared>,
+    pub common: Arc<Common>,
+    pub driver: Driver,
+    pub membership: Option<Membership>,
+    pub file: Option<ConfigFile>,
+}
+
+impl Checked {
+    /// Reads the files that the options name. It uses the embedded `nodes` if no other servers are given.
+    pub(crate) fn new(
+        options: &Options,
+        threads: usize,
+        nodes: &[Handle],
+        disk: &Disk,
+    ) -> Result<Self, StartError> {
+        let settings = Arc::new(Settings::new(options, threads, options.load_tls()?));
+        let live = LiveState::new(options, &settings.tls);
+        let database = Database::new(options, live.positions.clone())?;
+        let users = users(options)?;
+        let etcd = cluster::etcd(options, &settings.tls)?;
+        let names = cluster::resolver(options, &live, etcd.clone())?;
+        let (origin, config, status) = configuration::find(options, &settings, &live, &names, nodes, disk)?;
+        Ok(Self {
+            file: origin.file.map(|file| ConfigFile::new(file, origin.files)),
+            settings,
+            etcd,
+            live,
+            database,
+            users,
+            names,
+            config,
+            status,
+        })
+    }
+
+    /// Continues from the state folder, which `ledger` has locked. Other routers know this one as `name`.
+    pub(crate) fn assemble(
+        self,
+        options: &Options,
+        ledger: Arc<Ledger>,
+        disk: Disk,
+        coordinator: Option<Arc<dyn Store>>,
+        name: String,
+    ) -> Result<Assembled, StartError> {
+        let saved = Saved::load(disk.files(), options.spool.as_deref());
+        let mode = if coordinator.is_some() {
+            Mode::Cluster
+        } else {
+            Mode::Alone
+        };
+        let terms = terms(options, mode, &ledger, name);
+        let membership = coordinator.clone().map(|store| Membership {
+            store,
+            prefix: terms.prefix.clone(),
+            process: terms.id.clone(),
+            on_partition: terms.on_partition,
+            lost_router_after: terms.lost_router_after,
+        });
+        let cluster = coordinator.as_ref().map(|_| Cluster {
+            name: options.cluster.clone(),
+            ..Cluster::default()
+        });
+        let strays = strays(options).map_err(StartError::Gutter)?;
+        let shared = Arc::new(Shared {
+            settings: self.settings,
+            live: self.live,
+            registry: Arc::default(),
+            users: self.users,
+            config: ArcSwap::from_pointee(self.config),
+            status: Mutex::new(self.status),
+            gate: Arc::default(),
+            drained: Mutex::default(),
+            invalidations: ledger,
+            ejected: ArcSwap::default(),
+            ejections: AtomicU64::new(0),
+            change: ChangeStatus::default(),
+            server_lists: ServerLists::new(saved.published.clone(), options.rollout_time),
+            cluster: cluster.map(Arc::new),
+            names: self.names,
+            database: self.database,
+        });
+        let _ = shared
+            .invalidations
+            .troubles
+            .set(Arc::clone(&shared.registry) as _);
+        let place = Place {
+            terms,
+            store: coordinator.unwrap_or_else(|| Arc::new(Own::open(None))),
+            disk,
+            folder: options.spool.clone(),
+        };
+        Ok(Assembled {
+            driver: Driver::new(Arc::clone(&shared), place, saved)?,
+            common: Arc::new(Common::start(strays).map_err(StartError::Thread)?),
+            file: self.file,
+            shared,
+            membership,
+        })
+    }
+}
+
+fn terms(options: &Options, mode: Mode, ledger: &Ledger, name: String) -> Terms {
+    // Without a state folder, the router gets a new ID at each start.
+    let router = match ledger.router_id.as_str() {
+        "" => format!("{:016x}-", host::random::u64()),
+        kept => format!("{kept}-"),
+    };
+    Terms {
+        mode,
+        id: format!("{router}{:08x}", host::random::u64() >> 32),
+        router,
+        name,
+        prefix: format!("/hearth/{}/", options.cluster),
+        first_epoch: clock::unix().as_secs(),
+        on_partition: options.on_partition,
+        lost_router_after: options.lost_router_after,
+        copy_timeout: options.warm_for,
+        rollout_time: options.rollout_time,
+    }
+}
+
+/// Loads the users that may log in, if a login is required.
+pub(super) fn users(options: &Options) -> Result<Option<Users>, StartError> {
+    let memcacheds = || options.enable_sasl.then(Users::memcacheds_file).flatten();
+    match options.auth_file.clone().or_else(memcacheds) {
+        Some(path) => match Users::load(&path) {
+            Ok(users) => Ok(Some(users)),
+            Err(source) => Err(StartError::Users { path, source }),
+        },
+        None if options.enable_sasl && !options.accept_any_login => Err(StartError::NobodyMayLogIn),
+        None => Ok(None),
+    }
+}
+
+/// Creates the set of keys written to failover pools, and loads it from the state folder if there is one.
+fn strays(options: &Options) -> io::Result<Arc<GutterWrites>> {
+    let strays = GutterWrites::default();
+    if let Some(folder) = &options.spool {
+        let syncs = options.spool_sync == SyncPolicy::Each;
+        let (file, found) = KeySet::open(folder, "gutter", syncs)?;
+        strays.keep_in(file, found);
+    }
+    Ok(Arc::new(strays))
+}
