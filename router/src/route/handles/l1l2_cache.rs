@@ -17,9 +17,9 @@ use crate::route::config::check::Checker;
 use crate::route::engine::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::route::pool::copy::{Claim, fetch, without_claim};
+use crate::route::pool::copy::{Claim, Found, fetch, without_claim};
 use crate::wire::reply::Reply;
-use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef, Value};
+use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef, Value};
 
 /// mcrouter's client flag and value for a negative item, which caches a miss.
 const NEGATIVE: u32 = 0x1_0000;
@@ -93,12 +93,12 @@ struct L1L2CacheRoute {
 }
 
 impl Settings {
-    /// Returns the value to store in L1 for this reply from L2, if any.
-    fn to_keep(self, l2: &Reply) -> Option<Value> {
-        if let Some(item) = l2.item() {
-            return Some((item.flags, self.exptime, item.data));
-        }
-        let remembered = l2.is_miss() && self.negative_period > 0;
+    /// Returns the value to store in L1 for what [`fetch`] found in L2, if any.
+    fn to_keep(self, l2: &Result<Found, Reply>) -> Option<Value> {
+        let remembered = match l2 {
+            Ok(found) => return found.value(Some(self.exptime)),
+            Err(reply) => reply.is_miss() && self.negative_period > 0,
+        };
         remembered.then(|| {
             (
                 NEGATIVE,
@@ -134,13 +134,21 @@ impl L1L2CacheRoute {
             }
             return l2;
         }
-        let claim = Claim::of_missing(&self.l1, &request, &cx).await;
-        let l2 = cx.ask(&self.l2, &request).await;
-        let end = claim.and_then(|claim| claim.end(&request, self.settings.to_keep(&l2).as_ref(), &cx));
-        if let Some(end) = end {
+        let Some(claim) = Claim::of_missing(&self.l1, &request, &cx).await else {
+            return cx.ask(&self.l2, &request).await;
+        };
+        // A classic reply does not show whether the item is stale, so the copy needs a read of its own.
+        let asked = (request.op != Op::Get).then(|| cx.ask(&self.l2, &request));
+        let l2 = fetch(&self.l2, &request, &cx).await;
+        if let Some(end) = claim.end(&request, self.settings.to_keep(&l2).as_ref(), &cx) {
             cx.detach(&self.l1, &Rc::new(end));
         }
-        l2
+        match (asked, l2) {
+            (Some(asked), _) => asked.await,
+            (None, Ok(found)) => Reply::hit(&request, &found.item),
+            (None, Err(reply)) if reply.failed() => reply,
+            (None, Err(_)) => Reply::nothing(&request),
+        }
     }
 
     /// Handles `mg`. The reply must come from a server, so after a miss this fills L1 and reads L1 again.
@@ -209,7 +217,7 @@ impl Route for RefreshRoute {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
-            let (Some(get), Some(look)) = (request.get(), request.look()) else {
+            let Some(look) = request.look() else {
                 return Reply::nothing(&request);
             };
             // The negative item serves as a claim, because any write to L1 changes its cas unique.
@@ -221,13 +229,13 @@ impl Route for RefreshRoute {
             let Some(cas) = known.meta_flag(b'c').filter(|_| is_negative) else {
                 return known;
             };
-            let l2 = cx.ask(&self.l2, &Rc::new(get)).await;
+            let l2 = fetch(&self.l2, &request, &cx).await;
             let Some(value) = self.settings.to_keep(&l2) else {
-                return l2;
+                return known;
             };
             match Claim::new(cas, ended).end(&request, Some(&value), &cx) {
                 Some(end) => cx.ask(&self.l1, &Rc::new(end)).await,
-                None => l2,
+                None => known,
             }
         })
     }
@@ -256,16 +264,12 @@ mod tests {
         let play =
             |line: &str, l1: &[&str], l2: &[&str]| tree(&route("")).play(line, &[("a", l1), ("b", l2)]);
         assert_eq!(
-            play(
-                "get k~",
-                &["END~", TAKES[0], TAKES[1], "HD~"],
-                &["VALUE k 7 1~x~END~"]
-            ),
-            format!("a: get k~\n{CLAIM}b: get k~\n=> VALUE k 7 1~x~END~\na: ms k 1 C92 F7 T60~x~")
+            play("get k~", &["END~", TAKES[0], TAKES[1], "HD~"], &["VA 1 t9 f7~x~"]),
+            format!("a: get k~\n{CLAIM}b: mg k t f v~\n=> VALUE k 7 1~x~END~\na: ms k 1 C92 F7 T60~x~")
         );
         assert_eq!(
-            play("get k~", &["END~", TAKES[0], TAKES[1], "HD~"], &["END~"]),
-            format!("a: get k~\n{CLAIM}b: get k~\n=> END~\na: md k C92~")
+            play("get k~", &["END~", TAKES[0], TAKES[1], "HD~"], &["EN~"]),
+            format!("a: get k~\n{CLAIM}b: mg k t f v~\n=> END~\na: md k C92~")
         );
         assert_eq!(
             play(
@@ -298,20 +302,17 @@ mod tests {
         assert_eq!(
             tree.play(
                 "get k~",
-                &[("a", &["END~", TAKES[0], TAKES[1], "HD~"]), ("b", &["END~"])]
+                &[("a", &["END~", TAKES[0], TAKES[1], "HD~"]), ("b", &["EN~"])]
             ),
-            format!("a: get k~\n{CLAIM}b: get k~\n=> END~\na: ms k 6 C92 F65536 T5~ncache~")
+            format!("a: get k~\n{CLAIM}b: mg k t f v~\n=> END~\na: ms k 6 C92 F65536 T5~ncache~")
         );
         assert_eq!(tree.play("get k~", &[("a", &[negative])]), "a: get k~\n=> END~");
         assert_eq!(
             tree.play(
                 "get k~",
-                &[
-                    ("a", &[negative, looked_at, "HD~"]),
-                    ("b", &["VALUE k 7 1~x~END~"])
-                ]
+                &[("a", &[negative, looked_at, "HD~"]), ("b", &["VA 1 t9 f7~x~"])]
             ),
-            "a: get k~\n=> END~\na: mg k c f s~\nb: get k~\na: ms k 1 C5 F7 T60~x~"
+            "a: get k~\n=> END~\na: mg k c f s~\nb: mg k t f v~\na: ms k 1 C5 F7 T60~x~"
         );
         assert_eq!(
             tree.play("gat 9 k~", &[("a", &[negative])]),

@@ -186,10 +186,10 @@ pub(crate) struct Found {
 
 impl Found {
     /// Returns the value to store as the copy. It expires at `exptime` if given, otherwise with the original.
-    /// Returns `None` if the original's TTL is needed but is unknown or has run out.
+    /// Returns `None` if the original is stale, or if its TTL is needed but is unknown or has run out.
     pub(crate) fn value(&self, exptime: Option<Exptime>) -> Option<Value> {
         let until = || self.item.exptime(unix()).filter(|_| self.tells_ttl);
-        let exptime = exptime.or_else(until)?;
+        let exptime = exptime.filter(|_| !self.item.is_stale).or_else(until)?;
         Some((self.item.flags, exptime, self.item.data.clone()))
     }
 }

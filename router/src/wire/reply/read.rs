@@ -66,6 +66,7 @@ impl Reply {
                 flags,
                 ttl: None,
                 data: bytes.slice_ref(data),
+                is_stale: false,
             }),
             Response::Meta(meta) if is_claim(&meta) => None,
             Response::Meta(meta) => {
@@ -80,6 +81,7 @@ impl Reply {
                     // A TTL of -1 means that the item never expires.
                     ttl: number(b't').and_then(|ttl| u64::try_from(ttl).ok()),
                     data: bytes.slice_ref(meta.data?),
+                    is_stale: meta.flag(b'X').is_some(),
                 })
             }
             _ => None,
@@ -94,6 +96,11 @@ impl Reply {
             None => reply.flag(b's') == Some(b"0"),
         };
         self.meta_flag(b'f') == Some(CLAIM_FLAGS.into()) && self.meta().is_some_and(|reply| is_empty(&reply))
+    }
+
+    /// Whether the read has won the right to recache a stale item, which only one reader gets.
+    pub(crate) fn has_won_stale_item(&self) -> bool {
+        self.meta_flag_is_there(b'W') && self.meta_flag_is_there(b'X')
     }
 
     /// Removes the flags named in `letters` from a meta reply.

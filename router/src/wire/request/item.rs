@@ -16,15 +16,19 @@ pub(crate) struct CopiedItem {
     /// Remaining TTL in seconds, or `None` if the item never expires.
     pub ttl: Option<u64>,
     pub data: Bytes,
+    /// The mark of `md KEY I`. No request can store a value under a claim together with this mark, so a stale
+    /// item is not copied.
+    pub is_stale: bool,
 }
 
 impl CopiedItem {
-    /// The exptime for a copy, or `None` if the TTL has run out.
+    /// The exptime for a copy, or `None` if the item is stale or its TTL has run out.
     ///
     /// The exptime is relative, because the server's clock may differ from the router's. Only TTLs above 30
     /// days use a Unix time, as the protocol requires.
     pub(crate) fn exptime(&self, now: UnixSeconds) -> Option<Exptime> {
         match self.ttl {
+            _ if self.is_stale && !host::without("stale items are not copied") => None,
             None => Some(Exptime::NEVER),
             // The item expires in less than a second. That cannot be written as an exptime, because 0 means
             // "never".
@@ -78,6 +82,27 @@ impl OwnedRequest {
         })
     }
 
+    /// Builds an `md` that lets the next client win the stale item with cas unique `cas`, after one of the reads
+    /// above has won it. The item gets the cas unique `new_cas`, or any new one.
+    pub(crate) fn return_win(&self, cas: u64, new_cas: Option<u64>) -> Option<Self> {
+        let mut wire = BytesMut::new();
+        let mut scratch = Base64Scratch::new();
+        encode::meta::begin_delete(&mut wire, self.sendable(&mut scratch)?);
+        encode::meta::flag(&mut wire, b'I');
+        encode::meta::flag_number(&mut wire, b'C', cas);
+        if let Some(new_cas) = new_cas {
+            encode::meta::flag_number(&mut wire, b'E', new_cas);
+        }
+        encode::meta::end(&mut wire);
+        Some(Self {
+            op: Op::Delete,
+            expect: ReplyFormat::MetaDelete,
+            wire: wire.freeze(),
+            note: Bytes::new(),
+            ..self.clone()
+        })
+    }
+
     /// Builds a meta get (`mg`) for this request's key, with the given flags.
     fn meta_get(&self, letters: &[u8]) -> Option<Self> {
         let mut wire = BytesMut::new();
@@ -120,8 +145,21 @@ mod tests {
             (Some(30 * DAY + 1), Some(1_767_225_600 + 2_592_001)),
         ] {
             let (flags, data) = (0, Bytes::new());
-            let item = CopiedItem { flags, ttl, data };
+            let item = CopiedItem {
+                flags,
+                ttl,
+                data,
+                is_stale: false,
+            };
             assert_eq!(item.exptime(now), exptime.map(Exptime), "{ttl:?}");
+            assert_eq!(
+                CopiedItem {
+                    is_stale: true,
+                    ..item
+                }
+                .exptime(now),
+                None
+            );
         }
     }
 }

@@ -139,9 +139,9 @@ impl OwnedRequest {
     }
 
     /// Converts a conditional store to a plain `set` of the same value. Returns `None` if the request does
-    /// not carry a whole value.
+    /// not carry a whole value, or may store it as stale.
     pub(crate) fn as_set(&self) -> Option<Self> {
-        if !matches!(self.op, Op::Add | Op::Replace | Op::Cas | Op::Set) {
+        if !matches!(self.op, Op::Add | Op::Replace | Op::Cas | Op::Set) || self.may_store_stale() {
             return None;
         }
         self.read(|single| match single {
@@ -166,6 +166,13 @@ impl OwnedRequest {
             _ => None,
         })
         .flatten()
+    }
+
+    /// Whether this is an `ms` with `I`, whose value the server marks as stale if its cas unique is outdated.
+    pub(crate) fn may_store_stale(&self) -> bool {
+        let has_flag =
+            |single: KeyRequest<'_>| matches!(single, KeyRequest::MetaSet(set) if set.flags.has(b'I'));
+        self.expect == ReplyFormat::MetaSet && self.read(has_flag).unwrap_or(false)
     }
 
     /// Builds a delete of the same key, using `md` for a binary key. Returns `None` if the key cannot be sent

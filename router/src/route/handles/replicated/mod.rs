@@ -570,7 +570,7 @@ impl ReplicatedPoolRoute {
         // the servers that missed the write.
         let kept = self.enqueue(request, &missed, cx).await;
         let value = match request.op {
-            Op::Set | Op::Add | Op::Replace | Op::Cas => request.value(),
+            Op::Set | Op::Add | Op::Replace | Op::Cas if !request.may_store_stale() => request.value(),
             _ => {
                 let found = fetch(&leader.handle, request, cx).await.ok();
                 found.and_then(|found| found.value(None))

@@ -76,11 +76,11 @@ impl Dialect {
             Self::Classic => return false,
             Self::Meta(claims) => claims,
             #[cfg(test)]
-            Self::Any => return true,
+            Self::Any => return request.expect != ReplyFormat::MetaPeek,
         };
         match request.expect {
             ReplyFormat::MetaGet => request.asks_for_flags(),
-            ReplyFormat::MetaDebug => false,
+            ReplyFormat::MetaDebug | ReplyFormat::MetaPeek => false,
             ReplyFormat::MetaSet => claims == Claims::Hold || !request.is_claim(),
             _ => true,
         }
@@ -154,6 +154,7 @@ impl Lane {
             }
             (_, ReplyFormat::MetaGet) => get(&direct, request, cx).await,
             (_, ReplyFormat::MetaDebug) => debug(&direct, request, cx).await,
+            (_, ReplyFormat::MetaPeek) => peek(&direct, request, cx).await,
             _ => cx.ask(&direct, request).await,
         }
     }
@@ -239,13 +240,34 @@ async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> R
     reply.without_flags(added)
 }
 
+/// Handles a read of the router's own. Any `mg` wins a stale item, and clients would then wait for a new value
+/// that nobody computes. The router therefore returns what it has won.
+async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+    let reply = cx.ask(direct, request).await;
+    if reply.has_won_stale_item()
+        && let Some(look) = request.look()
+        && let item = cx.ask(direct, &Rc::new(look)).await
+        && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
+    {
+        // Keep the cas unique, which a client may hold. Older versions of memcached refuse that.
+        for new_cas in [Some(cas), None] {
+            if let Some(return_win) = request.return_win(cas, new_cas)
+                && cx.ask(direct, &Rc::new(return_win)).await.kind() != Kind::ClientError
+            {
+                break;
+            }
+        }
+    }
+    reply
+}
+
 /// Handles `me`, whose reply has no client flags. An item with a short TTL may be a claim, so it is checked
 /// with a second request.
 async fn debug(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if let Some((_, 0..=CLAIM_MAX)) = reply.inspected()
         && let Some(look) = request.look()
-        && cx.ask(direct, &Rc::new(look)).await.is_claim()
+        && peek(direct, &Rc::new(look), cx).await.is_claim()
     {
         return Reply::nothing(request);
     }

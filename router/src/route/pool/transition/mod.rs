@@ -269,12 +269,21 @@ impl TransitionRoute {
                 }
                 Place::Ours(claim) => {
                     let found = self.read_old(&old, &request, &cx).await;
-                    if let Some(value) = found.and_then(|found| found.value(None))
+                    if let Some(value) = found.as_ref().and_then(|found| found.value(None))
                         && let Some(end) = claim.end(&request, Some(&value), &cx)
                     {
                         // Whether the copy was stored or another write won, read the key again.
                         cx.ask(&self.ends_claim, &Rc::new(end)).await;
                         continue;
+                    }
+                    // An item that cannot be copied counts as evicted, so gets must not find it either.
+                    if found.is_some()
+                        && let Err(failed) = self.empty_old(&old, &request, &cx).await
+                    {
+                        if let Some(end) = claim.end(&request, None, &cx) {
+                            cx.detach(&self.ends_claim, &Rc::new(end));
+                        }
+                        return failed;
                     }
                     // Neither owner has the item, and our claim guards against concurrent writes.
                     if let Some(add) = claim.add(&request) {

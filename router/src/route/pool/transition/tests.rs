@@ -239,3 +239,14 @@ fn in_settle_a_claim_that_is_left_is_no_value() {
         "a: delete k~\nb: set k 0 0 1~x~\n=> STORED~",
     );
 }
+
+#[test]
+fn a_stale_item_does_not_move_and_does_not_outlive_a_write_that_found_nothing() {
+    let old: &[&str] = &["VA 1 t9 f7 X Z~x~", "DELETED~"];
+    for (line, is_deleted) in [("get k~", false), ("mg k v~", true), ("add k 0 0 1~y~", true)] {
+        let ended = if line.starts_with("add") { "STORED~" } else { "HD~" };
+        let story = tree(Phase::Pull).play(line, &[("a", old), ("b", &["EN~", OURS, ended])]);
+        assert!(!story.contains("b: ms k 1"), "{story}");
+        assert_eq!(story.contains("a: delete k~"), is_deleted, "{story}");
+    }
+}

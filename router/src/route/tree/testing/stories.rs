@@ -104,3 +104,30 @@ fn a_routing_prefix_is_for_the_router_and_comes_back_to_the_client() {
         "b: set k 0 0 1~x~\n=> STORED~"
     );
 }
+
+#[test]
+fn a_stale_item_is_not_copied_and_a_client_still_wins_it() {
+    let l1l2 =
+        r#"{"type": "L1L2CacheRoute", "l1": "PoolRoute|A", "l2": "PoolRoute|B", "upgradingL1Exptime": 60}"#;
+    let warm_up = r#"{"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B", "exptime": 60}"#;
+    let cold: &[&str] = &["END~", "EN~", "HD c92~", "HD~"];
+    let (won, taken, fresh) = ("VA 1 t9 f7 X W~x~", "VA 1 t9 f7 X Z~x~", "HD c8 f7 s1~");
+    let seen = "HD c5 f7 s1 X Z~";
+    for route in [l1l2, warm_up] {
+        for (warm, returned) in [
+            (&[won, seen, "HD~", taken][..], &["b: md k I C5 E5~"][..]),
+            (
+                &[won, seen, "CLIENT_ERROR invalid flag~", "HD~", taken],
+                &["b: md k I C5 E5~", "b: md k I C5~"],
+            ),
+            (&[won, fresh, taken], &[]),
+            (&[taken], &[]),
+        ] {
+            let story = tree(route).play("get k~", &[("a", cold), ("b", warm)]);
+            assert!(story.contains("=> VALUE k 7 1~x~END~"), "{story}");
+            assert!(story.ends_with("a: md k C92~"), "{story}");
+            let marks: Vec<&str> = story.lines().filter(|line| line.starts_with("b: md")).collect();
+            assert_eq!(marks, returned, "{story}");
+        }
+    }
+}
