@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 
 use crate::net::timer::TimerThread;
 use crate::route::engine::gutter_writes::GutterWrites;
+use crate::route::engine::reloads::Reloads;
 
 /// What all workers of a router have in common.
 pub(crate) struct Common {
@@ -17,6 +18,7 @@ pub(crate) struct Common {
     pub(super) timer: TimerThread,
     /// Incremented when a flush of all servers begins, and again when it ends.
     pub(super) flushes: Arc<AtomicU64>,
+    pub(super) reloads: Arc<Reloads>,
     /// Writes that failover left on fallback servers.
     pub(super) strays: Arc<GutterWrites>,
     /// The background thread's runtime, once it runs. It provides timers, which the workers lack.
@@ -30,6 +32,7 @@ impl Common {
             clients: AtomicUsize::new(0),
             timer: TimerThread::start()?,
             flushes: Arc::default(),
+            reloads: Arc::default(),
             strays,
             background: OnceLock::new(),
         })

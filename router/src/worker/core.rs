@@ -14,6 +14,7 @@ use super::batch_delay::BatchDelay;
 use super::crowding::Crowding;
 use super::retired_routes::RetiredRoutes;
 use crate::net::ready::{Readiness, SocketWaker, Token};
+use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
@@ -69,6 +70,8 @@ pub(crate) struct Core {
     pub(super) inbox_waker: Arc<SocketWaker>,
     /// The tasks that stream unbounded replies, such as key dumps, from servers.
     pub(crate) relays: JoinSet<()>,
+    /// Whether requests of an earlier configuration may still be on their way.
+    has_old_requests: bool,
     number: usize,
 }
 impl Core {
@@ -87,6 +90,7 @@ impl Core {
             shared.settings.shadow_requests_max,
         );
         worker.mailbox = Arc::new(Mailbox::new(Waker::from(Arc::clone(&inbox_waker))));
+        worker.reloads = Arc::clone(&common.reloads);
         let counters = Arc::clone(&worker.counters);
         let ack_queue = AckQueue::new(Waker::from(Arc::clone(&inbox_waker)));
         let mut core = Self {
@@ -98,6 +102,7 @@ impl Core {
             is_open: false,
             began_micros: servers::clock::micros(),
             trees: RetiredRoutes::default(),
+            has_old_requests: false,
             config: Arc::clone(&config),
             settings: Arc::clone(&shared.settings),
             batch_delay: BatchDelay::new(shared.settings.batch_delay),
@@ -140,8 +145,19 @@ impl Core {
         };
     }
 
+    /// Tells the other workers when the last request of an earlier configuration has ended.
+    #[inline]
+    pub(super) fn finish_reload(&mut self) {
+        if self.has_old_requests && self.retired_routes_are_idle() {
+            self.has_old_requests = false;
+            self.common.reloads.end(self.number, ConfigId::of(&self.config));
+        }
+    }
+
     /// Switches the worker to a new configuration. Connections to servers that remain in it are kept.
     pub(crate) fn configure(&mut self, config: Arc<Config>) {
+        self.has_old_requests = true;
+        self.common.reloads.begin(self.number);
         let mut kept = ahash::AHashSet::new();
         let worker = Rc::clone(&self.calls.worker);
         let Self {

@@ -237,6 +237,7 @@ impl Worker {
         }
         self.on_time();
         self.core.end_turn();
+        self.core.finish_reload();
         let spins = self.spins(sockets);
         self.arm(spins, cx);
         if !spins {

@@ -7,6 +7,7 @@ mod load;
 mod one_memcached;
 mod page;
 mod program;
+mod reloads;
 mod sharding;
 mod support;
 mod tools;

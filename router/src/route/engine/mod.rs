@@ -9,6 +9,7 @@
 
 pub(crate) mod explanation;
 pub(crate) mod gutter_writes;
+pub(crate) mod reloads;
 pub(crate) mod step;
 pub(crate) mod task;
 pub(crate) mod walk;

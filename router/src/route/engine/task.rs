@@ -5,6 +5,7 @@
 //! is polled again when a reply arrives. There are no channels or runtime tasks: the worker and the task
 //! share a list of replies.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BinaryHeap;
 use std::future::Future;
@@ -23,6 +24,7 @@ use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
 
 use super::gutter_writes::GutterWrites;
+use super::reloads::Reloads;
 use super::{Answer, Handle, Route};
 use crate::counters::hot_keys::HotKeys;
 use crate::counters::{Registry, WorkerCounters};
@@ -84,6 +86,9 @@ pub(crate) struct WorkerContext {
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.
     pub flushes: Arc<AtomicU64>,
+    pub reloads: Arc<Reloads>,
+    /// State that a handle leaves to its successor in the next configuration, by the handle's name.
+    inherited: RefCell<AHashMap<String, Weak<dyn Any>>>,
     /// The keys that were written to failover servers.
     pub strays: Arc<GutterWrites>,
     /// Number of server connections that have closed.
@@ -215,6 +220,18 @@ impl WorkerContext {
         let mut transitions = self.transitions.borrow_mut();
         transitions.retain(|_, route| route.strong_count() > 0);
         transitions.insert(change, Rc::downgrade(route));
+    }
+
+    /// The state of the handle `name`. It is new unless the former configuration has a handle of this name.
+    pub(crate) fn inherit<S: Any + Default>(&self, name: &str) -> Rc<S> {
+        let mut inherited = self.inherited.borrow_mut();
+        let former = inherited.get(name).and_then(Weak::upgrade);
+        former.and_then(|state| state.downcast().ok()).unwrap_or_else(|| {
+            let state = Rc::<S>::default();
+            inherited.retain(|_, state| state.strong_count() > 0);
+            inherited.insert(name.to_owned(), Rc::<S>::downgrade(&state));
+            state
+        })
     }
 
     /// Counts a failover.

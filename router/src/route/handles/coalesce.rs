@@ -125,8 +125,9 @@ impl CoalesceRoute {
 impl Route for CoalesceRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
+            Op::Get | Op::Gets if self.worker.reloads.is_under_way() => Step::Forward(&self.target),
             Op::Get | Op::Gets if cx.request.expect == ReplyFormat::Retrieval => Step::Task,
-            op if op.is_get() => Step::Forward(&self.target),
+            Op::Get | Op::Gets => Step::Forward(&self.target),
             // Bump the key's write version both when a write starts and when it ends.
             _ => {
                 if !cx.explains {

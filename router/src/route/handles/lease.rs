@@ -56,6 +56,8 @@ const LEASES_MAX: usize = 65_536;
 const WAIT_LOOKS: u32 = 8;
 /// The memo value that marks a store which other clients are waiting for.
 const AWAITED: u64 = 1;
+/// The memo value of a read whose reply must not become a last value.
+const NO_VERSION: u64 = u64::MAX;
 /// The error text for a client that is rejected because the database is overloaded.
 const OVERLOADED: &str = "the database behind the cache is overloaded: try again later";
 
@@ -97,6 +99,7 @@ fn blueprint(
     checker: &Checker<'_>,
 ) -> Blueprint {
     let guard = checker.live.guards.at(name, limit.settings());
+    let name = name.to_owned();
     let is_outermost = matches!(checker.path(), "" | ".route");
     let last_values = limit.serve_stale().map(|_| guard.last_values());
     let (epoch, write_time) = (checker.epoch, checker.defaults().server_timeout);
@@ -118,7 +121,7 @@ fn blueprint(
             is_outermost,
             limit: limit.clone(),
             guard: Arc::clone(&guard),
-            leases: RefCell::default(),
+            leases: builder.worker.inherit(&name),
             waits: Cell::default(),
             worker: Rc::clone(&builder.worker),
             watcher: Cell::default(),
@@ -143,7 +146,8 @@ struct LeaseRoute {
     guard: Arc<Guard>,
     /// The stale values, if `serve_stale` is set.
     last_values: Option<Arc<LastValues>>,
-    leases: RefCell<Leases>,
+    /// A lease outlives a reload. Without it, the client's set would be stored after a delete.
+    leases: Rc<RefCell<Leases>>,
     /// Hands a wait from `missed` to the task that starts immediately afterwards.
     waits: Cell<Option<Arc<Wait>>>,
     worker: Rc<WorkerContext>,
@@ -280,6 +284,7 @@ impl LeaseRoute {
             // This includes `gat`, which can expire an item.
             _ if !matches!(op, Op::Get | Op::Gets) => values.forget(key),
             _ if !is_plain(op, cx.request.expect) => {}
+            None if self.worker.reloads.is_under_way() => cx.memo = NO_VERSION,
             None => cx.memo = values.version(key, self.now()),
             Some(ReplyRef::Said {
                 kind: Kind::Hit,

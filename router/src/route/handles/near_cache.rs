@@ -125,7 +125,8 @@ impl NearCacheRoute {
 impl Route for NearCacheRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let key = cx.request.key;
-        if !cx.request.op.is_get() {
+        // `gat` counts as a write, because it can expire the item.
+        if !matches!(cx.request.op, Op::Get | Op::Gets) {
             // Bump the key's write version both when a write starts and when it ends.
             if !cx.explains {
                 self.store.stamps.write(key);
@@ -151,6 +152,9 @@ impl Route for NearCacheRoute {
                 self.keep(key, bytes, cx.memo);
             }
             return Step::Accept;
+        }
+        if self.worker.reloads.is_under_way() && !host::without("a reload remembers writes") {
+            return Step::Forward(&self.target);
         }
         if let Some(bytes) = self.kept(key) {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));

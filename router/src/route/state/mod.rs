@@ -1,4 +1,4 @@
-//! State of route handles that all workers share, and that outlives a reload of the configuration.
+//! State of route handles that all workers share. Most of it outlives a reload of the configuration.
 
 pub(crate) mod gate;
 pub(crate) mod last_values;
