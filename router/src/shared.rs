@@ -18,7 +18,7 @@ use servers::health::eject::Ejected;
 use tokio::sync::watch;
 
 use crate::counters::Registry;
-use crate::database::Database;
+use crate::database::{Connect, Database};
 use crate::route::config::live_state::LiveState;
 use crate::route::pool::transition::MovingCounters;
 use crate::route::state::gate::Gate;
@@ -130,6 +130,16 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Deletes the keys of changed rows through the worker that `open` connects to, until the router stops.
+    pub(crate) async fn run_database(self: Arc<Self>, open: Connect) {
+        let Some(database) = self.database.clone() else {
+            return;
+        };
+        let (ledger, tls) = (Arc::clone(&self.invalidations), self.settings.tls.clone());
+        let key_changes = || self.config.load().key_changes.clone();
+        database.run(open, ledger, tls, key_changes).await;
+    }
+
     /// The pending deletes of each server in the current configuration.
     pub(crate) fn pending(&self) -> Vec<PendingStatus> {
         self.invalidations.statuses(self.config.load().servers())

@@ -120,6 +120,17 @@ impl Template {
         }
         is_open || rest.is_empty()
     }
+
+    /// The text before, between and behind the columns. The first and the last part may be empty.
+    #[must_use]
+    pub fn literals(&self) -> Vec<Vec<u8>> {
+        let text = |parts: &[Part]| match parts {
+            [Part::Literal(text)] => text.clone().into_bytes(),
+            _ => Vec::new(),
+        };
+        let between = self.parts.split(|part| matches!(part, Part::Column(_)));
+        between.map(text).collect()
+    }
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ pub mod sink;
 mod retries;
 mod track;
 
-mod saved;
+pub mod saved;
 
 pub mod mysql;
 pub mod postgres;

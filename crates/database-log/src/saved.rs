@@ -1,10 +1,10 @@
 //! Small files in the state folder that record where to resume the database log after a restart.
 
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
-use std::{fs, io};
 
-use atomic_file::Survives;
+use host::disk::{Disk, Files, Survives};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -15,30 +15,34 @@ use tracing::error;
 /// the saved position.
 const SAVE_TICK: Duration = Duration::from_secs(1);
 
-pub(crate) fn read<T: DeserializeOwned>(folder: &Path, file: &str) -> Option<T> {
-    serde_json::from_slice(&fs::read(folder.join(file)).ok()?).ok()
+/// The router's state folder, and the thread that writes its files.
+#[derive(Debug, Clone)]
+pub struct Folder {
+    pub path: PathBuf,
+    pub disk: Disk,
+}
+
+pub(crate) fn read<T: DeserializeOwned>(folder: &Folder, file: &str) -> Option<T> {
+    serde_json::from_slice(&folder.disk.files().read(&folder.path.join(file)).ok()?).ok()
 }
 
 /// Writes the file atomically.
-fn write(folder: &Path, file: &str, saved: &impl Serialize) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    atomic_file::replace(
-        &folder.join(file),
-        &serde_json::to_vec(saved)?,
-        Survives::ProcessCrash,
-    )
+async fn write(folder: &Folder, file: &str, saved: impl Serialize) -> io::Result<()> {
+    let (path, text) = (folder.path.join(file), serde_json::to_vec(&saved)?);
+    let replace = move |files: &dyn Files| files.replace(&path, &text, Survives::ProcessCrash);
+    folder.disk.run(replace).await
 }
 
 /// Saves the latest value whenever it changes, at most once per `SAVE_TICK`.
 pub(crate) async fn keep_saving<T: Serialize + Clone>(
-    folder: Option<PathBuf>,
+    folder: Option<Folder>,
     file: &str,
     mut newest: watch::Receiver<T>,
 ) -> io::Result<()> {
     loop {
         let saved = newest.borrow_and_update().clone();
         if let Some(folder) = &folder
-            && let Err(error) = write(folder, file, &saved)
+            && let Err(error) = write(folder, file, saved).await
         {
             error!(%error, "cannot save the position in the log of the database in the --state folder");
         }
@@ -52,15 +56,16 @@ pub(crate) async fn keep_saving<T: Serialize + Clone>(
 
 #[cfg(test)]
 mod tests {
-    use super::{read, write};
+    use super::{Disk, Folder, read, write};
 
-    #[test]
-    fn a_position_survives_a_restart() {
+    #[tokio::test]
+    async fn a_position_survives_a_restart() {
         let folder = tempfile::TempDir::new().expect("a scratch folder");
-        let folder = folder.path().join("new");
+        let (path, disk) = (folder.path().to_owned(), Disk::start().expect("a thread"));
+        let folder = Folder { path, disk };
         assert_eq!(read::<String>(&folder, "position"), None);
         for text in ["log.000001", "log.000002"] {
-            write(&folder, "position", &text).expect("written");
+            write(&folder, "position", text).await.expect("written");
             assert_eq!(read::<String>(&folder, "position").as_deref(), Some(text));
         }
     }

@@ -19,13 +19,13 @@ pub trait ChangeSink: Send + Sync {
     async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>>;
 
     /// The log lacks changes of `table`, or of all tables if it is `None`.
-    fn missed_changes(&self, table: Option<&Table>, reason: &str);
+    async fn missed_changes(&self, table: Option<&Table>, reason: &str);
 
     /// The reader's next step may reveal missed changes. The sink saves that, in case the process ends first.
-    fn expect_missed_changes(&self);
+    async fn expect_missed_changes(&self);
 
     /// Cancels [`ChangeSink::expect_missed_changes`].
-    fn withdraw_missed_changes(&self);
+    async fn withdraw_missed_changes(&self);
 
     /// Reports columns that a changed row lacked.
     fn report(&self, problems: &BTreeSet<ColumnProblem>);

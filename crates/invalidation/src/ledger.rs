@@ -19,6 +19,7 @@ use servers::server::{Address, Server};
 use servers::tls::Tls;
 use tokio::sync::{oneshot, watch};
 
+use crate::gutter_keys::GutterKeys;
 use crate::notices::announce;
 use crate::pending_deletes::ack::{Ack, AckOutcome};
 use crate::pending_deletes::replayers::{self, Recipients};
@@ -101,6 +102,8 @@ impl Ledger {
             Some(folder) => writer::start(folder, config.sync, config.limits)?.0,
             None => Self::in_memory(config.limits),
         };
+        let gutter_keys = GutterKeys::open(config.folder.as_deref(), config.sync, &config.disk)?;
+        let _ = ledger.files.set((Arc::new(gutter_keys), config.disk));
         let _ = ledger.access.set((config.tls, config.own_keys));
         Ok(ledger)
     }
@@ -108,6 +111,8 @@ impl Ledger {
     pub async fn run(self: Arc<Self>, cluster: Option<Membership>, mut ended: watch::Receiver<bool>) {
         let tls = self.access.get().expect("opened").0.clone();
         tokio::task::spawn_local(replayers::serve(Arc::clone(&self), tls));
+        let gutter_keys = self.gutter_keys();
+        tokio::task::spawn_local(async move { gutter_keys.run().await });
         if let Some(cluster) = cluster {
             let terms = MarkConfig {
                 prefix: cluster.prefix,
@@ -204,6 +209,17 @@ impl Ledger {
 
     pub fn flushes(&self) -> Arc<std::sync::atomic::AtomicU64> {
         Arc::clone(&self.flushes)
+    }
+
+    pub fn gutter_keys(&self) -> Arc<GutterKeys> {
+        self.files
+            .get()
+            .map(|(keys, _)| Arc::clone(keys))
+            .unwrap_or_default()
+    }
+
+    pub fn state_disk(&self) -> Option<&Disk> {
+        self.files.get().map(|(_, disk)| disk)
     }
 
     pub fn dismiss(&self, _server: &Address) {}

@@ -19,14 +19,17 @@ pub mod pending_deletes;
 #[allow(dead_code)]
 mod sweep;
 
+pub mod key_file;
 mod notices;
+
+pub mod gutter_keys;
 
 mod ledger;
 
 pub use ledger::{Hold, LedgerConfig, Membership, NotSaved, Peers, Saved};
 pub use pending_deletes::ack::{Ack, AckOutcome};
 pub use pending_deletes::replayers::{Recipients, ReplicatedPool};
-pub use pending_deletes::spool::{SpoolError, SyncPolicy, key_set};
+pub use pending_deletes::spool::{SpoolError, SyncPolicy};
 pub use pending_deletes::{BacklogConfig, Ledger, Marks, PendingStatus, ServerBacklog};
 pub use scope::{OwnKeys, Pattern, Rings, Scope, is_routers_item};
 pub use sweep::{Pace, SweepOrder, Swept};

@@ -349,13 +349,23 @@ impl Source {
         let may_read = |key: &[u8]| self.shared.invalidations.may_read(&self.server, key);
         let reads = claimed
             .iter()
-            .map(|(key, _)| key.read_item().filter(|_| may_read(&key.key)));
+            .map(|(key, _)| key.read_with_cas().filter(|_| may_read(&key.key)));
         let reads: Vec<_> = reads.collect();
         // No item has this key, so only a doubt about the whole server covers it.
         let is_closed = !may_read(b" ");
         let (found, failure) = match ask_all(from, reads).await {
             Ok(found) => (found, None),
             Err(error) => (Vec::new(), Some(error)),
+        };
+        // Clients read the source again if the change is aborted, so they must still win its stale items.
+        let returns = claimed.iter().zip(&found).filter_map(|((key, _), reply)| {
+            let won = reply.as_ref().filter(|reply| reply.has_won_stale_item())?;
+            Some(key.return_win(won.meta_flag(b'c')?, None))
+        });
+        let returns: Vec<_> = returns.collect();
+        let failure = match returns.is_empty() {
+            true => failure,
+            false => ask_all(from, returns).await.err(),
         };
         let mut found = found.into_iter();
         // Each claim must be filled or given back.

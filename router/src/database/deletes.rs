@@ -1,25 +1,29 @@
-//! Sends the deletes for database changes over a client connection to one of this router's workers. They
-//! therefore reach every server that a client's delete reaches.
+//! Sends the deletes for database changes over a connection to one of this router's workers. The routes
+//! recognise them as the router's own, and take them to every server from which a client could read the key.
+//!
+//! A delete that only waits for a server rests in the ledger. Any other failure is tried again.
 
+use std::collections::VecDeque;
 use std::io;
 use std::os::unix::net::UnixStream as StdStream;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ahash::AHashSet;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use bytes::{Buf as _, BytesMut};
-use changes::Template;
+use bytes::BytesMut;
+use invalidation::key_file::{KeyFile, Keys};
+use invalidation::{Ack, AckOutcome, Ledger};
 use servers::clock;
-use servers::key_list::listed_key;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::kept::SavedDeletes;
-use super::outbox::{Delete, Outbox, Outcome};
+use super::outbox::{Delete, Key, Outbox, Outcome};
 use super::{Database, Durability};
+use crate::wire::failure::UpstreamError;
 
 /// Maximum number of deletes awaiting a reply.
 const IN_FLIGHT_MAX: usize = 1000;
@@ -68,94 +72,187 @@ fn encode(key: &[u8], out: &mut BytesMut) {
     }
 }
 
-/// Classifies the reply to a delete. `None` means that the router rejected it permanently.
-fn outcome(reply: &[u8]) -> Option<Outcome> {
-    let word = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
-    match word {
-        b"DELETED" | b"NOT_FOUND" | b"HD" | b"NF" => Some(Outcome::Done),
-        b"SERVER_ERROR" => Some(Outcome::Failed),
-        _ => None,
+/// What the reply to a delete says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Said {
+    Deleted,
+    /// Servers have missed the delete, and the ledger has it for them.
+    Pending,
+    Failed,
+    /// A server or a route does not accept the request. It may after its settings have changed.
+    Refused,
+}
+
+fn said(reply: &[u8]) -> Said {
+    let is_pending = |error: UpstreamError| error.leaves_pending() && error.line().trim_ascii_end() == reply;
+    match reply.split(|byte| *byte == b' ').next().unwrap_or_default() {
+        b"DELETED" | b"NOT_FOUND" | b"HD" | b"NF" => Said::Deleted,
+        _ if UpstreamError::ALL.into_iter().any(is_pending) => Said::Pending,
+        b"SERVER_ERROR" => Said::Failed,
+        _ => Said::Refused,
     }
 }
 
-/// Sends deletes until the router accepts no more requests.
-pub(super) async fn run(
-    database: Arc<Database>,
-    open: Connect,
-    mut kept: SavedDeletes,
-    mut outbox: Outbox,
-    mut orders: mpsc::Receiver<(Delete, Durability)>,
-) {
-    loop {
-        match connect(&open) {
-            Ok(stream) => {
-                let ended = send_deletes(&database, stream, &mut kept, &mut outbox, &mut orders).await;
-                outbox.disconnected();
-                if let Ok(()) = ended {
-                    return;
-                }
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
-            // Probably too many open files. The deletes stay queued for the retry.
-            Err(_) => {}
-        }
-        tokio::time::sleep(RECONNECT).await;
-    }
+/// Keys whose deletes are in the ledger, and whether the ledger has saved them.
+type Kept = (Vec<Key>, AckOutcome);
+
+/// The task that sends the deletes.
+pub(super) struct Sender<'d> {
+    database: &'d Database,
+    ledger: &'d Ledger,
+    /// The keys of `POST /changes` until their repeat, which no log would bring again after a restart.
+    repeats: Option<&'d KeyFile>,
+    saved_repeats: AHashSet<Key>,
+    outbox: Outbox,
+    /// The keys that wait for a reply, in the order of their requests.
+    sent: VecDeque<Key>,
+    /// Each key of the outbox is in this channel at most once.
+    kept: (mpsc::UnboundedSender<Kept>, mpsc::UnboundedReceiver<Kept>),
+    was_refused: bool,
 }
 
-/// Sends deletes over one connection. Returns `Ok` when the order channel closes, and an error when the
-/// connection ends.
-async fn send_deletes(
-    database: &Database,
-    mut stream: UnixStream,
-    kept: &mut SavedDeletes,
-    outbox: &mut Outbox,
-    orders: &mut mpsc::Receiver<(Delete, Durability)>,
-) -> io::Result<()> {
-    let (mut read, mut write) = stream.split();
-    let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
-    loop {
-        let now = clock::now();
-        while outbox.in_flight() < IN_FLIGHT_MAX
-            && out.len() < WRITE_BYTES
-            && let Some(key) = outbox.next(now)
-        {
-            encode(key, &mut out);
+impl<'d> Sender<'d> {
+    /// `left` are the keys that an earlier process has left in `repeats`.
+    pub(super) fn new(
+        database: &'d Database,
+        ledger: &'d Ledger,
+        repeats: Option<&'d KeyFile>,
+        left: Keys,
+    ) -> Self {
+        let (mut outbox, mut saved_repeats) = (Outbox::default(), AHashSet::new());
+        let repeat_at = clock::now() + database.rules.load().repeat_after;
+        for key in left.into_iter().map(Key::from) {
+            saved_repeats.insert(Arc::clone(&key));
+            outbox.add(Delete::new(key, Weak::new(), repeat_at, None));
         }
-        database.counts.waiting.set(outbox.len());
-        let wakeup = outbox
-            .next_wakeup()
-            .filter(|_| outbox.in_flight() < IN_FLIGHT_MAX);
-        tokio::select! {
-            order = orders.recv() => match order {
-                None => return Ok(()),
-                Some((delete, Durability::Own)) => outbox.add_kept(delete, kept),
-                Some((delete, Durability::Log)) => outbox.add(delete),
-            },
-            length = read.read_buf(&mut input) => {
-                if length? == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                let now = clock::now();
-                let repeat_after = database.rules.load().repeat_after;
-                while let Some(end) = input.iter().position(|byte| *byte == b'\n') {
-                    let reply = input[..end].trim_ascii_end();
-                    let outcome = outcome(reply).unwrap_or_else(|| {
-                        warn!(reply = %String::from_utf8_lossy(reply), "a delete for a change of the database was refused");
-                        Outcome::Done
-                    });
-                    match outcome {
-                        Outcome::Done => database.counts.deletes.add(1),
-                        Outcome::Failed => database.counts.failures.add(1),
+        Self {
+            database,
+            ledger,
+            repeats,
+            saved_repeats,
+            outbox,
+            sent: VecDeque::new(),
+            kept: mpsc::unbounded_channel(),
+            was_refused: false,
+        }
+    }
+
+    /// Sends deletes until the router accepts no more requests.
+    pub(super) async fn run(mut self, open: &Connect, mut orders: mpsc::Receiver<(Delete, Durability)>) {
+        loop {
+            match connect(open) {
+                Ok(stream) => {
+                    if self.send(stream, &mut orders).await.is_ok() {
+                        return;
                     }
-                    outbox.answered(outcome, repeat_after, now, kept);
-                    input.advance(end + 1);
+                    while let Some(key) = self.sent.pop_front() {
+                        self.answered(&key, Outcome::Failed);
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
+                // Probably too many open files. The deletes stay queued for the retry.
+                Err(_) => {}
+            }
+            tokio::time::sleep(RECONNECT).await;
+        }
+    }
+
+    /// Sends deletes over one connection. Returns `Ok` when the order channel closes, and an error when the
+    /// connection ends.
+    async fn send(
+        &mut self,
+        stream: impl AsyncRead + AsyncWrite,
+        orders: &mut mpsc::Receiver<(Delete, Durability)>,
+    ) -> io::Result<()> {
+        let (mut read, mut write) = tokio::io::split(stream);
+        let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
+        loop {
+            let now = clock::now();
+            let has_room =
+                |sent: &VecDeque<Key>, out: &BytesMut| sent.len() < IN_FLIGHT_MAX && out.len() < WRITE_BYTES;
+            while has_room(&self.sent, &out)
+                && let Some(key) = self.outbox.next(now)
+            {
+                encode(&key, &mut out);
+                self.sent.push_back(key);
+            }
+            self.database.counts.waiting.set(self.outbox.len());
+            let wakeup = self.outbox.next_wakeup().filter(|_| has_room(&self.sent, &out));
+            tokio::select! {
+                biased;
+                length = read.read_buf(&mut input) => match length? {
+                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                    _ => self.read_replies(&mut input),
+                },
+                length = write.write_buf(&mut out), if !out.is_empty() => {
+                    length?;
+                }
+                Some((keys, kept)) = self.kept.1.recv() => {
+                    let outcome = if kept == AckOutcome::Durable { Outcome::Done } else { Outcome::Failed };
+                    keys.iter().for_each(|key| self.answered(key, outcome));
+                }
+                order = orders.recv() => {
+                    let Some(order) = order else { return Ok(()) };
+                    let more = std::iter::from_fn(|| orders.try_recv().ok()).take(IN_FLIGHT_MAX);
+                    [order].into_iter().chain(more).for_each(|order| self.add(order));
+                }
+                () = until(wakeup), if wakeup.is_some() => {}
+            }
+        }
+    }
+
+    fn add(&mut self, (delete, durability): (Delete, Durability)) {
+        if let (Durability::Own, Some(repeats)) = (durability, self.repeats) {
+            self.saved_repeats.insert(Arc::clone(&delete.key));
+            let batch = delete.batch.upgrade().inspect(|batch| batch.expect(1));
+            // If the key is not saved, only a restart loses its repeat.
+            repeats.insert(&delete.key, move |_is_saved| {
+                if let Some(batch) = batch {
+                    batch.one_applied();
+                    batch.one_finished();
+                }
+            });
+        }
+        self.outbox.add(delete);
+    }
+
+    fn read_replies(&mut self, input: &mut BytesMut) {
+        let mut pending = Vec::new();
+        while let Some(end) = memchr::memchr(b'\n', input) {
+            let line = input.split_to(end + 1);
+            let Some(key) = self.sent.pop_front() else {
+                continue;
+            };
+            let reply = line.trim_ascii_end();
+            match said(reply) {
+                Said::Deleted => self.answered(&key, Outcome::Done),
+                Said::Pending if self.ledger.are_durable() => pending.push(key),
+                Said::Pending | Said::Failed => self.answered(&key, Outcome::Failed),
+                Said::Refused => {
+                    if !std::mem::replace(&mut self.was_refused, true) {
+                        warn!(reply = %reply.escape_ascii(), "a delete for a change of the database was refused: trying again");
+                    }
+                    self.answered(&key, Outcome::Failed);
                 }
             }
-            length = write.write_buf(&mut out), if !out.is_empty() => {
-                length?;
+        }
+        if !pending.is_empty() {
+            let kept = self.kept.0.clone();
+            let report = move |outcome| drop(kept.send((pending.clone(), outcome)));
+            self.ledger.when_kept(Ack::new(report));
+        }
+    }
+
+    fn answered(&mut self, key: &Key, outcome: Outcome) {
+        match outcome {
+            Outcome::Done => self.database.counts.deletes.add(1),
+            Outcome::Failed => self.database.counts.failures.add(1),
+        }
+        if self.outbox.answered(key, outcome, clock::now()) {
+            self.was_refused &= self.outbox.len() > 0;
+            if let (true, Some(repeats)) = (self.saved_repeats.remove(key), self.repeats) {
+                repeats.remove(key);
             }
-            () = until(wakeup), if wakeup.is_some() => {}
         }
     }
 }
@@ -166,36 +263,11 @@ async fn until(at: Option<std::time::Instant>) {
     }
 }
 
-/// Adds the keys that match one of the templates `forms`, from all servers that answer. After an error, the
-/// list is incomplete.
-pub(super) async fn keys_like(open: &Connect, forms: &[Template], keys: &mut Vec<Vec<u8>>) -> io::Result<()> {
-    let mut stream = connect(open)?;
-    stream.write_all(b"lru_crawler metadump all\r\n").await?;
-    let mut lines = BufReader::new(stream);
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        if lines.read_until(b'\n', &mut line).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let text = line.trim_ascii_end();
-        if text == b"END" {
-            return Ok(());
-        }
-        let Some(key) = listed_key(text) else {
-            return Err(io::Error::other(String::from_utf8_lossy(text).into_owned()));
-        };
-        if forms.iter().any(|form| form.may_make(&key)) {
-            keys.push(key);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
 
-    use super::{Outcome, encode, is_key, outcome};
+    use super::{Said, UpstreamError, encode, is_key, said};
 
     #[test]
     fn keys_are_sent_so_that_any_byte_arrives() {
@@ -221,14 +293,16 @@ mod tests {
     }
 
     #[test]
-    fn a_server_error_means_try_again() {
+    fn only_a_delete_that_was_executed_is_done() {
         for (reply, expected) in [
-            ("DELETED", Some(Outcome::Done)),
-            ("NF", Some(Outcome::Done)),
-            ("SERVER_ERROR timeout", Some(Outcome::Failed)),
-            ("CLIENT_ERROR bad command line format", None),
+            (&b"DELETED"[..], Said::Deleted),
+            (b"NF", Said::Deleted),
+            (UpstreamError::Timeout.line(), Said::Pending),
+            (UpstreamError::Busy.line(), Said::Failed),
+            (b"CLIENT_ERROR unauthenticated", Said::Refused),
+            (b"ERROR", Said::Refused),
         ] {
-            assert_eq!(outcome(reply.as_bytes()), expected, "{reply}");
+            assert_eq!(said(reply.trim_ascii_end()), expected, "{}", reply.escape_ascii());
         }
     }
 }

@@ -1,19 +1,20 @@
 //! Deletes the cache keys of database rows that changed.
 //!
 //! ```text
-//! POST /changes ─────────┐
-//! log of the database ───┴─▶ rules: row ─▶ keys ─▶ outbox ─▶ deletes ─▶ a worker, as a client's requests
+//! POST /changes ─────────┐           ┌─ row ───▶ keys ─▶ outbox ─▶ deletes ─▶ a worker
+//! log of the database ───┴─▶ rules ──┴─ table ─▶ patterns ─▶ the ledger
 //! ```
 //!
-//! - A change counts as applied when all its keys have been deleted, or when the deletes are stored in the --state folder.
-//! - Each delete is repeated after `repeat_after`. A client that read the row before the change may have stored its old value
-//!   after the first delete.
+//! - A change counts as applied when all its keys have been deleted, or when the ledger has saved what the
+//!   servers have missed.
+//! - Each delete is repeated after `repeat_after`. A client that read the row before the change may have
+//!   stored its old value after the first delete.
 
 mod deletes;
-mod kept;
-mod missed;
+pub(crate) mod key_changes;
 pub(crate) mod outbox;
 pub(crate) mod sample;
+mod tables;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,11 +24,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use changes::{Change, ColumnProblem, Rules, RulesError, Table, Template};
-use invalidation::SyncPolicy;
+use changes::{Change, ColumnProblem, MissedChanges, Rules, RulesError, Table, Template};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use host::disk::Survives;
+use invalidation::Ledger;
+use invalidation::key_file::{EVERY_KEY, KeyFile, Keys};
 use parking_lot::Mutex;
 use servers::clock;
-use servers::health::ServerState;
 use servers::tls::Tls;
 use service::counter::Counter;
 use tokio::sync::{Semaphore, mpsc};
@@ -35,22 +39,25 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::args::Options;
-use crate::counters::Registry;
 pub(crate) use deletes::Connect;
 
-use database_log::batch::Batch;
+use database_log::batch::{Batch, Stage};
 use database_log::log::LogStatus;
 use database_log::positions::Positions;
+use database_log::saved::Folder;
 use database_log::sink::ChangeSink;
 use database_log::url::{DatabaseUrl, Kind};
 use database_log::{mysql, postgres};
 
-use kept::SavedDeletes;
-use missed::Missed;
-use outbox::{Delete, Outbox};
+use deletes::Sender;
+use key_changes::KeyChanges;
+use outbox::Delete;
+use tables::{ALL, Forgetting, Note, Noted};
 
 /// Maximum number of queued deletes. At the limit, reading the log pauses.
 const DELETES_MAX: usize = 200_000;
+/// Maximum number of unfinished orders to forget a table. At the limit, reading the log pauses.
+const TABLES_MAX: usize = 1000;
 /// Capacity of the channel to the task that sends the deletes.
 const ORDERS_MAX: usize = 1000;
 /// Maximum number of distinct rule problems that are logged.
@@ -72,8 +79,6 @@ pub(crate) enum DatabaseError {
 pub(crate) enum InvalidateError {
     #[error("the router is stopping")]
     Stopping,
-    #[error("the keys of {table} at the servers cannot be listed: {source}")]
-    Truncated { table: String, source: io::Error },
 }
 
 /// How a change is recovered if this process stops before its deletes are finished.
@@ -81,16 +86,8 @@ pub(crate) enum InvalidateError {
 pub(crate) enum Durability {
     /// The database delivers the change again from its log.
     Log,
-    /// The change is not delivered again, so the router saves its deletes in the state folder, if it has one.
+    /// The change is not delivered again, so the router saves its keys for their repeat, if it has a state folder.
     Own,
-}
-
-/// What to do with a table's keys when some servers fail to list their keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum UnlessAllAnswer {
-    DeleteNone,
-    /// Delete the keys on the servers that did answer.
-    DeleteSome,
 }
 
 /// Counters for database invalidation.
@@ -121,7 +118,10 @@ impl Waiting {
     }
 }
 
-type Orders = mpsc::Receiver<(Delete, Durability)>;
+struct Orders {
+    deletes: mpsc::Receiver<(Delete, Durability)>,
+    tables: mpsc::Receiver<Forgetting>,
+}
 
 /// The state of database invalidation: rules, queued deletes and log status.
 pub(crate) struct Database {
@@ -131,13 +131,17 @@ pub(crate) struct Database {
     pub rules_error: Mutex<Option<String>>,
     poll: Option<Duration>,
     state: Option<PathBuf>,
-    syncs: bool,
+    /// Set when the ledger has locked the folder `state`.
+    folder: OnceLock<Option<Folder>>,
+    survives: Survives,
     room: Arc<Semaphore>,
     orders: mpsc::Sender<(Delete, Durability)>,
     ordered: Mutex<Option<Orders>>,
-    open: Mutex<Option<Connect>>,
-    servers: OnceLock<Arc<Registry>>,
-    missed: Missed,
+    table_room: Arc<Semaphore>,
+    table_orders: mpsc::Sender<Forgetting>,
+    note: Note,
+    /// The unfinished deletes for missed changes.
+    missed: Mutex<Vec<Arc<Batch>>>,
     reported: Mutex<BTreeSet<ColumnProblem>>,
     pub counts: Counts,
     /// The database whose change log this router follows, if any.
@@ -168,20 +172,23 @@ impl Database {
             url.with_authorities(options.tls_ca.as_ref())
         };
         let url = options.database.as_ref().map(parse).transpose();
-        let (orders, ordered) = mpsc::channel(ORDERS_MAX);
+        let (orders, deletes) = mpsc::channel(ORDERS_MAX);
+        let (table_orders, tables) = mpsc::channel(TABLES_MAX);
         Ok(Some(Arc::new(Self {
             rules_file: path,
             rules: ArcSwap::from_pointee(rules),
             rules_error: Mutex::default(),
             poll: (!options.disable_reload_configs).then_some(options.config_poll),
             state: options.spool.clone(),
-            syncs: options.spool_sync == SyncPolicy::Each,
+            folder: OnceLock::new(),
+            survives: options.spool_sync.survives(),
             room: Arc::new(Semaphore::new(DELETES_MAX)),
             orders,
-            ordered: Mutex::new(Some(ordered)),
-            open: Mutex::default(),
-            servers: OnceLock::new(),
-            missed: Missed::open(options.spool.as_deref()),
+            ordered: Mutex::new(Some(Orders { deletes, tables })),
+            table_room: Arc::new(Semaphore::new(TABLES_MAX)),
+            table_orders,
+            note: Note::default(),
+            missed: Mutex::default(),
             reported: Mutex::default(),
             counts: Counts::default(),
             url: url.map_err(DatabaseError::Url)?,
@@ -190,56 +197,126 @@ impl Database {
         })))
     }
 
-    /// Runs until `open`, which connects to a worker, reports that the router accepts no more requests.
-    pub(crate) async fn run(self: Arc<Self>, open: Connect, servers: Arc<Registry>, tls: Tls) {
-        let Some(orders) = self.ordered.lock().take() else {
+    /// Runs until `open`, which connects to a worker, reports that the router accepts no more requests. The
+    /// log is then released, so that another router can read it while this one drains.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        open: Connect,
+        ledger: Arc<Ledger>,
+        tls: Tls,
+        key_changes: impl Fn() -> KeyChanges,
+    ) {
+        let Some(Orders { deletes, tables }) = self.ordered.lock().take() else {
             return;
         };
-        let mut outbox = Outbox::default();
-        let kept = match SavedDeletes::open(self.state.as_deref(), self.syncs) {
-            Ok((kept, keys)) => {
-                let batch = Batch::new();
-                batch.expect(keys.len());
-                let now = clock::now();
-                for key in keys {
-                    outbox.add_recovered(Delete::new(key, Arc::clone(&batch), now, None));
-                }
-                kept
+        let folder = self.folder.get_or_init(|| {
+            let (path, disk) = (self.state.clone()?, ledger.state_disk()?.clone());
+            Some(Folder { path, disk })
+        });
+        let (repeats, mut left, mut noted) = match folder {
+            Some(folder) => self.open_files(folder).await,
+            None => Default::default(),
+        };
+        let is_damaged = left.remove(EVERY_KEY);
+        noted.extend(is_damaged.then(|| ALL.to_owned()));
+        // The note must name all of them before it is written again.
+        let noted: Vec<Noted> = noted.into_iter().map(|table| self.note.add(table)).collect();
+        let follow = async {
+            for table in noted {
+                self.forget_missed(table).await;
             }
-            Err(error) => {
-                error!(%error, "cannot keep deletes for changes of the database in the --state folder");
-                SavedDeletes::default()
+            if let (true, Some(repeats)) = (is_damaged, &repeats) {
+                repeats.remove(EVERY_KEY);
+            }
+            let sink = Arc::clone(&self) as _;
+            match self.url.clone() {
+                Some(url) if url.kind == Kind::Postgres => {
+                    postgres::Follower::new(sink, url, tls, folder.clone())
+                        .run()
+                        .await;
+                }
+                Some(url) => mysql::Follower::new(sink, url, tls, folder.clone()).run().await,
+                None => {}
             }
         };
-        *self.open.lock() = Some(Arc::clone(&open));
-        let _ = self.servers.set(servers);
-        if let (false, Some(positions)) = (self.missed.is_empty(), &self.positions) {
-            positions.forget();
-        }
-        let missed = tokio::spawn(Arc::clone(&self).delete_missed());
-        if let Some(every) = self.poll {
-            tokio::spawn(Arc::clone(&self).watch_rules(every));
-        }
-        let follower = self.url.clone().map(|url| match url.kind {
-            Kind::Postgres => {
-                let state = self.state.clone();
-                tokio::spawn(postgres::Follower::new(Arc::clone(&self) as _, url, tls, state).run())
+        let save_repeats = async {
+            if let Some(repeats) = &repeats {
+                repeats.run().await;
             }
-            Kind::MySql => {
-                let state = self.state.clone();
-                tokio::spawn(mysql::Follower::new(Arc::clone(&self) as _, url, tls, state).run())
+        };
+        let beside = async {
+            let forget = self.forget_tables(tables, &ledger, key_changes);
+            tokio::join!(biased; save_repeats, forget, self.watch_rules(), follow);
+        };
+        tokio::select! {
+            biased;
+            () = Sender::new(&self, &ledger, repeats.as_ref(), left).run(&open, deletes) => {}
+            () = beside => {}
+        }
+    }
+
+    /// Opens the file of repeats. Also returns the keys and the tables that an earlier process has left.
+    async fn open_files(&self, Folder { path, disk }: &Folder) -> (Option<KeyFile>, Keys, Vec<String>) {
+        let tables = Note::read(path, disk).await;
+        match KeyFile::open(path, "database", self.survives, disk).await {
+            Ok((file, keys)) => (Some(file), keys, tables),
+            Err(error) => {
+                error!(%error, "cannot keep deletes for changes of the database in the --state folder");
+                (None, Keys::new(), tables)
             }
-        });
-        deletes::run(Arc::clone(&self), open, kept, outbox, orders).await;
-        missed.abort();
-        // Release the log, so that another router can read it while this one drains.
-        if let Some(follower) = follower {
-            follower.abort();
+        }
+    }
+
+    async fn save_note(&self) {
+        if let Some(Some(Folder { path, disk })) = self.folder.get() {
+            self.note.save(path, disk).await;
+        }
+    }
+
+    /// Carries out the orders to forget a table, each at its own pace.
+    async fn forget_tables(
+        &self,
+        mut orders: mpsc::Receiver<Forgetting>,
+        ledger: &Ledger,
+        key_changes: impl Fn() -> KeyChanges,
+    ) {
+        let forget = async |order: Forgetting| {
+            self.save_note().await;
+            let repeat_after = self.rules.load().repeat_after;
+            order.run(ledger, &key_changes, repeat_after).await;
+            let mut stage = order.batch.stage();
+            let is_missed = || {
+                self.missed
+                    .lock()
+                    .iter()
+                    .any(|missed| Arc::ptr_eq(missed, &order.batch))
+            };
+            if is_missed() {
+                let _ = stage.wait_for(|stage| *stage == Stage::Finished).await;
+                let mut missed = self.missed.lock();
+                missed.retain(|missed| !Arc::ptr_eq(missed, &order.batch));
+                if missed.is_empty() {
+                    info!("all keys of tables with missed changes are deleted");
+                    self.positions.iter().for_each(|positions| positions.trust());
+                }
+            }
+            drop(order);
+            self.save_note().await;
+        };
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(()) = running.next() => {}
+                Some(order) = orders.recv() => running.push(forget(order)),
+                else => return,
+            }
         }
     }
 
     /// Reloads the rules file when it changes.
-    async fn watch_rules(self: Arc<Self>, every: Duration) {
+    async fn watch_rules(&self) {
+        let Some(every) = self.poll else { return };
         let text = |path: &PathBuf| std::fs::read(path).ok();
         let mut known = text(&self.rules_file);
         loop {
@@ -288,24 +365,11 @@ impl Database {
             self.delete(affected.keys, batch, durability).await?;
             if !affected.forms.is_empty() {
                 let forms = affected.forms.into_iter().cloned().collect();
-                let unless = UnlessAllAnswer::DeleteNone;
-                self.delete_all(&change.table().to_string(), forms, batch, durability, unless)
-                    .await?;
+                let table = self.note.add(change.table().to_string());
+                self.delete_all(table, forms, batch, durability).await?;
             }
         }
         Ok(problems)
-    }
-
-    /// The name of a server that is currently TKO, if any.
-    fn server_down(&self) -> Option<String> {
-        let servers = self.servers.get()?;
-        let is_down =
-            |name: &String| matches!(servers.state(name), ServerState::SoftTko | ServerState::HardTko);
-        servers
-            .destinations()
-            .into_iter()
-            .map(|(name, _)| name)
-            .find(is_down)
     }
 
     async fn delete(
@@ -321,10 +385,11 @@ impl Database {
             if durability == Durability::Log {
                 batch.sample(&key);
             }
-            let delete = Delete::new(key.into(), Arc::clone(batch), clock::now(), Some(room));
-            let delete = match &self.positions {
-                Some(positions) if durability == Durability::Log => delete.shown_in(positions),
-                _ => delete,
+            let repeat_at = clock::now() + self.rules.load().repeat_after;
+            let delete = Delete::new(key.into(), Arc::downgrade(batch), repeat_at, Some(room));
+            let delete = match durability {
+                Durability::Log => delete.of_log(self.positions.as_ref()),
+                Durability::Own => delete,
             };
             let ordered = self.orders.send((delete, durability)).await;
             ordered.map_err(|_closed| InvalidateError::Stopping)?;
@@ -332,35 +397,50 @@ impl Database {
         Ok(())
     }
 
-    /// Deletes the cache keys of all rows of a table.
+    /// Queues the deletes for all rows of a table.
     async fn delete_all(
         &self,
-        table: &str,
-        forms: Vec<Template>,
+        table: Noted,
+        templates: Vec<Template>,
         batch: &Arc<Batch>,
         durability: Durability,
-        unless_all_answer: UnlessAllAnswer,
     ) -> Result<(), InvalidateError> {
-        let (forms, whole): (Vec<_>, Vec<_>) = forms
+        let (templates, fixed): (Vec<_>, Vec<_>) = templates
             .into_iter()
-            .partition(|form| form.columns().next().is_some());
-        let mut keys: Vec<Vec<u8>> = whole.iter().filter_map(|key| key.key(|_| None)).collect();
-        let mut listed = Ok(());
-        if !forms.is_empty() {
-            let open = self.open.lock().clone().ok_or(InvalidateError::Stopping)?;
-            listed = deletes::keys_like(&open, &forms, &mut keys).await;
-            // A TKO server was not listed, and may come back with its keys.
-            if let (Ok(()), Some(server)) = (&listed, self.server_down()) {
-                listed = Err(io::Error::other(format!("{server} does not answer")));
-            }
+            .partition(|template| template.columns().next().is_some());
+        let keys: Vec<Vec<u8>> = fixed.iter().filter_map(|key| key.key(|_| None)).collect();
+        self.delete(keys, batch, durability).await?;
+        let room = Arc::clone(&self.table_room).acquire_owned().await;
+        batch.expect(1);
+        let order = Forgetting {
+            templates,
+            batch: Arc::clone(batch),
+            _noted: table,
+            _room: room.map_err(|_closed| InvalidateError::Stopping)?,
+        };
+        let ordered = self.table_orders.send(order).await;
+        ordered.map_err(|_closed| InvalidateError::Stopping)
+    }
+
+    /// Queues the deletes for a table whose changes were missed. Reads that name a position miss meanwhile.
+    async fn forget_missed(&self, table: Noted) {
+        let rules = self.rules.load_full();
+        let templates = match table.name() {
+            ALL => rules.all().cloned().collect(),
+            name => rules.of(&Table::new(name.split('.'))).cloned().collect(),
+        };
+        let batch = Batch::new();
+        self.positions.iter().for_each(|positions| positions.forget());
+        self.missed.lock().push(Arc::clone(&batch));
+        self.save_note().await;
+        // If the router stops now, the note leaves the table to the next start.
+        if self
+            .delete_all(table, templates, &batch, Durability::Own)
+            .await
+            .is_ok()
+        {
+            batch.seal();
         }
-        if listed.is_ok() || unless_all_answer == UnlessAllAnswer::DeleteSome {
-            self.delete(keys, batch, durability).await?;
-        }
-        listed.map_err(|source| InvalidateError::Truncated {
-            table: table.to_owned(),
-            source,
-        })
     }
 
     /// Logs each problem with a rule's columns only once.
@@ -377,21 +457,8 @@ impl Database {
 #[async_trait]
 impl ChangeSink for Database {
     async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>> {
-        let mut problems = BTreeSet::new();
-        for change in changes {
-            match self
-                .invalidate(std::slice::from_ref(change), batch, Durability::Log)
-                .await
-            {
-                Ok(found) => problems.extend(found),
-                // Some servers failed to list their keys.
-                Err(error @ InvalidateError::Truncated { .. }) => {
-                    self.missed_changes(Some(change.table()), &error.to_string());
-                }
-                Err(error) => return Err(io::Error::other(error)),
-            }
-        }
-        Ok(problems)
+        let problems = self.invalidate(changes, batch, Durability::Log).await;
+        problems.map_err(io::Error::other)
     }
 
     fn report_tables(&self, problems: BTreeSet<ColumnProblem>) {
@@ -404,16 +471,34 @@ impl ChangeSink for Database {
         self.log_once(problems);
     }
 
-    fn missed_changes(&self, table: Option<&Table>, reason: &str) {
-        self.record_missed(table, reason);
+    async fn missed_changes(&self, table: Option<&Table>, reason: &str) {
+        self.log.gaps.add(1);
+        let tables = table.map_or_else(|| "all tables with a rule".to_owned(), Table::to_string);
+        let action = self.rules.load().missed_changes;
+        match action {
+            MissedChanges::Delete => {
+                error!(%tables, reason, "the router has missed changes of the database: deleting all keys of these tables");
+                let table = self
+                    .note
+                    .add(table.map_or_else(|| ALL.to_owned(), Table::to_string));
+                self.note.withdraw_all();
+                self.forget_missed(table).await;
+            }
+            MissedChanges::Report => {
+                error!(%tables, reason, "the router has missed changes of the database: empty the cache servers to remove old values");
+                self.withdraw_missed_changes().await;
+            }
+        }
     }
 
-    fn expect_missed_changes(&self) {
-        self.missed.expect();
+    async fn expect_missed_changes(&self) {
+        self.note.expect_all();
+        self.save_note().await;
     }
 
-    fn withdraw_missed_changes(&self) {
-        self.missed.withdraw();
+    async fn withdraw_missed_changes(&self) {
+        self.note.withdraw_all();
+        self.save_note().await;
     }
 
     fn rules(&self) -> Arc<Rules> {

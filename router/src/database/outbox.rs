@@ -1,16 +1,18 @@
-//! The queue of keys to delete, with retries and repeats. It does no I/O.
+//! The keys to delete, with retries and repeats. It does no I/O.
 //!
 //! ```text
-//! add ─▶ ready ─▶ in flight ─┬─ done ───▶ wait for `repeat_after` ─▶ ready ─▶ in flight ─▶ finished
-//!          ▲                 └─ failed ─▶ wait, longer each time ─┐
-//!          └──────────────────────────────────────────────────────┘
+//! add ─▶ ready ─▶ sent ─┬─ done ───▶ wait for `repeat_after` ─▶ ready ─▶ sent ─▶ finished
+//!          ▲            └─ failed ─▶ wait, longer each time ─┐
+//!          └─────────────────────────────────────────────────┘
 //! ```
+//!
+//! A key is here once, however often its row has changed. One request serves all changes that came before it.
 
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use ahash::AHashMap;
 use database_log::batch::Batch;
 use database_log::positions::Positions;
 use tokio::sync::OwnedSemaphorePermit;
@@ -19,69 +21,50 @@ use tokio::sync::OwnedSemaphorePermit;
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Durable storage for keys whose deletes must survive a restart of the router.
-pub(crate) trait KeptKeys {
-    /// Saves a key durably. Returns false if that is not possible.
-    fn keep(&mut self, key: &[u8]) -> bool;
-    /// Undoes one `keep` of the key.
-    fn forget(&mut self, key: &[u8]);
-}
+pub(crate) type Key = Arc<[u8]>;
 
-/// The delete of one cache key, caused by a database change.
+/// The delete of one cache key, caused by one change of the database.
 #[derive(Debug)]
 pub(crate) struct Delete {
-    pub key: Box<[u8]>,
-    batch: Arc<Batch>,
-    /// When the router read the database change that caused this delete.
-    since: Instant,
-    failures: u32,
-    is_applied: bool,
-    is_finished: bool,
-    is_kept: bool,
+    pub key: Key,
+    /// The sender of `POST /changes` may stop waiting, and its batch then ends.
+    pub batch: Weak<Batch>,
+    /// Keeps a batch of the log alive.
+    _of_log: Option<Arc<Batch>>,
+    /// A request that is sent from this time on finishes the delete.
+    repeat_at: Instant,
     /// Where the key is registered as unfinished, for reads that name a log position.
     positions: Option<Arc<Positions>>,
-    /// A permit that counts against the queue limit. Deletes saved to disk need none.
+    /// Counts against the limit. The deletes that an earlier process has left have none.
     _room: Option<OwnedSemaphorePermit>,
 }
 
 impl Delete {
     pub(crate) fn new(
-        key: Box<[u8]>,
-        batch: Arc<Batch>,
-        since: Instant,
+        key: Key,
+        batch: Weak<Batch>,
+        repeat_at: Instant,
         room: Option<OwnedSemaphorePermit>,
     ) -> Self {
         Self {
             key,
             batch,
-            since,
-            failures: 0,
-            is_applied: false,
-            is_finished: false,
-            is_kept: false,
+            _of_log: None,
+            repeat_at,
             positions: None,
             _room: room,
         }
     }
 
-    /// Registers the key in `positions` until the delete is finished.
-    pub(crate) fn shown_in(mut self, positions: &Arc<Positions>) -> Self {
-        positions.begin(&self.key);
-        self.positions = Some(Arc::clone(positions));
+    /// Marks the delete as one of the log, and registers its key in `positions` until it is finished.
+    pub(crate) fn of_log(mut self, positions: Option<&Arc<Positions>>) -> Self {
+        self._of_log = self.batch.upgrade();
+        self.positions = positions.inspect(|positions| positions.begin(&self.key)).cloned();
         self
     }
 
-    fn applied(&mut self) {
-        if !std::mem::replace(&mut self.is_applied, true) {
-            self.batch.one_applied();
-        }
-    }
-
-    fn finished(&mut self) {
-        self.applied();
-        if !std::mem::replace(&mut self.is_finished, true) {
-            self.batch.one_finished();
-        }
+    fn report(&self, report: fn(&Batch)) {
+        self.batch.upgrade().as_deref().map(report);
     }
 }
 
@@ -96,245 +79,222 @@ impl Drop for Delete {
 /// The result of one attempt to delete a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The key was deleted, or no server can have it.
+    /// The key is deleted, or the ledger has saved its delete for the servers that missed it.
     Done,
     /// The delete failed and must be retried.
     Failed,
 }
 
-struct Waiting {
-    due: Instant,
-    number: u64,
-    delete: Delete,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Ready,
+    /// The request serves the first `covers` deletes.
+    Sent {
+        at: Instant,
+        covers: usize,
+    },
+    Waiting {
+        until: Instant,
+    },
 }
 
-impl PartialEq for Waiting {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
+/// The unfinished deletes of one key, oldest first.
+struct Entry {
+    deletes: VecDeque<Delete>,
+    /// How many of them wait only for their repeat.
+    applied: usize,
+    state: State,
+    failures: u32,
 }
 
-impl Eq for Waiting {}
-
-impl PartialOrd for Waiting {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Waiting {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.due, self.number).cmp(&(other.due, other.number))
-    }
-}
-
-/// The queue of unfinished deletes: ready to send, in flight, or waiting to be retried or repeated.
+/// The unfinished deletes, by key.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    ready: VecDeque<Delete>,
-    in_flight: VecDeque<Delete>,
-    waiting: BinaryHeap<Reverse<Waiting>>,
-    number: u64,
+    entries: AHashMap<Key, Entry>,
+    ready: VecDeque<Key>,
+    waiting: BTreeSet<(Instant, Key)>,
 }
 
 impl Outbox {
     pub(crate) fn add(&mut self, delete: Delete) {
-        self.ready.push_back(delete);
-    }
-
-    /// Queues a delete and first saves it to disk, so that its repeat survives a restart.
-    pub(crate) fn add_kept(&mut self, mut delete: Delete, kept: &mut impl KeptKeys) {
-        delete.is_kept = kept.keep(&delete.key);
-        self.add(delete);
-    }
-
-    /// Queues a delete that an earlier process saved.
-    pub(crate) fn add_recovered(&mut self, mut delete: Delete) {
-        delete.is_kept = true;
-        self.add(delete);
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.ready.len() + self.in_flight.len() + self.waiting.len()
-    }
-
-    pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
-
-    /// The next key to send. Replies must arrive in the order of sending.
-    pub(crate) fn next(&mut self, now: Instant) -> Option<&[u8]> {
-        while self.next_wakeup().is_some_and(|due| due <= now)
-            && let Some(Reverse(waiting)) = self.waiting.pop()
-        {
-            self.ready.push_back(waiting.delete);
-        }
-        self.in_flight.push_back(self.ready.pop_front()?);
-        self.in_flight.back().map(|delete| &*delete.key)
-    }
-
-    /// Returns when the next waiting delete is due, so that [`Outbox::next`] returns it.
-    pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.waiting.peek().map(|Reverse(waiting)| waiting.due)
-    }
-
-    /// Handles the reply to the oldest delete in flight.
-    pub(crate) fn answered(
-        &mut self,
-        outcome: Outcome,
-        repeat_after: Duration,
-        now: Instant,
-        kept: &mut impl KeptKeys,
-    ) {
-        let Some(mut delete) = self.in_flight.pop_front() else {
-            return;
-        };
-        let due = match outcome {
-            Outcome::Done => {
-                delete.applied();
-                // A delete that completes after `repeat_after` needs no repeat.
-                let repeat_at = delete.since + repeat_after;
-                if now >= repeat_at {
-                    delete.finished();
-                    if delete.is_kept {
-                        kept.forget(&delete.key);
-                    }
-                    return;
-                }
-                repeat_at
+        let key = &delete.key;
+        let entry = self.entries.entry(Arc::clone(key)).or_insert_with(|| {
+            self.ready.push_back(Arc::clone(key));
+            Entry {
+                deletes: VecDeque::with_capacity(1),
+                applied: 0,
+                state: State::Ready,
+                failures: 0,
             }
+        });
+        let settled = match entry.state {
+            State::Sent { covers, .. } => covers,
+            State::Ready => entry.applied,
+            State::Waiting { until } => {
+                self.waiting.remove(&(until, Arc::clone(key)));
+                self.ready.push_back(Arc::clone(key));
+                entry.state = State::Ready;
+                entry.applied
+            }
+        };
+        // The new delete replaces those that nobody waits for separately.
+        let is_replaced =
+            |earlier: &Delete| earlier.batch.strong_count() == 0 || earlier.batch.ptr_eq(&delete.batch);
+        while entry.deletes.len() > settled
+            && entry.deletes.back().is_some_and(is_replaced)
+            && let Some(earlier) = entry.deletes.pop_back()
+        {
+            earlier.report(Batch::one_applied);
+            earlier.report(Batch::one_finished);
+        }
+        entry.deletes.push_back(delete);
+    }
+
+    /// The number of keys.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The next key to send. The caller must report each one to [`Outbox::answered`].
+    pub(crate) fn next(&mut self, now: Instant) -> Option<Key> {
+        let key = match self.next_wakeup() {
+            Some(due) if due <= now => self.waiting.pop_first()?.1,
+            _ => self.ready.pop_front()?,
+        };
+        let entry = self.entries.get_mut(&key)?;
+        let covers = entry.deletes.len();
+        entry.state = State::Sent { at: now, covers };
+        Some(key)
+    }
+
+    /// When the next waiting key is due.
+    pub(crate) fn next_wakeup(&self) -> Option<Instant> {
+        self.waiting.first().map(|(due, _)| *due)
+    }
+
+    /// Returns true if all deletes of the key are finished.
+    pub(crate) fn answered(&mut self, key: &Key, outcome: Outcome, now: Instant) -> bool {
+        let Some(entry) = self.entries.get_mut(key) else {
+            return false;
+        };
+        let State::Sent { at, covers } = entry.state else {
+            return false;
+        };
+        let until = match outcome {
             Outcome::Failed => {
-                if !delete.is_kept {
-                    delete.is_kept = kept.keep(&delete.key);
-                }
-                if delete.is_kept {
-                    delete.finished();
-                    delete._room = None;
-                }
-                let wait = RETRY_MIN.saturating_mul(1 << delete.failures.min(10));
-                delete.failures += 1;
+                let wait = RETRY_MIN.saturating_mul(1 << entry.failures.min(10));
+                entry.failures = entry.failures.saturating_add(1);
                 now + wait.min(RETRY_MAX)
             }
+            Outcome::Done => {
+                let newly = entry.deletes.range(entry.applied..covers);
+                newly.for_each(|delete| delete.report(Batch::one_applied));
+                (entry.applied, entry.failures) = (covers, 0);
+                while entry.applied > 0
+                    && entry.deletes[0].repeat_at <= at
+                    && let Some(delete) = entry.deletes.pop_front()
+                {
+                    entry.applied -= 1;
+                    delete.report(Batch::one_finished);
+                }
+                match entry.deletes.front() {
+                    None => return self.entries.remove(key).is_some(),
+                    Some(_) if entry.applied < entry.deletes.len() => now,
+                    Some(oldest) => oldest.repeat_at,
+                }
+            }
         };
-        self.number += 1;
-        self.waiting.push(Reverse(Waiting {
-            due,
-            number: self.number,
-            delete,
-        }));
-    }
-
-    /// Queues the in-flight deletes to be sent again after the connection has closed.
-    pub(crate) fn disconnected(&mut self) {
-        while let Some(delete) = self.in_flight.pop_back() {
-            self.ready.push_front(delete);
-        }
+        entry.state = State::Waiting { until };
+        self.waiting.insert((until, Arc::clone(key)));
+        false
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
     use database_log::batch::{Batch, Stage};
     use servers::clock;
 
-    use super::{Delete, KeptKeys, Outbox, Outcome};
+    use super::{Delete, Outbox, Outcome};
 
     const REPEAT: Duration = Duration::from_secs(1);
-
-    /// An in-memory key store. With `None`, saving fails.
-    struct Kept(Option<BTreeSet<Vec<u8>>>);
-
-    impl KeptKeys for Kept {
-        fn keep(&mut self, key: &[u8]) -> bool {
-            self.0.as_mut().map(|kept| kept.insert(key.to_vec())).is_some()
-        }
-
-        fn forget(&mut self, key: &[u8]) {
-            assert!(self.0.as_mut().is_some_and(|kept| kept.remove(key)));
-        }
-    }
 
     fn batch(outbox: &mut Outbox, keys: &[&str], now: Instant) -> Arc<Batch> {
         let batch = Batch::new();
         batch.expect(keys.len());
         for key in keys {
-            outbox.add(Delete::new(key.as_bytes().into(), Arc::clone(&batch), now, None));
+            outbox.add(Delete::new(
+                key.as_bytes().into(),
+                Arc::downgrade(&batch),
+                now + REPEAT,
+                None,
+            ));
         }
         batch.seal();
         batch
     }
 
-    fn sent(outbox: &mut Outbox, now: Instant) -> Vec<String> {
-        let mut keys = Vec::new();
-        while let Some(key) = outbox.next(now) {
-            keys.push(String::from_utf8_lossy(key).into_owned());
+    fn stage(batch: &Batch) -> Stage {
+        *batch.stage().borrow()
+    }
+
+    /// Answers the keys that are due, and returns their number.
+    fn send(outbox: &mut Outbox, outcome: Outcome, now: Instant) -> usize {
+        let keys: Vec<_> = std::iter::from_fn(|| outbox.next(now)).collect();
+        for key in &keys {
+            outbox.answered(key, outcome, now);
         }
-        keys
+        keys.len()
     }
 
     #[test]
     fn each_delete_is_repeated_once() {
-        let (mut outbox, mut kept, now) = (Outbox::default(), Kept(None), clock::now());
-        let batch = batch(&mut outbox, &["a", "b"], now);
-        assert_eq!(sent(&mut outbox, now), ["a", "b"]);
-        outbox.answered(Outcome::Done, REPEAT, now, &mut kept);
-        assert_eq!(*batch.stage().borrow(), Stage::Begun);
-        outbox.answered(Outcome::Done, REPEAT, now, &mut kept);
-        assert_eq!(*batch.stage().borrow(), Stage::Applied);
-        assert!(sent(&mut outbox, now + REPEAT / 2).is_empty());
-        assert_eq!(outbox.next_wakeup(), Some(now + REPEAT));
-        assert_eq!(sent(&mut outbox, now + REPEAT), ["a", "b"]);
-        for _ in 0..2 {
-            outbox.answered(Outcome::Done, REPEAT, now + REPEAT, &mut kept);
-        }
-        assert_eq!(*batch.stage().borrow(), Stage::Finished);
-        assert_eq!(outbox.len(), 0);
-    }
-
-    #[test]
-    fn a_failed_delete_holds_up_its_batch_until_it_is_stored_or_succeeds() {
-        for can_keep in [false, true] {
-            let (mut outbox, now) = (Outbox::default(), clock::now());
-            let mut kept = Kept(can_keep.then(BTreeSet::new));
-            let failing = batch(&mut outbox, &["a"], now);
-            let other = batch(&mut outbox, &["b"], now);
-            assert_eq!(sent(&mut outbox, now).len(), 2);
-            outbox.answered(Outcome::Failed, REPEAT, now, &mut kept);
-            outbox.answered(Outcome::Done, REPEAT, now, &mut kept);
-            assert_eq!(*other.stage().borrow(), Stage::Applied, "others go on");
-            let stage = if can_keep { Stage::Finished } else { Stage::Begun };
-            assert_eq!(*failing.stage().borrow(), stage);
-            let mut now = now;
-            for _ in 0..20 {
-                now += REPEAT * 5;
-                assert!(
-                    sent(&mut outbox, now).contains(&"a".to_owned()),
-                    "it is tried again"
-                );
-                outbox.disconnected();
-                for _ in sent(&mut outbox, now) {
-                    outbox.answered(Outcome::Failed, REPEAT, now, &mut kept);
-                }
-            }
-            for _ in sent(&mut outbox, now + REPEAT * 5) {
-                outbox.answered(Outcome::Done, REPEAT, now + REPEAT * 5, &mut kept);
-            }
-            assert_eq!(*failing.stage().borrow(), Stage::Finished);
-            assert!(kept.0.is_none_or(|kept| kept.is_empty()));
-        }
-    }
-
-    #[test]
-    fn what_was_in_flight_when_a_connection_ended_is_sent_again_in_order() {
         let (mut outbox, now) = (Outbox::default(), clock::now());
-        batch(&mut outbox, &["a", "b", "c"], now);
-        outbox.next(now);
-        outbox.next(now);
-        outbox.disconnected();
-        assert_eq!(sent(&mut outbox, now), ["a", "b", "c"]);
+        let batch = batch(&mut outbox, &["a", "b", "a"], now);
+        assert_eq!(stage(&batch), Stage::Begun);
+        assert_eq!(send(&mut outbox, Outcome::Done, now), 2);
+        assert_eq!(stage(&batch), Stage::Applied);
+        assert_eq!(send(&mut outbox, Outcome::Done, now + REPEAT / 2), 0);
+        assert_eq!(outbox.next_wakeup(), Some(now + REPEAT));
+        assert_eq!(send(&mut outbox, Outcome::Done, now + REPEAT), 2);
+        assert_eq!((stage(&batch), outbox.len()), (Stage::Finished, 0));
+    }
+
+    #[test]
+    fn a_request_serves_only_the_changes_that_came_before_it() {
+        let (mut outbox, now) = (Outbox::default(), clock::now());
+        let first = batch(&mut outbox, &["a"], now);
+        let key = outbox.next(now).expect("a key");
+        let later = now + REPEAT / 2;
+        let second = batch(&mut outbox, &["a"], later);
+        outbox.answered(&key, Outcome::Done, later);
+        assert_eq!([stage(&first), stage(&second)], [Stage::Applied, Stage::Begun]);
+        for (at, stages) in [
+            (later, [Stage::Applied, Stage::Applied]),
+            (now + REPEAT, [Stage::Finished, Stage::Applied]),
+            (later + REPEAT, [Stage::Finished, Stage::Finished]),
+        ] {
+            assert_eq!(send(&mut outbox, Outcome::Done, at), 1);
+            assert_eq!([stage(&first), stage(&second)], stages);
+        }
+    }
+
+    #[test]
+    fn a_key_that_keeps_failing_holds_up_its_batch_and_does_not_grow() {
+        let (mut outbox, mut now) = (Outbox::default(), clock::now());
+        let awaited = batch(&mut outbox, &["a"], now);
+        for _ in 0..100 {
+            drop(batch(&mut outbox, &["a", "a"], now));
+            assert_eq!(send(&mut outbox, Outcome::Failed, now), 1);
+            now += REPEAT * 5;
+            assert_eq!(send(&mut outbox, Outcome::Failed, now), 1, "it is tried again");
+        }
+        assert_eq!(outbox.entries[&b"a"[..]].deletes.len(), 2);
+        assert_eq!(stage(&awaited), Stage::Begun);
+        send(&mut outbox, Outcome::Done, now + REPEAT * 5);
+        assert_eq!((stage(&awaited), outbox.len()), (Stage::Finished, 0));
     }
 }

@@ -1,7 +1,6 @@
 //! Builds a router from its options, without threads for clients and without listening sockets. The program and the
 //! simulation both start from here.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -14,8 +13,7 @@ use coordination::status::Cluster;
 use coordination::store::Store;
 use discovery::Resolver;
 use host::disk::Disk;
-use invalidation::key_set::KeySet;
-use invalidation::{Ledger, Membership, SyncPolicy};
+use invalidation::{Ledger, Membership};
 use login::Users;
 use parking_lot::Mutex;
 use servers::clock;
@@ -26,7 +24,6 @@ use crate::args::Options;
 use crate::control::{ConfigFile, Driver, Place, Saved};
 use crate::database::Database;
 use crate::route::config::live_state::LiveState;
-use crate::route::engine::gutter_writes::GutterWrites;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::settings::Settings;
@@ -111,7 +108,6 @@ impl Checked {
             name: options.cluster.clone(),
             ..Cluster::default()
         });
-        let strays = strays(options).map_err(StartError::Gutter)?;
         let shared = Arc::new(Shared {
             settings: self.settings,
             live: self.live,
@@ -142,7 +138,7 @@ impl Checked {
         };
         Ok(Assembled {
             driver: Driver::new(Arc::clone(&shared), place, saved)?,
-            common: Arc::new(Common::start(strays).map_err(StartError::Thread)?),
+            common: Arc::new(Common::start().map_err(StartError::Thread)?),
             file: self.file,
             shared,
             membership,
@@ -181,15 +177,4 @@ pub(super) fn users(options: &Options) -> Result<Option<Users>, StartError> {
         None if options.enable_sasl && !options.accept_any_login => Err(StartError::NobodyMayLogIn),
         None => Ok(None),
     }
-}
-
-/// Creates the set of keys written to failover pools, and loads it from the state folder if there is one.
-fn strays(options: &Options) -> io::Result<Arc<GutterWrites>> {
-    let strays = GutterWrites::default();
-    if let Some(folder) = &options.spool {
-        let syncs = options.spool_sync == SyncPolicy::Each;
-        let (file, found) = KeySet::open(folder, "gutter", syncs)?;
-        strays.keep_in(file, found);
-    }
-    Ok(Arc::new(strays))
 }

@@ -56,17 +56,13 @@ impl Background {
         let (workers, ended) = (self.stop.workers.clone(), self.stop.ended.subscribe());
         let (control, driver) =
             Control::new(Arc::clone(&self.shared), self.driver, workers, self.file, ended);
-        if let (Some(database), Some(worker)) = (&self.shared.database, self.stop.workers.first()) {
+        if let Some(worker) = self.stop.workers.first() {
             let (worker, draining) = (worker.clone(), Arc::clone(&self.stop.draining));
             let connect = move || match draining.load(Ordering::Relaxed) {
                 true => Err(io::ErrorKind::NotConnected.into()),
                 false => worker.connect(),
             };
-            let (servers, tls) = (
-                Arc::clone(&self.shared.registry),
-                self.shared.settings.tls.clone(),
-            );
-            tokio::spawn(Arc::clone(database).run(Arc::new(connect), servers, tls));
+            tokio::task::spawn_local(Arc::clone(&self.shared).run_database(Arc::new(connect)));
         }
         if let Some(listener) = self.admin {
             let stop = self.stop.clone();

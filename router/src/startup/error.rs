@@ -43,8 +43,6 @@ pub(crate) enum StartError {
     Tls(#[from] TlsError),
     #[error("{0}")]
     Spool(#[from] SpoolError),
-    #[error("--state: the list of keys in failover pools cannot be opened: {0}")]
-    Gutter(io::Error),
     #[error(transparent)]
     Continue(#[from] ChangeError),
     #[error("cannot start a thread: {0}")]

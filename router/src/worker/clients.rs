@@ -17,6 +17,7 @@ use super::core::Core;
 use crate::net::ready::{SocketWaker, Token};
 use crate::net::socket::{Read, Socket};
 use crate::wire::ids::ClientId;
+use crate::wire::request::FROM_ROUTER;
 use crate::worker::sessions::dispatch::ReadOutcome;
 use crate::worker::sessions::session::ClientProtocol;
 use crate::worker::sessions::{Client, multiget_send};
@@ -49,6 +50,7 @@ impl Core {
         let id = self.admit(Socket::Unix(stream), None);
         if let Some(client) = self.sessions.clients.get_mut(id) {
             client.speaks = ClientProtocol::Text(RequestDecoder::new(self.settings.limits));
+            client.from = FROM_ROUTER;
         }
     }
 

@@ -85,8 +85,8 @@ impl Core {
         let inbox_waker = SocketWaker::new(Token::Invalidations, &ready);
         let mut worker = WorkerContext::new(
             &shared.registry,
-            Arc::clone(&common.flushes),
-            Arc::clone(&common.strays),
+            shared.invalidations.flushes(),
+            shared.invalidations.gutter_keys(),
             shared.settings.shadow_requests_max,
         );
         worker.mailbox = Arc::new(Mailbox::new(Waker::from(Arc::clone(&inbox_waker))));

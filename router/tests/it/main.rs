@@ -1,6 +1,7 @@
 //! Integration tests over real sockets: embedded routers in front of embedded nodes, stock memcached, and
 //! deliberately faulty servers.
 
+mod changes;
 mod config;
 mod faults;
 mod load;

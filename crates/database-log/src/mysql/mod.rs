@@ -9,7 +9,6 @@ mod unread;
 
 use std::collections::HashMap;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +74,7 @@ pub struct Follower {
     database: Arc<dyn ChangeSink>,
     url: DatabaseUrl,
     tls: Tls,
-    state: Option<PathBuf>,
+    state: Option<saved::Folder>,
     /// The position to resume from, if known.
     from: Option<Saved>,
     columns: HashMap<Table, Vec<Column>>,
@@ -85,10 +84,13 @@ pub struct Follower {
 }
 
 impl Follower {
-    pub fn new(database: Arc<dyn ChangeSink>, url: DatabaseUrl, tls: Tls, state: Option<PathBuf>) -> Self {
-        let from = state
-            .as_deref()
-            .and_then(|state| saved::read(state, POSITION_FILE));
+    pub fn new(
+        database: Arc<dyn ChangeSink>,
+        url: DatabaseUrl,
+        tls: Tls,
+        state: Option<saved::Folder>,
+    ) -> Self {
+        let from = state.as_ref().and_then(|state| saved::read(state, POSITION_FILE));
         Self {
             database,
             url,
@@ -192,7 +194,7 @@ impl Follower {
         };
         let end = server.end(queries).await?;
         if let Some(why) = missed {
-            self.database.missed_changes(None, &why);
+            self.database.missed_changes(None, &why).await;
         }
         let start = Start::At {
             file: end.file.clone(),
@@ -307,7 +309,7 @@ impl Follower {
             Event::Unreadable(setting) => {
                 let why = "the log contains changes that the router cannot read: set";
                 self.unread.add(None, format!("{why} {setting} in the database"));
-                self.delete_unread();
+                self.delete_unread().await;
             }
             Event::Commit => return Ok(Then::Ends),
             Event::File { .. } | Event::Compressed(_) | Event::Other => {}
@@ -328,7 +330,7 @@ impl Follower {
             tokio::select! {
                 packet = timeout_at(silent_at, log.packet()) => return packet?,
                 _ = tick.tick() => {
-                    self.delete_unread();
+                    self.delete_unread().await;
                     let files = match queries.query("SHOW BINARY LOGS").await {
                         // The user may lack the privilege to list the log files.
                         Err(error) if code(&error).is_some() => continue,
@@ -341,9 +343,9 @@ impl Follower {
     }
 
     /// Deletes all keys that unreadable changes may affect.
-    fn delete_unread(&mut self) {
+    async fn delete_unread(&mut self) {
         for (table, why) in self.unread.due(clock::now()) {
-            self.database.missed_changes(table.as_ref(), &why);
+            self.database.missed_changes(table.as_ref(), &why).await;
         }
     }
 
@@ -364,7 +366,7 @@ impl Follower {
         if columns.is_none() && !rows.has_names() {
             let why = "the names of its columns are not known: let the user of the router SELECT from it, or set binlog_row_metadata = FULL";
             self.unread.add(Some(table), why.to_owned());
-            self.delete_unread();
+            self.delete_unread().await;
             return Ok(());
         }
         let changes = rows.changes(columns.map(Vec::as_slice).unwrap_or_default());

@@ -11,7 +11,6 @@ mod seen;
 mod synchronous;
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,15 +74,20 @@ pub struct Follower {
     url: DatabaseUrl,
     tls: Tls,
     slot: String,
-    state: Option<PathBuf>,
+    state: Option<saved::Folder>,
     parts: Parts,
     /// The PostgreSQL server whose log this router followed last, which is kept to detect a failover.
     seen: Arc<watch::Sender<Option<Seen>>>,
 }
 
 impl Follower {
-    pub fn new(database: Arc<dyn ChangeSink>, url: DatabaseUrl, tls: Tls, state: Option<PathBuf>) -> Self {
-        let seen = state.as_deref().and_then(|state| saved::read(state, seen::FILE));
+    pub fn new(
+        database: Arc<dyn ChangeSink>,
+        url: DatabaseUrl,
+        tls: Tls,
+        state: Option<saved::Folder>,
+    ) -> Self {
+        let seen = state.as_ref().and_then(|state| saved::read(state, seen::FILE));
         let slot = url.slot.clone().unwrap_or_else(|| SLOT.to_owned());
         Self {
             database,
@@ -122,10 +126,14 @@ impl Follower {
             match before.until(&now, &mut log).await? {
                 seen::Change::Nothing => {}
                 seen::Change::Complete => info!("the database has failed over, and no change is missing"),
-                seen::Change::Incomplete => self.database.missed_changes(
-                    None,
-                    "the database has failed over to a server that lacks the last changes",
-                ),
+                seen::Change::Incomplete => {
+                    self.database
+                        .missed_changes(
+                            None,
+                            "the database has failed over to a server that lacks the last changes",
+                        )
+                        .await
+                }
             }
         }
         drop(log);
@@ -165,7 +173,7 @@ impl Follower {
         let was_lost = found.is_some();
         let has_missed = was_lost || was_read;
         if has_missed {
-            self.database.expect_missed_changes();
+            self.database.expect_missed_changes().await;
         }
         if was_lost {
             let drop = format!("SELECT pg_drop_replication_slot('{slot}')");
@@ -180,20 +188,27 @@ impl Follower {
         };
         let create = format!("SELECT pg_create_logical_replication_slot('{slot}', 'test_decoding'{more})");
         match queries.query(&create).await {
-            Ok(_) if was_lost => self.database.missed_changes(
-                None,
-                "the database has removed the log that the replication slot needed",
-            ),
-            Ok(_) if was_read => self.database.missed_changes(
-                None,
-                "the replication slot was missing, as it is after a failover or when somebody removed it",
-            ),
+            Ok(_) if was_lost => {
+                self.database
+                    .missed_changes(
+                        None,
+                        "the database has removed the log that the replication slot needed",
+                    )
+                    .await
+            }
+            Ok(_) if was_read => self
+                .database
+                .missed_changes(
+                    None,
+                    "the replication slot was missing, as it is after a failover or when somebody removed it",
+                )
+                .await,
             Ok(_) => info!(
                 slot,
                 "replication slot created: the router applies all changes from now on"
             ),
             // Another router created the slot first, and handles any missed changes.
-            Err(error) if code(&error) == Some("42710") => self.database.withdraw_missed_changes(),
+            Err(error) if code(&error) == Some("42710") => self.database.withdraw_missed_changes().await,
             Err(error) => return Err(error),
         }
         Ok(false)

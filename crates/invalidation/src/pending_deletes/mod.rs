@@ -158,6 +158,7 @@ pub struct Ledger {
     pub(crate) access: std::sync::OnceLock<(servers::tls::Tls, crate::scope::OwnKeys)>,
     pub troubles: std::sync::OnceLock<Arc<dyn replayer::WriteTroubles>>,
     pub(crate) peers: tokio::sync::watch::Sender<crate::Peers>,
+    pub(crate) files: std::sync::OnceLock<(Arc<crate::gutter_keys::GutterKeys>, host::disk::Disk)>,
     pub(crate) flushes: Arc<std::sync::atomic::AtomicU64>,
     pub(crate) recipients: tokio::sync::watch::Sender<replayers::Recipients>,
 }
@@ -215,6 +216,7 @@ impl Ledger {
             durable,
             router_id,
             access: Default::default(),
+            files: Default::default(),
             troubles: Default::default(),
             peers: tokio::sync::watch::Sender::new(crate::Peers {
                 has_looked: true,

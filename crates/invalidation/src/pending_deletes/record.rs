@@ -22,7 +22,7 @@ pub enum Record<'a> {
     },
     /// Everything up to and with this sequence has been replayed.
     Replayed { sequence: u64 },
-    /// This key is not in a set of keys any more: see [`super::spool::key_set`].
+    /// This key is not in a set of keys any more: see `key_file`.
     Removed { key: &'a [u8] },
 }
 

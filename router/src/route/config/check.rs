@@ -21,6 +21,7 @@ use invalidation::ReplicatedPool;
 
 use super::handle_table::HandleTable;
 use super::live_state::LiveState;
+use crate::database::key_changes::KeyChanges;
 use crate::route::engine::Blueprint;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::hash::settings::HashSettings;
@@ -54,6 +55,7 @@ pub(crate) struct Checker<'v> {
     pub listed: BTreeSet<String>,
     /// Whether some handle hashes only a part of the key that is not marked by a hash stop.
     pub hashes_parts: bool,
+    pub key_changes: KeyChanges,
     /// The DNS queries needed to resolve the servers.
     pub queries: BTreeSet<Query>,
     /// Warnings about ignored settings.
@@ -128,6 +130,7 @@ impl<'v> Checker<'v> {
             rings: BTreeMap::new(),
             listed: BTreeSet::new(),
             hashes_parts: false,
+            key_changes: KeyChanges::default(),
             queries: BTreeSet::new(),
             ignored: Vec::new(),
         };

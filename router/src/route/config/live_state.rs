@@ -38,6 +38,8 @@ pub(crate) struct LiveState {
     pub near_caches: Arc<NearCaches>,
     /// Round-trip times to servers, for pools that read from the nearest replica.
     pub round_trips: RoundTrips,
+    /// Whether the router deletes the keys of changed rows.
+    pub has_invalidation_rules: bool,
     /// The position up to which the database log has been applied, if the router follows one.
     pub positions: Option<Arc<Positions>>,
 }
@@ -49,6 +51,7 @@ impl LiveState {
         Self {
             secure: tls.clone(),
             guards: Guards::new(options.protect_database, serve_stale),
+            has_invalidation_rules: options.invalidation_rules.is_some(),
             positions: options.database.as_ref().map(|_| Arc::default()),
             ..Self::default()
         }

@@ -180,6 +180,7 @@ impl<'v> Checker<'v> {
         let weights = given.weights.map(weights).transpose();
         let domains = given.failure_domains.into_iter().flatten().map(Domain::named);
         let domains = domains.chain(std::iter::repeat(None));
+        self.key_changes.adds_prefix |= given.keep_routing_prefix;
         let announced = found.announced();
         let (mut names, mut blueprints) = (Vec::new(), Vec::new());
         let (mut servers, mut server_domains) = (Vec::new(), Vec::new());

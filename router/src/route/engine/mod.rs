@@ -8,7 +8,7 @@
 //! that each worker builds from it.
 
 pub(crate) mod explanation;
-pub(crate) mod gutter_writes;
+pub(crate) mod own_deletes;
 pub(crate) mod reloads;
 pub(crate) mod step;
 pub(crate) mod task;

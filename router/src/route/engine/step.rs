@@ -128,6 +128,18 @@ pub(crate) trait Route {
         None
     }
 
+    /// All children from which a client could read `key`, if a client's delete does not wait for each of them.
+    /// The router's [own deletes](super::own_deletes) go there instead of taking a step. List a child before
+    /// those that it fills.
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        None
+    }
+
+    /// Whether this handle answers every request with an error.
+    fn refuses_all(&self) -> bool {
+        false
+    }
+
     /// The connection that all requests go to, if this is a server's route with one connection. A parent may
     /// send there directly.
     fn server(&self) -> Option<ServerId> {

@@ -19,11 +19,11 @@ use std::time::Duration;
 use ahash::AHashMap;
 use bytes::Bytes;
 use invalidation::ServerBacklog;
+use invalidation::gutter_keys::GutterKeys;
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
 
-use super::gutter_writes::GutterWrites;
 use super::reloads::Reloads;
 use super::{Answer, Handle, Route};
 use crate::counters::hot_keys::HotKeys;
@@ -90,7 +90,7 @@ pub(crate) struct WorkerContext {
     /// State that a handle leaves to its successor in the next configuration, by the handle's name.
     inherited: RefCell<AHashMap<String, Weak<dyn Any>>>,
     /// The keys that were written to failover servers.
-    pub strays: Arc<GutterWrites>,
+    pub gutter_keys: Arc<GutterKeys>,
     /// Number of server connections that have closed.
     pub connections_ended: Rc<Cell<u64>>,
     /// Maximum number of in-flight requests per shadow.
@@ -135,7 +135,7 @@ impl Mailbox {
 }
 
 /// Wakes a task from any thread.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct RemoteWaker {
     task: TaskId,
     mailbox: Arc<Mailbox>,
@@ -175,7 +175,7 @@ impl WorkerContext {
     pub(crate) fn new(
         registry: &Registry,
         flushes: Arc<AtomicU64>,
-        strays: Arc<GutterWrites>,
+        gutter_keys: Arc<GutterKeys>,
         shadow_requests_max: usize,
     ) -> Self {
         let hot_keys = HotKeys::default();
@@ -183,7 +183,7 @@ impl WorkerContext {
             counters: registry.worker(&hot_keys),
             hot_keys,
             flushes,
-            strays,
+            gutter_keys,
             shadow_requests_max,
             ..Self::default()
         }
@@ -346,8 +346,8 @@ impl TaskContext {
     }
 
     /// The keys that were written to failover servers.
-    pub(crate) fn strays(&self) -> &GutterWrites {
-        &self.worker.strays
+    pub(crate) fn gutter_keys(&self) -> &GutterKeys {
+        &self.worker.gutter_keys
     }
 
     /// Returns the route that has replaced `route` in a later phase of a server list change, if any.

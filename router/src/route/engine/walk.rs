@@ -25,14 +25,14 @@ use bytes::BytesMut;
 use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
 
-use super::Handle;
 use super::step::{Beside, Detached, RouteContext, Step, Tried};
 use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
+use super::{Handle, own_deletes};
 use crate::wire::arena::Arena;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, TaskTag, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
-use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
+use crate::wire::request::{FROM_ROUTER, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
 /// Limit on a worker's running tasks. Above it, tasks for background requests and subrequests fail as busy
 /// and are counted.
@@ -333,6 +333,9 @@ pub(crate) fn begin<C: RequestSink>(
     to: ReplyTo,
     quiet: bool,
 ) {
+    if request.from == FROM_ROUTER {
+        return begin_own(sink, handle, request, (to, quiet));
+    }
     let mut detached = None;
     let mut here = handle;
     // Fast path: most requests go to one server, and no handle waits for the reply.
@@ -394,6 +397,23 @@ pub(crate) fn begin<C: RequestSink>(
             &mut detached,
         );
     }
+    if let Some(detached) = detached {
+        begin_detached(sink, request, detached);
+    }
+}
+
+/// Starts a request of the router itself. It skips the fast path, which does not ask for [holders](super::Route::holders).
+#[cold]
+fn begin_own<C: RequestSink>(sink: &mut C, handle: &Handle, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
+    let (base, mut detached) = (sink.calls().frames.len(), None);
+    back(
+        sink,
+        base,
+        (At::new(handle), Last::None),
+        request,
+        whom,
+        &mut detached,
+    );
     if let Some(detached) = detached {
         begin_detached(sink, request, detached);
     }
@@ -511,6 +531,9 @@ impl<'h> At<'h> {
         last: Option<ReplyRef<'_>>,
         detached: &mut Beside,
     ) -> Step<'h> {
+        if request.is_own_delete() && self.here.holders(request.key).is_some() {
+            return Step::Task;
+        }
         let mut cx = RouteContext {
             request,
             last,
@@ -696,8 +719,13 @@ pub(crate) fn begin_task<C: RequestSink>(
     let id = sink.calls().tasks.insert_with(|id| {
         let mut cx = TaskContext::new(id, client, &subrequests, &worker);
         cx.client_in_turn = client.filter(|_| asks_in_turn);
+        let is_own = RequestRef::from(&request).is_own_delete();
+        let answer = match is_own.then(|| handle.holders(&request.key)).flatten() {
+            Some(holders) => own_deletes::everywhere(&holders, Rc::clone(&request), cx),
+            None => Rc::clone(handle).task(tried, Rc::clone(&request), cx),
+        };
         Task {
-            answer: Some(Rc::clone(handle).task(tried, Rc::clone(&request), cx)),
+            answer: Some(answer),
             subrequests,
             to,
             quiet,

@@ -125,6 +125,11 @@ impl Route for BlackholeRoute {
         let both = || vec![&self.default, &self.blackhole];
         Some(self.by_key(request.key).map_or_else(both, |child| vec![child]))
     }
+
+    fn holders(&self, key: &[u8]) -> Option<Vec<&Handle>> {
+        let both = || vec![&self.default, &self.blackhole];
+        self.by_key(key).is_none().then(both)
+    }
 }
 
 #[cfg(test)]

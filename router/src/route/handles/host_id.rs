@@ -2,7 +2,7 @@
 
 use super::null;
 use crate::route::config::check::{Checker, Children};
-use crate::route::engine::Built;
+use crate::route::engine::{Blueprint, Built, own_deletes};
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct HostId {
@@ -14,7 +14,17 @@ pub(crate) struct HostId {
 
 pub(crate) fn build(HostId { children, salt }: HostId, checker: &mut Checker<'_>) -> Built {
     let index = pick(checker.host_id(), &salt, children.0.len());
-    Ok(children.0.into_iter().nth(index).unwrap_or_else(null::blueprint))
+    let chosen = children.0.get(index).cloned().unwrap_or_else(null::blueprint);
+    Ok(chosen_among(children.0, chosen, checker))
+}
+
+/// The route of a host that uses only `chosen`. If the router deletes the keys of changed rows, it must do
+/// that for the other hosts too.
+pub(crate) fn chosen_among(all: Vec<Blueprint>, chosen: Blueprint, checker: &Checker<'_>) -> Blueprint {
+    match checker.live.has_invalidation_rules {
+        true => own_deletes::also_to(all, chosen),
+        false => chosen,
+    }
 }
 
 /// Returns the index, below `count`, that `host` hashes to.

@@ -29,6 +29,7 @@ pub(crate) struct KeySplit {
 }
 
 pub(crate) fn build(settings: KeySplit, checker: &mut Checker<'_>) -> Built {
+    checker.key_changes.splits_keys = true;
     let own = host_id::pick(checker.host_id(), "", settings.replicas.0);
     Ok(Blueprint::new(move |builder| {
         Rc::new(KeySplitRoute {

@@ -201,6 +201,10 @@ impl Route for L1L2CacheRoute {
         asked.extend(request.op.is_get().then_some(&self.l2));
         Some(asked)
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(vec![&self.l2, &self.l1])
+    }
 }
 
 /// Refreshes a negative item in L1 from L2.

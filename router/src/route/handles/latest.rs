@@ -38,14 +38,16 @@ pub(crate) fn over(children: Vec<Blueprint>, latest: Latest, checker: &mut Check
     // stable when children are appended or dropped from the end.
     let (host, salt) = (checker.host_id(), &latest.salt);
     let mut order: Vec<(u32, Blueprint)> = children
-        .into_iter()
+        .iter()
+        .cloned()
         .enumerate()
         .map(|(index, child)| (crc32(&format!("{host}/{index}/{salt}")), child))
         .collect();
     order.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
     order.truncate(latest.failover_count.unwrap_or(FAILOVER_COUNT).max(1));
     let chosen = order.into_iter().map(|(_, child)| child).collect();
-    failover::over(chosen, latest.failover, checker)
+    let chosen = failover::over(chosen, latest.failover, checker)?;
+    Ok(super::host_id::chosen_among(children, chosen, checker))
 }
 
 /// CRC-32 (IEEE 802.3). The slow bitwise form is enough for a few children at configuration time.

@@ -136,6 +136,10 @@ impl Route for Balanced {
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
-use super::all::{has_item, is_pending, worst};
+use super::all::{has_item, worst};
 use super::null;
 use crate::route::config::check::{Checker, Children};
 use crate::route::engine::{
@@ -73,7 +73,7 @@ impl MissFailoverRoute {
                 break;
             }
         }
-        if replies.iter().any(|reply| reply.failed() && !is_pending(reply)) {
+        if replies.iter().any(|reply| reply.failed() && !reply.is_pending()) {
             return worst(replies).unwrap_or_else(|| Reply::nothing(&request));
         }
         let failed = replies.iter().position(Reply::failed);
@@ -124,6 +124,10 @@ impl Route for MissFailoverRoute {
             1
         };
         Some(self.children.iter().take(count).collect())
+    }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
     }
 }
 

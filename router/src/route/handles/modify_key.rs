@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::database::key_changes::Replacement;
 use crate::route::config::check::Checker;
 use crate::route::config::routing_prefix::routing_prefix;
 use crate::route::engine::{Blueprint, Built, Explanation, Handle, Route, RouteContext, Step};
-use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::RequestRef;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -65,6 +65,13 @@ pub(crate) fn build(settings: ModifyKey, checker: &mut Checker<'_>) -> Built {
             "modify_inplace",
             "remove this or \"replace_key_prefix\": only one of them is allowed",
         ));
+    }
+    let changes = &mut checker.key_changes;
+    changes.adds_prefix |= change.routing_prefix.is_some() || !change.ensure.is_empty();
+    changes.adds_suffix |= !change.suffix.is_empty();
+    if change.in_place || change.replace.is_some() {
+        let (old, new) = (change.replace.clone(), change.ensure.clone());
+        changes.replacements.push(Replacement { old, new });
     }
     Ok(Blueprint::new(move |builder| {
         Rc::new(ModifyKeyRoute {
@@ -144,10 +151,10 @@ impl Route for ModifyKeyRoute {
                 }
                 Step::Rewrite(Rc::new(renamed), &self.target)
             }
-            None => Step::Reply(Reply::said(
-                Kind::ClientError,
-                b"CLIENT_ERROR the key that the route makes of this one is too long\r\n",
-            )),
+            None => Step::Reply(
+                cx.request
+                    .impossible_key(b"CLIENT_ERROR the key that the route makes of this one is too long\r\n"),
+            ),
         }
     }
 

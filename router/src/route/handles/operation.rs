@@ -120,6 +120,10 @@ impl Route for OperationSelectorRoute {
     fn written_to(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.children[request.op.index()]])
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
+    }
 }
 
 #[cfg(test)]

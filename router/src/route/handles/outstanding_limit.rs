@@ -145,6 +145,10 @@ impl Route for OutstandingLimitRoute {
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         Some(format!("OutstandingLimitRoute: {} at a time", self.gate.most).into())
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(vec![&self.target])
+    }
 }
 
 #[cfg(test)]

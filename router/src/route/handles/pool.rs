@@ -66,6 +66,7 @@ pub(crate) fn build(settings: PoolRoute, checker: &mut Checker<'_>) -> Built {
         Some(rates) => rate_limit::blueprint(placed, null::blueprint(), &rates),
         None => placed,
     };
+    checker.key_changes.splits_shards |= !settings.shard_splits.is_empty();
     Ok(shard_split::blueprint(
         placed,
         settings.shard_splits,

@@ -35,4 +35,8 @@ impl Route for RandomRoute {
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
+    }
 }

@@ -168,6 +168,10 @@ impl Route for RandomPlacementRoute {
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.servers.iter().collect())
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(self.servers.iter().collect())
+    }
 }
 
 fn makes_item(request: &OwnedRequest) -> bool {

@@ -159,6 +159,10 @@ impl Route for RateLimitRoute {
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         Some("RateLimitRoute: within the limit".into())
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(vec![&self.fallback, &self.target])
+    }
 }
 
 #[cfg(test)]

@@ -12,8 +12,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::route::config::defaults::UnknownPrefix;
-use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
-use crate::wire::reply::{Kind, Reply};
+use crate::route::engine::own_deletes::least_done;
+use crate::route::engine::task::join_all;
+use crate::route::engine::{
+    Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
+use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// Builds the root from the default route and the prefixed routes. Each prefix includes its slashes, as in
@@ -111,26 +115,40 @@ impl RootRoute {
     }
 }
 
+/// Takes the routing prefix of `length` bytes off the request's key.
+fn strip(request: &OwnedRequest, length: usize) -> Option<Rc<OwnedRequest>> {
+    let (prefix, key) = request.key.split_at(length);
+    Some(Rc::new(OwnedRequest {
+        routing_prefix: Bytes::copy_from_slice(prefix),
+        ..request.with_key(key)?
+    }))
+}
+
 impl Route for RootRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let Some((length, routes)) = self.prefixed(cx.request.key) else {
             return Step::Forward(&self.default);
         };
-        let (prefix, key) = cx.request.key.split_at(length);
-        let stripped = cx.request.owned().with_key(key).map(|stripped| OwnedRequest {
-            routing_prefix: Bytes::copy_from_slice(prefix),
-            ..stripped
-        });
-        let Some(stripped) = stripped.map(Rc::new) else {
-            return Step::Reply(Reply::said(
-                Kind::ClientError,
-                b"CLIENT_ERROR what stands behind the routing prefix is no key\r\n",
-            ));
+        let Some(stripped) = strip(&cx.request.owned(), length) else {
+            return Step::Reply(
+                cx.request
+                    .impossible_key(b"CLIENT_ERROR what stands behind the routing prefix is no key\r\n"),
+            );
         };
+        if routes.len() > 1 && cx.request.is_own_delete() {
+            return Step::Task;
+        }
         for other in &routes[1..] {
             cx.detach_request(other, Rc::clone(&stripped));
         }
         Step::Rewrite(stripped, routes[0])
+    }
+
+    /// An own delete waits for all routes that its prefix matches.
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        let ask = |(length, routes)| Some(cx.ask_all(routes, &strip(&request, length)?));
+        let asked = self.prefixed(&request.key).and_then(ask).unwrap_or_default();
+        Box::pin(async move { least_done(join_all(asked).await).unwrap_or_else(|| Reply::nothing(&request)) })
     }
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

@@ -142,12 +142,15 @@ struct Copies {
 
 impl ShardSplitRoute {
     /// Returns the copies that a request goes to, or `None` if the key is used unchanged.
-    fn copies(&self, op: Op, key: &[u8]) -> Option<Copies> {
+    fn copies(&self, request: &RequestRef<'_>) -> Option<Copies> {
+        let key = request.key;
         let place = shard(key)?;
         let split = self.splits.get(std::str::from_utf8(&key[place.clone()]).ok()?)?;
         let now = if split.changes() { unix().0 } else { 0 };
         let count = split.size(self.share, now);
-        let numbers = if op == Op::Delete && split.fanout_deletes {
+        let numbers = if request.is_own_delete() {
+            0..split.before.max(split.after)
+        } else if request.op == Op::Delete && split.fanout_deletes {
             0..count
         } else {
             let own = host_id::pick(&self.host, "", count);
@@ -172,7 +175,7 @@ impl ShardSplitRoute {
 
 impl Route for ShardSplitRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        let Some(Copies { end, numbers }) = self.copies(cx.request.op, cx.request.key) else {
+        let Some(Copies { end, numbers }) = self.copies(cx.request) else {
             return Step::Forward(&self.target);
         };
         if numbers.len() > 1 {
@@ -186,7 +189,7 @@ impl Route for ShardSplitRoute {
 
     /// Sends the request to all copies of the shard.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let copies = self.copies(request.op, &request.key);
+        let copies = self.copies(&RequestRef::from(&request));
         let spelled = copies.and_then(|Copies { end, numbers }| {
             numbers.map(|number| Self::copy(&request, end, number)).collect()
         });
@@ -199,7 +202,7 @@ impl Route for ShardSplitRoute {
     }
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        Some(match self.copies(request.op, request.key) {
+        Some(match self.copies(request) {
             None => "shard_splits: one copy".into(),
             Some(Copies { numbers, .. }) if numbers.len() == 1 => {
                 format!("shard_splits: copy {}", numbers.start).into()

@@ -148,6 +148,10 @@ impl Route for Spared {
     fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(vec![&self.target, &self.failover])
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(vec![&self.failover, &self.target])
+    }
 }
 
 #[cfg(test)]

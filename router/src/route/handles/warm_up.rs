@@ -14,7 +14,7 @@ use std::rc::Rc;
 use protocol::Exptime;
 
 use super::all::fill::{FillRoute, writes};
-use super::all::{is_pending, worst_failure_or_first};
+use super::all::worst_failure_or_first;
 use crate::route::config::check::Checker;
 use crate::route::engine::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
@@ -86,7 +86,7 @@ impl WarmUpRoute {
         };
         let warm = cx.ask(&self.warm, &Rc::new(delete)).await;
         let is_delete = request.op == Op::Delete;
-        if warm.failed() && !is_pending(&warm) && !is_delete {
+        if warm.failed() && !warm.is_pending() && !is_delete {
             // The delete in `warm` failed, so fail the write. Otherwise the old value could later be copied
             // over the new one.
             return warm;
@@ -169,6 +169,10 @@ impl Route for WarmUpRoute {
         let mut asked = vec![&self.cold];
         asked.extend(request.op.is_get().then_some(&self.warm));
         Some(asked)
+    }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(vec![&self.warm, &self.cold])
     }
 }
 

@@ -22,6 +22,10 @@ impl Route for ErrorRoute {
         Step::Reply(self.reply.clone())
     }
 
+    fn refuses_all(&self) -> bool {
+        true
+    }
+
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
         let line = self.reply.bytes()?.trim_ascii_end();
         Some(format!("ErrorRoute: {}", line.escape_ascii()).into())

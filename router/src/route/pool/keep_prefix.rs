@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::rc::Rc;
 
 use crate::route::engine::{Blueprint, Explanation, Handle, Route, RouteContext, Step};
-use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::RequestRef;
 
 /// Wraps `server` so that each key gets its routing prefix back.
@@ -29,10 +28,10 @@ impl Route for KeepPrefix {
         }
         match cx.request.owned().with_key(&[prefix, cx.request.key].concat()) {
             Some(whole) => Step::Rewrite(Rc::new(whole), &self.server),
-            None => Step::Reply(Reply::said(
-                Kind::ClientError,
-                b"CLIENT_ERROR the key is too long with its prefix\r\n",
-            )),
+            None => Step::Reply(
+                cx.request
+                    .impossible_key(b"CLIENT_ERROR the key is too long with its prefix\r\n"),
+            ),
         }
     }
 

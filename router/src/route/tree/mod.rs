@@ -20,7 +20,7 @@ use servers::server::{Address, Server};
 use tracing::warn;
 
 use super::config::check::{Checker, ConfigError};
-use super::config::defaults::Defaults;
+use super::config::defaults::{Defaults, UnknownPrefix};
 use super::config::definition::{Definition, ServerList};
 use super::config::live_state::LiveState;
 use super::engine::Blueprint;
@@ -28,6 +28,7 @@ use super::handles::{TABLE, big_value, lease, logging, operation, read_after, ro
 use super::pool::checked::PoolView;
 use super::pool::hash::ring::KeyRing;
 use crate::args::Options;
+use crate::database::key_changes::KeyChanges;
 use crate::route::config::routing_prefix::routing_prefix;
 use crate::route::config::{check, read};
 
@@ -41,6 +42,7 @@ pub(crate) struct Config {
     /// The replicated pools, in which every server holds every key.
     pub replicated: Vec<ReplicatedPool>,
     pub definition: Definition,
+    pub key_changes: KeyChanges,
     /// The DNS queries needed to resolve the servers.
     pub queries: BTreeSet<Query>,
     /// The configuration's version, incremented on every change.
@@ -90,6 +92,7 @@ impl Config {
             queries,
             ignored,
             hashes_parts,
+            key_changes,
             ..
         } = checker;
         if hashes_parts {
@@ -124,6 +127,7 @@ impl Config {
             epoch,
             ignored,
             definition,
+            key_changes,
         })
     }
 
@@ -256,6 +260,8 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
         }
         (None, None) => return Err(ConfigError::here("needs \"route\" or \"routes\"")),
     };
+    checker.key_changes.strips_routing_prefix =
+        !prefixed.is_empty() || checker.defaults().unknown_prefix != UnknownPrefix::PartOfTheKey;
     let (defaults, live) = (checker.defaults(), checker.live);
     let mut route = root::blueprint(default, prefixed, defaults.unknown_prefix);
     if let Some(limit) = live.guards.of_all_routes() {

@@ -153,6 +153,21 @@ impl Reply {
         self.as_ref().is_miss()
     }
 
+    /// Whether the server missed the write, so that a delete of the key is pending for it.
+    pub(crate) const fn is_pending(&self) -> bool {
+        matches!(self, Self::Failed { error, .. } if error.leaves_pending())
+    }
+
+    /// Whether nobody can read the key after this reply to a delete.
+    pub(crate) fn settles_delete(&self) -> bool {
+        matches!(self.kind(), Kind::Deleted | Kind::NotFound) || self.is_pending()
+    }
+
+    /// Ranks the replies to a delete: done, then pending, then failed.
+    pub(crate) fn severity_of_delete(&self) -> (bool, u8) {
+        (!self.settles_delete(), self.severity())
+    }
+
     /// Creates the reply `SERVER_ERROR <why>`.
     pub(crate) fn server_error(why: &str) -> Self {
         Self::Said {
@@ -168,6 +183,14 @@ impl Reply {
 }
 
 impl RequestRef<'_> {
+    /// The reply for a key under which no item can be stored: `error` for a client. An own delete is done.
+    pub(crate) fn impossible_key(&self, error: &'static [u8]) -> Reply {
+        match self.is_own_delete() {
+            true => self.nothing(),
+            false => Reply::said(Kind::ClientError, error),
+        }
+    }
+
     /// Returns the reply for a request that is sent to no server: a miss, or "not stored". See
     /// [`Reply::nothing`].
     pub(crate) fn nothing(&self) -> Reply {

@@ -21,6 +21,9 @@ pub(crate) use item::{CopiedItem, Value};
 pub(crate) use owned::OwnedRequest;
 pub(crate) use view::RequestRef;
 
+/// The value of `from` in the requests that the router makes itself.
+pub(crate) const FROM_ROUTER: u64 = u64::MAX;
+
 /// The operation of a request, named as in mcrouter's `operation_policies`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Op {

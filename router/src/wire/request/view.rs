@@ -6,7 +6,7 @@ use bytes::{BufMut as _, BytesMut};
 use protocol::encode::CRLF;
 use protocol::{Store, StoreVerb};
 
-use super::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat};
+use super::{CLAIM_FLAGS, FROM_ROUTER, KeyRequest, Op, OwnedRequest, ReplyFormat};
 
 /// A borrowed view of a single-key request as it passes through the route tree.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +51,15 @@ impl<'a> RequestRef<'a> {
             body: Body::KeyRequest(single),
             line,
         }
+    }
+
+    /// Whether this is a delete that the router makes itself, which no route may drop.
+    #[inline]
+    pub(crate) fn is_own_delete(&self) -> bool {
+        self.from == FROM_ROUTER
+            && self.op == Op::Delete
+            && !host::without("no route drops own deletes")
+            && !self.owned().has_condition()
     }
 
     /// Whether the request borrows from the client's read buffer.

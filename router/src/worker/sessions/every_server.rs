@@ -78,13 +78,13 @@ impl Core {
     /// Sends `flush_all` to every server.
     pub(super) fn flush(&mut self, id: ClientId, flush: &protocol::FlushAll, to: ReplyTo) {
         // Invalidate the values cached in the router now, and again when the last server has flushed.
-        self.common.flushes.fetch_add(1, Ordering::AcqRel);
+        self.calls.worker.flushes.fetch_add(1, Ordering::AcqRel);
         let now = UnixSeconds(clock::unix().as_secs());
         if let Some(Expiry::At(UnixSeconds(due))) = flush.delay.map(|delay| delay.expiry(now)) {
             let over = due.saturating_add(FLUSH_LATE_SECONDS).saturating_mul(1_000_000);
             self.shared.live.guards.expect_flush(over);
         }
-        let merge = Merge::Flush(Arc::clone(&self.common.flushes));
+        let merge = Merge::Flush(Arc::clone(&self.calls.worker.flushes));
         self.ask_all(id, OwnedRequest::flush_all(flush), merge, to);
     }
 

@@ -6,7 +6,6 @@
 //! A segment whose invalidations are all replayed is removed. A crash can tear only the end of the newest segment: it is cut off.
 //! Damage anywhere else means that nobody knows what was pending, so everything is pending for the server.
 
-pub mod key_set;
 mod load;
 mod segments;
 #[cfg(test)]

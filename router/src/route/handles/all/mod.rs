@@ -98,18 +98,17 @@ impl Route for AllRoute {
     fn written_to(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         Some(self.children.iter().collect())
     }
+
+    fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
+        Some(self.children.iter().collect())
+    }
 }
 
 /// Ranks a child's reply, with worse replies higher. A failed delete is acknowledged if a pending delete
 /// covers the server. A failure without a pending delete therefore ranks worse, so that another child's
 /// failure cannot hide it.
 pub(crate) fn badness(reply: &Reply) -> (u8, bool) {
-    (reply.severity(), reply.failed() && !is_pending(reply))
-}
-
-/// Whether a reply says that a server missed the write, and that a delete of the key is now pending for it.
-pub(crate) fn is_pending(reply: &Reply) -> bool {
-    matches!(reply, Reply::Failed { error, .. } if error.leaves_pending())
+    (reply.severity(), reply.failed() && !reply.is_pending())
 }
 
 /// Whether a reply is a hit on a real item, and not on a claim left by a copy in progress.

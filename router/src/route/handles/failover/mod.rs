@@ -2,23 +2,24 @@
 //! `errors` defines which failures count, `policy` the order and number of children, and `limit` the share of
 //! requests.
 //!
-//! A key written to a child other than the first is recorded as a stray. The next write to the first child
-//! deletes it from the others before replying, so that a later failover cannot find the old value. See
-//! [`gutter_writes`].
+//! [`writes`] keeps a write from leaving an old value on another child.
 
 mod errors;
 mod exptime;
 mod limit;
 mod policy;
+mod writes;
 
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
+
+use invalidation::Ledger;
 
 use super::all::badness;
 use super::null;
 use crate::route::config::check::{Checker, Children, Pool};
-use crate::route::engine::task::join_all;
 use crate::route::engine::{
     Answer, Blueprint, Built, Explanation, FailureDomain, Handle, Route, RouteContext, Step, TaskContext,
     Tried,
@@ -88,7 +89,8 @@ pub(crate) fn build_salted(
 }
 
 /// Builds a FailoverRoute over `children`.
-pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<'_>) -> Built {
+pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Checker<'_>) -> Built {
+    checker.key_changes.adds_suffix |= given.failover_tag;
     let leases = &checker.live.leases;
     let pairing = match given.name {
         _ if !given.enable_lease_pairing => None,
@@ -99,6 +101,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<
         }
     };
     let settings = Settings {
+        id: cluster::spooky64(checker.path().as_bytes()),
         errors: given.failover_errors,
         policy: match given.failover_policy {
             Some(policy) => Policy::new(policy, given.order, children.len())?,
@@ -119,6 +122,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<
         Rc::new(FailoverRoute {
             failures: children.iter().map(|_| Cell::new(0)).collect(),
             children,
+            ledger: Arc::clone(&builder.invalidations),
             settings: settings.lock().clone(),
         })
     }))
@@ -127,6 +131,8 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &Checker<
 /// The validated settings of a FailoverRoute.
 #[derive(Debug, Clone)]
 struct Settings {
+    /// Tells this route from others that write the same key.
+    id: u64,
     errors: FailoverErrors,
     policy: Policy,
     limit: Option<FailoverLimit>,
@@ -143,6 +149,7 @@ struct FailoverRoute {
     /// The number of consecutive failures of each child.
     failures: Box<[Cell<u32>]>,
     settings: Settings,
+    ledger: Arc<Ledger>,
 }
 
 impl FailoverRoute {
@@ -172,7 +179,7 @@ impl FailoverRoute {
     /// Whether the fast path applies: try the children in list order and return the last reply.
     fn is_simple(&self, op: Op) -> bool {
         let settings = &self.settings;
-        settings.policy.is_in_order() && !settings.tag && settings.limit.is_none() && op != Op::Delete
+        settings.policy.is_in_order() && !settings.tag && settings.limit.is_none() && op.is_get()
     }
 
     /// The failure domain of the server to which a child would send the request.
@@ -198,7 +205,8 @@ impl FailoverRoute {
                 // token.
                 None => (0, request),
             };
-            return cx.ask(&self.children[child], &request).await;
+            let reply = self.ask_child(child, (&request, &request), &cx).await;
+            return self.after_write((child, reply), vec![0], &request, &cx).await;
         }
         let (child, reply) = self.ask(last, request, cx).await;
         match reply.lease_won() {
@@ -229,6 +237,7 @@ impl FailoverRoute {
         // worse failure.
         let mut told: Option<(usize, Reply)> = None;
         let mut first = first;
+        let mut behind = Vec::new();
         loop {
             if let Some((child, failed)) = &last {
                 if errors >= policy.max_error_tries() {
@@ -252,15 +261,18 @@ impl FailoverRoute {
             let reply = match first.take() {
                 Some(reply) => reply,
                 None => {
-                    let reply = cx.ask(&self.children[child], &asked).await;
+                    let reply = self.ask_child(child, (&request, &asked), &cx).await;
                     self.remember(child, reply.as_ref());
                     reply
                 }
             };
             if !self.settings.errors.next_after(reply.as_ref(), group) {
-                self.keep_track(child, &request, &cx).await;
+                let reply = self.after_write((child, reply), behind, &request, &cx).await;
                 let renamed = !Rc::ptr_eq(&asked, &request);
                 return (child, if renamed { reply.naming(&request) } else { reply });
+            }
+            if !writes::will_forget(request.op, &reply) {
+                behind.push(child);
             }
             if policy.failure_domains && unsent(reply.as_ref()) {
                 failed_domains.extend(self.domain_of(child, &request));
@@ -278,30 +290,6 @@ impl FailoverRoute {
         }
         let answer = if request.op == Op::Delete { told } else { last };
         answer.unwrap_or_else(|| (0, Reply::nothing(&request)))
-    }
-}
-
-impl FailoverRoute {
-    /// Updates the stray keys after `child` executed a write. A failover write is recorded. A write to the
-    /// first child deletes a recorded key from the other children.
-    async fn keep_track(&self, child: usize, request: &OwnedRequest, cx: &TaskContext) {
-        let strays = cx.strays();
-        if request.op.is_get() {
-            return;
-        }
-        if child > 0 {
-            if !strays.wrote(request.op, &request.key)
-                && let Some(delete) = request.delete()
-            {
-                cx.ask(&self.children[child], &Rc::new(delete)).await;
-            }
-            return;
-        }
-        if let (Some(since), Some(delete)) = (strays.find(&request.key), request.delete()) {
-            // An unreachable child gets a pending delete, so failures can be ignored.
-            join_all(cx.ask_all(&self.children[1..], &Rc::new(delete))).await;
-            strays.remove(&request.key, since);
-        }
     }
 }
 
@@ -334,6 +322,9 @@ fn tagged(request: &OwnedRequest) -> Option<Rc<OwnedRequest>> {
 impl Route for FailoverRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let Some(reply) = cx.last else {
+            if cx.request.is_own_delete() {
+                return Step::Task;
+            }
             if let Some(limit) = self.settings.limit.as_ref().filter(|_| !cx.explains) {
                 limit.request();
             }
@@ -351,20 +342,11 @@ impl Route for FailoverRoute {
             self.remember(cx.tried - 1, reply);
         }
         if !self.settings.errors.next_after(reply, cx.request.op.group()) {
-            let strays = &cx.worker.strays;
-            let child = cx.tried - 1;
-            return match cx.tried {
-                _ if cx.request.op.is_get() || cx.explains => Step::Accept,
-                1 if strays.find(cx.request.key).is_some() => Step::Task,
-                1 => Step::Accept,
-                _ => {
-                    if !strays.wrote(cx.request.op, cx.request.key)
-                        && let Some(delete) = cx.request.owned().delete()
-                    {
-                        cx.detach_request(&self.children[child], Rc::new(delete));
-                    }
-                    Step::Accept
-                }
+            // Only gets pass to a later child in steps.
+            let is_write = !cx.request.op.is_get() && !cx.explains;
+            return match is_write && cx.worker.gutter_keys.find(cx.request.key, None).is_some() {
+                true => Step::Task,
+                false => Step::Accept,
             };
         }
         if !self.is_simple(cx.request.op) {
@@ -380,6 +362,9 @@ impl Route for FailoverRoute {
     }
 
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        if RequestRef::from(&request).is_own_delete() {
+            return Box::pin(self.delete_everywhere(request, cx));
+        }
         let pairing = self.settings.pairing.clone();
         match pairing.and_then(|pairing| Some((pairing, LeaseUse::of(&RequestRef::from(&request))?))) {
             Some((pairing, used)) => Box::pin(self.paired(pairing, (used, tried.last), request, cx)),

@@ -204,8 +204,7 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
         return unknown_command();
     }
     let Some(classic) = request.in_classic().map(Rc::new) else {
-        return Reply::said(
-            Kind::ClientError,
+        return RequestRef::from(request).impossible_key(
             b"CLIENT_ERROR the server is older than memcached 1.6.10 and cannot do this\r\n",
         );
     };

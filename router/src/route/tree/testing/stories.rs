@@ -1,6 +1,11 @@
 //! Tests of trees with several handles.
 
-use super::{POOLS, Recording, tree};
+use changes::Template;
+use invalidation::Pattern;
+
+use super::{Config, POOLS, Recording, tree};
+use crate::route::config::live_state::LiveState;
+use crate::wire::request::FROM_ROUTER;
 
 #[test]
 fn one_server_is_the_fast_way_through_any_number_of_handles() {
@@ -128,6 +133,114 @@ fn a_stale_item_is_not_copied_and_a_client_still_wins_it() {
             assert!(story.ends_with("a: md k C92~"), "{story}");
             let marks: Vec<&str> = story.lines().filter(|line| line.starts_with("b: md")).collect();
             assert_eq!(marks, returned, "{story}");
+        }
+    }
+}
+
+#[test]
+fn an_own_delete_reaches_every_server_that_a_client_can_read_and_waits_for_each() {
+    let (a, b) = (r#""PoolRoute|A""#, r#""PoolRoute|B""#);
+    let of_both = [
+        "AllAsyncRoute",
+        "AllFastestRoute",
+        "AllInitialRoute",
+        "AllMajorityRoute",
+        "FailoverRoute",
+        "HostIdRoute",
+        "LatestRoute",
+        "LoadBalancerRoute",
+        "MissFailoverRoute",
+        "OriginalClientHashRoute",
+        "RandomRoute",
+    ];
+    let of_both = of_both.map(|name| format!(r#""type": "{name}", "children": [{a}, {b}]"#));
+    let others = [
+        format!(
+            r#""type": "RateLimitRoute", "target": {a}, "fallback": {b}, "rates": {{"deletes_rate": 0}}"#
+        ),
+        format!(r#""type": "L1L2CacheRoute", "l1": {a}, "l2": {b}, "upgradingL1Exptime": 9"#),
+        format!(r#""type": "WarmUpRoute", "cold": {a}, "warm": {b}"#),
+        format!(
+            r#""type": "OperationSelectorRoute", "operation_policies": {{"get": {a}, "set": {b}, "delete": "NullRoute"}}"#
+        ),
+        format!(r#""type": "OperationSelectorRoute", "operation_policies": {{"get": {a}, "gets": {b}}}"#),
+    ];
+    let live = LiveState {
+        has_invalidation_rules: true,
+        ..LiveState::default()
+    };
+    for route in of_both.iter().chain(&others) {
+        let tree = Recording::in_state(&format!(r#"{{{POOLS}, "route": {{{route}}}}}"#), &live);
+        tree.from(FROM_ROUTER);
+        for (a, b, answer) in [
+            ("DELETED~", "DELETED~", "DELETED~"),
+            ("DELETED~", "timeout", "timeout"),
+            ("SERVER_ERROR no~", "timeout", "SERVER_ERROR no~"),
+            ("NOT_FOUND~", "ERROR~", "ERROR~"),
+        ] {
+            let story = tree.play("delete k~", &[("a", &[a]), ("b", &[b])]);
+            assert_eq!(story.matches(": delete k~").count(), 2, "{route}: {story}");
+            assert!(story.ends_with(&format!("=> {answer}")), "{route}: {story}");
+        }
+    }
+}
+
+#[test]
+fn an_own_delete_of_a_key_that_cannot_exist_is_done() {
+    let tree = tree(r#"{"type": "ModifyKeyRoute", "target": "PoolRoute|A", "ensure_key_prefix": "app:"}"#);
+    let delete = format!("delete {}~", "k".repeat(250));
+    assert!(tree.goes(&delete).starts_with("CLIENT_ERROR"));
+    tree.from(FROM_ROUTER);
+    assert_eq!(tree.goes(&delete), "NOT_FOUND~");
+}
+
+#[test]
+fn the_patterns_for_a_table_match_its_keys_as_the_servers_get_them() {
+    let modify = |settings: &str, target: &str| {
+        format!(r#"{{"type": "ModifyKeyRoute", {settings}, "target": {target}}}"#)
+    };
+    let pool = r#""PoolRoute|A""#;
+    let replace = r#""replace_key_prefix": "app:us", "ensure_key_prefix": "x""#;
+    let splits = r#"{"type": "PoolRoute", "pool": "A", "shard_splits": {"7": {"split_size": 3}}}"#;
+    let kept =
+        r#"{"type": "PoolRoute", "pool": {"name": "K", "servers": ["a=h:1"], "keep_routing_prefix": true}}"#;
+    for route in [
+        pool.to_owned(),
+        modify(r#""ensure_key_prefix": "app:", "set_key_suffix": ":v2""#, pool),
+        modify(
+            r#""replace_key_prefix": "user:", "ensure_key_prefix": "u:""#,
+            pool,
+        ),
+        modify(
+            r#""replace_key_prefix": "user:7:", "ensure_key_prefix": "u:""#,
+            pool,
+        ),
+        modify(r#""modify_inplace": true, "ensure_key_prefix": "xy""#, pool),
+        modify(r#""set_routing_prefix": "/c/d/""#, pool),
+        modify(r#""ensure_key_prefix": "app:""#, &modify(replace, pool)),
+        format!(r#"{{"type": "KeySplitRoute", "destination": {splits}, "replicas": 3}}"#),
+        kept.to_owned(),
+    ] {
+        let config =
+            format!(r#"{{{POOLS}, "routes": [{{"aliases": ["/././", "/a/b/"], "route": {route}}}]}}"#);
+        let checked = Config::for_tests(config_file::parse(&config).expect("JSON")).expect("valid");
+        for (template, key) in [
+            ("user:{id}", "user:7:1"),
+            ("user:{id}", "/a/b/user:1"),
+            ("user:7:{id}:mail", "user:7:1:mail"),
+            ("user:{id}:a|#|b", "user:1:a|#|b"),
+            ("/a/b/user:{id}", "/a/b/user:1"),
+            ("/{region}/b/user:{id}", "/a/b/user:1"),
+        ] {
+            let template = Pattern(Template::parse(template).expect("valid").literals());
+            let patterns = checked.key_changes.patterns(template);
+            let is_matched = |key: &str| patterns.iter().any(|pattern| pattern.matches(key.as_bytes()));
+            let story = Recording::of(&config).play(&format!("delete {key}~"), &[("a", &["DELETED~"])]);
+            let sent = story
+                .lines()
+                .filter_map(|line| line.strip_prefix("a: delete ")?.strip_suffix('~'));
+            assert_eq!(sent.map(is_matched).min(), Some(true), "{route}: {story}");
+            assert!(!is_matched("app:order:1"), "{route}: {key}");
         }
     }
 }

@@ -1,0 +1,196 @@
+//! Makes the servers forget all keys of a table, after `TRUNCATE` or after missed changes. The ledger does the
+//! work. This module records it there twice, `repeat_after` apart.
+//!
+//! Until both entries are saved, a note in the state folder names the table for the next start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use changes::Template;
+use database_log::batch::Batch;
+use host::disk::{Disk, Survives};
+use invalidation::{Ledger, Pattern, Scope};
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+use tracing::error;
+
+use super::key_changes::KeyChanges;
+
+const FILE: &str = "database-missed.json";
+/// The table name that stands for all tables with an invalidation rule.
+pub(super) const ALL: &str = "*";
+/// How long a change waits for the servers although its entries are saved. Routers without a coordinator read
+/// the keys until they are deleted.
+const SERVER_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The tables whose keys the next start must forget.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Note(Arc<Mutex<Tables>>);
+
+#[derive(Debug, Default)]
+struct Tables {
+    /// The number of unfinished [`Forgetting`]s of each table.
+    unfinished: BTreeMap<String, usize>,
+    /// The next step of the log's reader may reveal missed changes.
+    expects_all: bool,
+}
+
+/// A table in the [`Note`]. Dropping it does not write the file.
+#[derive(Debug)]
+pub(super) struct Noted(Note, String);
+
+impl Note {
+    /// The tables that an earlier process has left. A file that cannot be read stands for all tables.
+    pub(super) async fn read(folder: &Path, disk: &Disk) -> Vec<String> {
+        let file = folder.join(FILE);
+        let tables = match disk.run(move |files| files.read(&file)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
+            read => read.ok().and_then(|text| serde_json::from_slice(&text).ok()),
+        };
+        tables.unwrap_or_else(|| vec![ALL.to_owned()])
+    }
+
+    pub(super) fn add(&self, table: String) -> Noted {
+        *self.0.lock().unfinished.entry(table.clone()).or_default() += 1;
+        Noted(self.clone(), table)
+    }
+
+    pub(super) fn expect_all(&self) {
+        self.0.lock().expects_all = true;
+    }
+
+    pub(super) fn withdraw_all(&self) {
+        self.0.lock().expects_all = false;
+    }
+
+    pub(super) async fn save(&self, folder: &Path, disk: &Disk) {
+        let (note, file) = (self.clone(), folder.join(FILE));
+        let written = disk.run(move |files| {
+            let tables = note.0.lock();
+            let all = tables.expects_all.then(|| ALL.to_owned());
+            let names: Vec<String> = tables.unfinished.keys().cloned().chain(all).collect();
+            drop(tables);
+            if !names.is_empty() {
+                return files.replace(&file, &serde_json::to_vec(&names)?, Survives::ProcessCrash);
+            }
+            match files.remove(&file) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed,
+            }
+        });
+        if let Err(error) = written.await {
+            error!(%error, "cannot write to the --state folder");
+        }
+    }
+}
+
+impl Noted {
+    pub(super) fn name(&self) -> &str {
+        &self.1
+    }
+}
+
+impl Drop for Noted {
+    fn drop(&mut self) {
+        let unfinished = &mut self.0.0.lock().unfinished;
+        match unfinished.get_mut(&self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(unfinished.remove(&self.1)),
+        }
+    }
+}
+
+/// The order to forget the keys of one table. It counts as one delete of its batch.
+#[derive(Debug)]
+pub(super) struct Forgetting {
+    pub templates: Vec<Template>,
+    pub batch: Arc<Batch>,
+    pub _noted: Noted,
+    pub _room: OwnedSemaphorePermit,
+}
+
+impl Forgetting {
+    pub(super) async fn run(
+        &self,
+        ledger: &Ledger,
+        changes: impl Fn() -> KeyChanges,
+        repeat_after: Duration,
+    ) {
+        let first = async {
+            self.record(ledger, &changes()).await;
+            self.batch.one_applied();
+        };
+        let repeat = async {
+            if !repeat_after.is_zero() {
+                sleep(repeat_after).await;
+                self.record(ledger, &changes()).await;
+            }
+        };
+        tokio::join!(biased; first, repeat);
+        self.batch.one_finished();
+    }
+
+    /// Returns when the servers have forgotten the keys, or will do so even after a restart of this router.
+    async fn record(&self, ledger: &Ledger, changes: &KeyChanges) {
+        let templates = self.templates.iter().map(|template| Pattern(template.literals()));
+        let patterns: BTreeSet<Pattern> = templates
+            .flat_map(|template| changes.patterns(template))
+            .collect();
+        if patterns.is_empty() {
+            return;
+        }
+        let servers = ledger.servers();
+        let scope = Scope::Matching(patterns.into_iter().collect());
+        let entries: Vec<_> = servers
+            .iter()
+            .map(|server| ledger.record(server, scope.clone()))
+            .collect();
+        let mut are_saved = ledger.are_durable();
+        for entry in entries {
+            are_saved &= entry.await.is_ok();
+        }
+        let cleaned = async {
+            for server in &servers {
+                ledger.clean(server).await;
+            }
+        };
+        match are_saved {
+            true => timeout(SERVER_PATIENCE, cleaned).await.unwrap_or_default(),
+            false => cleaned.await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use host::disk::Disk;
+
+    use super::{FILE, Note};
+
+    #[tokio::test]
+    async fn a_table_is_noted_until_its_last_forgetting_ends() {
+        let (folder, disk) = (
+            tempfile::tempdir().expect("a folder"),
+            Disk::start().expect("a thread"),
+        );
+        let (folder, note) = (folder.path(), Note::default());
+        let saved = async || {
+            note.save(folder, &disk).await;
+            Note::read(folder, &disk).await
+        };
+        note.expect_all();
+        assert_eq!(saved().await, ["*"]);
+        note.withdraw_all();
+        let [first, second] = [(); 2].map(|()| note.add("shop.users".to_owned()));
+        drop(first);
+        assert_eq!(saved().await, ["shop.users"]);
+        drop(second);
+        assert!(saved().await.is_empty());
+        std::fs::write(folder.join(FILE), "[\"shop").expect("written");
+        assert_eq!(Note::read(folder, &disk).await, ["*"]);
+    }
+}

@@ -1,0 +1,233 @@
+//! Keeps the children of a failover route from holding an old value.
+//!
+//! | a write | then |
+//! |---|---|
+//! | goes to a later child, a gutter | its key is first recorded in [`GutterKeys`](invalidation::gutter_keys::GutterKeys) |
+//! | succeeds there | the children that failed, and other gutters that may hold the key, delete it |
+//! | is answered by the first child | the gutters delete the key if it is recorded |
+//!
+//! The client gets its reply after these deletes. A child that is down gets a pending delete.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use invalidation::gutter_keys::{Gutter, GutterWrite};
+use invalidation::{Ack, AckOutcome};
+use servers::server::FailureReply;
+
+use super::{FailoverRoute, tagged};
+use crate::route::engine::TaskContext;
+use crate::route::engine::own_deletes::least_done;
+use crate::route::engine::task::{Subrequest, join_all};
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{FROM_ROUTER, Op, OwnedRequest};
+
+/// How long a write waits for its key to be saved.
+const DISK_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Whether a child that failed with `reply` has a pending delete of the key already.
+pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
+    matches!(reply, Reply::Failed { error, .. } if error.leaves_pending() && op.leaves_old(error.may_have_been_done()))
+}
+
+impl FailoverRoute {
+    const fn gutter(&self, child: usize) -> Gutter {
+        Gutter {
+            route: self.settings.id,
+            child,
+        }
+    }
+
+    /// Sends `asked`, which is `request` or its tagged form, to a child. A gutter does not keep a value whose
+    /// key cannot be recorded.
+    pub(super) async fn ask_child(
+        &self,
+        child: usize,
+        (request, asked): (&OwnedRequest, &Rc<OwnedRequest>),
+        cx: &TaskContext,
+    ) -> Reply {
+        if child == 0 || request.op.is_get() || request.op == Op::Delete {
+            return cx.ask(&self.children[child], asked).await;
+        }
+        let waker = cx.remote_waker();
+        let mut write = cx
+            .gutter_keys()
+            .begin(&request.key, self.gutter(child), || waker.wake());
+        let is_recorded = match &mut write {
+            Some(write) => is_saved(write, cx).await,
+            None => false,
+        };
+        let reply = cx.ask(&self.children[child], asked).await;
+        if !is_recorded {
+            join_all(self.delete_in([child], request, cx)).await;
+        }
+        reply
+    }
+
+    /// Removes the old values that other children hold, after `child` has answered a write with `reply`.
+    /// `behind` lists the children that failed and have no pending delete. Returns the client's reply.
+    pub(super) async fn after_write(
+        &self,
+        (child, reply): (usize, Reply),
+        behind: Vec<usize>,
+        request: &OwnedRequest,
+        cx: &TaskContext,
+    ) -> Reply {
+        let is_acknowledged =
+            request.op == Op::Delete || matches!(reply.kind(), Kind::Stored | Kind::Number | Kind::Touched);
+        if request.op.is_get() || child > 0 && !is_acknowledged {
+            return reply;
+        }
+        let keys = cx.gutter_keys();
+        let except = (child > 0).then(|| self.gutter(child));
+        let found = keys.find(&request.key, except);
+        let must_delete = |other: &usize| {
+            let is_behind = behind.contains(other) && !host::without("a failover deletes at the first child");
+            *other != child && (is_behind || *other > 0 && found.is_some())
+        };
+        let deletes = self.delete_in((0..self.children.len()).filter(must_delete), request, cx);
+        let deleted = join_all(deletes).await;
+        let has_pending = child > 0 || deleted.iter().any(Reply::is_pending);
+        if has_pending && !self.are_pending_deletes_kept(cx).await {
+            let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
+            return Reply::Failed { error, gets };
+        }
+        if deleted.iter().all(Reply::settles_delete)
+            && let Some(found) = found
+        {
+            keys.deleted(&request.key, self.settings.id, except, found);
+        }
+        reply
+    }
+
+    /// Waits until a restart and the other routers know the pending deletes, as far as the settings allow.
+    async fn are_pending_deletes_kept(&self, cx: &TaskContext) -> bool {
+        let outcome = Arc::new(OnceLock::new());
+        let (told, waker) = (Arc::clone(&outcome), cx.remote_waker());
+        self.ledger.when_kept(Ack::new(move |outcome| {
+            told.get_or_init(|| outcome);
+            waker.clone().wake();
+        }));
+        let kept = std::future::poll_fn(|_| outcome.get().map_or(Poll::Pending, Poll::Ready));
+        *kept.await != AckOutcome::Refused || !self.ledger.are_durable()
+    }
+
+    /// An own delete goes to all children, because other routers may have written the key to a gutter.
+    pub(super) async fn delete_everywhere(
+        self: Rc<Self>,
+        request: Rc<OwnedRequest>,
+        cx: TaskContext,
+    ) -> Reply {
+        let replies = join_all(self.delete_in(0..self.children.len(), &request, &cx)).await;
+        least_done(replies).unwrap_or_else(|| Reply::nothing(&request))
+    }
+
+    fn delete_in(
+        &self,
+        children: impl IntoIterator<Item = usize>,
+        request: &OwnedRequest,
+        cx: &TaskContext,
+    ) -> Vec<Subrequest> {
+        let ask = |child: usize| {
+            let tagged = (child > 0 && self.settings.tag)
+                .then(|| tagged(request))
+                .flatten();
+            let delete = OwnedRequest {
+                from: FROM_ROUTER,
+                ..tagged.as_deref().unwrap_or(request).delete()?
+            };
+            Some(cx.ask(&self.children[child], &Rc::new(delete)))
+        };
+        children.into_iter().filter_map(ask).collect()
+    }
+}
+
+async fn is_saved(write: &mut GutterWrite<'_>, cx: &TaskContext) -> bool {
+    if write.waits() {
+        let mut patience = cx.sleep(DISK_PATIENCE);
+        // Wait for the wake-up even if the disk has answered already. Wake-ups come in the order of the writes.
+        let mut has_waited = false;
+        std::future::poll_fn(|context| match std::mem::replace(&mut has_waited, true) {
+            false => Poll::Pending,
+            true if write.is_answered() => Poll::Ready(()),
+            true => Pin::new(&mut patience).poll(context),
+        })
+        .await;
+    }
+    write.stop_waiting()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::route::tree::testing::tree;
+
+    const SET: &str = "set k 0 0 1~x~";
+
+    #[test]
+    fn every_write_that_a_gutter_acknowledges_deletes_the_key_at_the_first_child() {
+        for (write, reply, deletes) in [
+            ("add k 0 0 1~x~", "STORED~", true),
+            ("cas k 0 0 1 7~x~", "STORED~", true),
+            ("incr k 1~", "2~", true),
+            ("decr k 1~", "0~", true),
+            ("touch k 1~", "TOUCHED~", true),
+            ("ms k 1 ME~x~", "HD~", true),
+            ("ma k N0~", "HD~", true),
+            ("add k 0 0 1~x~", "NOT_STORED~", false),
+            ("incr k 1~", "NOT_FOUND~", false),
+        ] {
+            let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
+            let delete = if deletes { "a: down\n" } else { "" };
+            assert_eq!(
+                tree.play(write, &[("a", &["tko"]), ("b", &[reply])]),
+                format!("a: down\nb: {write}\n{delete}=> {reply}")
+            );
+        }
+        let tree = tree(r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#);
+        assert_eq!(
+            tree.play(
+                SET,
+                &[("a", &["SERVER_ERROR no~", "DELETED~"]), ("b", &["STORED~"])]
+            ),
+            format!("a: {SET}\nb: {SET}\na: delete k~\n=> STORED~")
+        );
+    }
+
+    #[test]
+    fn a_write_to_one_gutter_deletes_the_key_in_another() {
+        let tree = tree(r#"{"type": "FailoverRoute", "children": "Pool|R"}"#);
+        tree.play(SET, &[("x", &["tko"]), ("y", &["tko"]), ("z", &["STORED~"])]);
+        let says: [(&str, &[&str]); 3] = [("x", &["tko"]), ("y", &["STORED~"]), ("z", &["DELETED~"])];
+        assert_eq!(
+            tree.play(SET, &says),
+            format!("x: down\ny: {SET}\nz: delete k~\n=> STORED~")
+        );
+        assert_eq!(tree.play(SET, &says), format!("x: down\ny: {SET}\n=> STORED~"));
+    }
+
+    #[test]
+    fn a_gutter_forgets_a_key_under_a_tag_a_limit_or_an_inner_failover() {
+        let set = "set k|#|t 0 0 1~x~";
+        let inner = r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "ErrorRoute"]}"#;
+        let limited = r#"{"type": "RateLimitRoute", "target": "PoolRoute|B", "rates": {"deletes_rate": 0}}"#;
+        for (settings, key) in [
+            (
+                r#"["PoolRoute|A", "PoolRoute|B"], "failover_tag": true"#.to_owned(),
+                "k|#|t:failover=1",
+            ),
+            (format!(r#"["PoolRoute|A", {limited}]"#), "k|#|t"),
+            (format!(r#"[{inner}, "PoolRoute|B"]"#), "k|#|t"),
+        ] {
+            let tree = tree(&format!(r#"{{"type": "FailoverRoute", "children": {settings}}}"#));
+            for _outage in 0..2 {
+                tree.play(set, &[("a", &["tko"]), ("b", &["STORED~"])]);
+                let story = tree.play(set, &[("a", &["STORED~"]), ("b", &["DELETED~"])]);
+                assert_eq!(story, format!("a: {set}\nb: delete {key}~\n=> STORED~"));
+            }
+        }
+    }
+}
