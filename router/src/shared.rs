@@ -53,6 +53,8 @@ pub(crate) struct Progress {
     pub copied: f64,
     /// Whether a requested change is not complete yet.
     pub is_waiting: bool,
+    /// Whether requests do not go to the requested servers yet.
+    pub is_unapplied: bool,
     pub delays: BTreeSet<Delay>,
     /// The names of the servers whose cleaning a change or a client waits for.
     pub cleaning: BTreeSet<String>,
@@ -72,6 +74,7 @@ impl Default for Progress {
             pools: BTreeMap::new(),
             copied: 0.0,
             is_waiting: false,
+            is_unapplied: false,
             delays: BTreeSet::new(),
             cleaning: BTreeSet::new(),
             withheld: BTreeSet::new(),

@@ -119,7 +119,7 @@ fn removing_many_servers_at_once_needs_force() {
 }
 
 #[test]
-fn an_unreachable_or_wrong_coordinator_is_reported_and_the_router_still_serves() {
+fn an_unreachable_or_wrong_coordinator_is_reported_and_a_new_router_is_not_ready() {
     let servers = nodes(1);
     let plain = router(&["--sharded", &server_list(&servers)]);
     let (nobody, older) = ("127.0.0.1:1".to_owned(), plain.admin().to_string());
@@ -134,7 +134,10 @@ fn an_unreachable_or_wrong_coordinator_is_reported_and_the_router_still_serves()
         // the same one.
         assert_eq!(post(&router, r#""other=127.0.0.1:1""#, ""), 202);
         uses(&router, &["n0"]);
-        write(&mut Client::connect(router.addr()), "stored");
+        // Its own list may not be the cluster's, so it must not acknowledge any write.
+        assert_eq!(scrape::get(router.admin(), "/readyz").0, 503);
+        let refused = Client::connect(router.addr()).ask("delete k");
+        assert!(refused.contains("does not reach its coordinator"), "{refused}");
         let reachable = scrape::sum(&scrape::metrics(router.admin()), "router_store_reachable", &[]);
         assert!(reachable < 0.5, "{coordinator}");
     }

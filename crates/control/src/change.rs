@@ -17,7 +17,7 @@ const FAILING_MAX: Duration = Duration::from_secs(10);
 const STAYS_OPEN: Duration = Duration::from_secs(60);
 
 /// Whether `want` asks for other servers than the record leads to.
-pub(crate) fn differs(want: &Want, record: &PoolRecord) -> bool {
+pub fn differs(want: &Want, record: &PoolRecord) -> bool {
     want.servers != record.new || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
 }
 

@@ -19,24 +19,25 @@
 //! ```
 
 mod decision;
+
 mod observed;
 
 mod round;
 
+mod change;
+mod cleaning;
 mod vetting;
 mod wishes;
 
-mod change;
-mod cleaning;
-mod routes;
-
 mod begin;
+mod routes;
 
 mod member;
 
 #[cfg(test)]
 mod tests;
 
+pub use change::differs;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome};
 pub use member::{LEAVE_MAX, next};
 pub use observed::{Mode, Move, Observed, Offer, Pool, Terms};

@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::transition::{Phase, ResizeRecord};
-use coordination::records::{KNOWS, OnPartition, PoolRecord, Router, View};
+use cluster::transition::Phase;
+use coordination::records::{KNOWS, OnPartition, Router, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
@@ -126,16 +126,7 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
         let record = match followed {
             Some(followed) if round.is_alone() => followed.clone(),
             Some(followed) => followed.with(followed.distrusted()),
-            None => {
-                let (hash, servers) = (pool.hash.clone(), pool.servers.clone());
-                let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
-                ring.found = pool.found();
-                if round.is_alone() {
-                    ring.unclean.clear();
-                    ring.unproven.clear();
-                }
-                PoolRecord::from(ring)
-            }
+            None => pool.first_record(terms),
         };
         let swap = round.swap(("ring", name), 0, &record);
         let addresses = record.new.iter().map(|server| server.address.clone()).collect();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use cluster::transition::Server;
+use cluster::transition::{ResizeRecord, Server};
 use coordination::records::{OnPartition, PoolRecord, Routes, Want, fingerprint};
 use coordination::store::{Revision, SessionId};
 
@@ -51,6 +51,18 @@ pub struct Pool {
 }
 
 impl Pool {
+    /// The record of a pool that has had none. In a cluster, its servers may hold anything.
+    pub fn first_record(&self, terms: &Terms) -> PoolRecord {
+        let (hash, servers) = (self.hash.clone(), self.servers.clone());
+        let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
+        ring.found = self.found();
+        if terms.mode == Mode::Alone {
+            ring.unclean.clear();
+            ring.unproven.clear();
+        }
+        ring.into()
+    }
+
     /// A fingerprint of the server list, if it comes from discovery.
     pub fn found(&self) -> Option<String> {
         self.is_discovered.then(|| fingerprint(&self.servers))

@@ -1,1 +1,447 @@
+//! Runs the decisions against a store in memory. Jobs and requests end at once, as each test says.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use cluster::Weight;
+use cluster::transition::{Phase, ResizeRecord, Server};
+use coordination::own::table::Table;
+use coordination::records::{OnPartition, PoolShape, Shape, View, Want};
+use coordination::store::{SESSION_TTL, SessionId, Swapped};
+
+use crate::begin::FENCES_MAX;
+use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Terms, Timers, next};
+
+const PREFIX: &str = "/hearth/test/";
+const STEP: Duration = Duration::from_millis(250);
+
+fn servers(names: &str) -> Vec<Server> {
+    let server = |name: &str| Server {
+        name: name.to_owned(),
+        address: name.to_owned(),
+        weight: Weight::ONE,
+    };
+    names.split(' ').map(server).collect()
+}
+
+fn names(servers: &[Server]) -> String {
+    Vec::from_iter(servers.iter().map(|server| server.name.as_str())).join(" ")
+}
+
+fn describe(ring: &ResizeRecord) -> String {
+    let cold = if ring.cold { " cold" } else { "" };
+    match ring.phase {
+        Phase::Steady => format!("steady: {}", names(&ring.new)),
+        phase => format!(
+            "{}{cold}: {} -> {}",
+            phase.name(),
+            names(&ring.old),
+            names(&ring.new)
+        ),
+    }
+}
+
+fn shape(kind: &str) -> Shape {
+    let (kind, servers) = (kind.to_owned(), Vec::new());
+    Shape(BTreeMap::from([("main".to_owned(), PoolShape { kind, servers })]))
+}
+
+struct Router {
+    terms: Terms,
+    seen: Observed,
+    timers: Timers,
+    is_running: bool,
+    /// Its requests never end during `fence`, and it never pauses.
+    is_stuck: bool,
+    delays: BTreeSet<(String, bool)>,
+}
+
+struct Cluster {
+    now: Instant,
+    unix_ms: u64,
+    store: Table,
+    routers: Vec<Router>,
+    /// The servers that do not answer, and those that have unknown items.
+    silent: BTreeSet<String>,
+    full: BTreeSet<String>,
+    /// The phases and the jobs other than probes, in order.
+    story: Vec<String>,
+}
+
+impl Cluster {
+    /// A cluster at rest, whose routers all have the servers `configured`.
+    fn of(routers: usize, mode: Mode, configured: &str) -> Self {
+        let mut cluster = Self {
+            now: host::clock::now(),
+            unix_ms: 1_700_000_000_000,
+            store: Table::new(100),
+            routers: Vec::new(),
+            silent: BTreeSet::new(),
+            full: BTreeSet::new(),
+            story: Vec::new(),
+        };
+        (0..routers).for_each(|_| cluster.add_router(mode, OnPartition::Serve, configured));
+        cluster.run(1);
+        cluster.story.clear();
+        cluster
+    }
+
+    fn add_router(&mut self, mode: Mode, on_partition: OnPartition, configured: &str) {
+        let name = format!("r{}", self.routers.len());
+        let pool = Pool {
+            hash: String::new(),
+            servers: servers(configured),
+            is_discovered: false,
+        };
+        let mut seen = Observed {
+            pools: BTreeMap::from([("main".to_owned(), pool)]),
+            ..Observed::default()
+        };
+        seen.routes.shape = shape("sharded");
+        self.routers.push(Router {
+            terms: Terms {
+                mode,
+                id: format!("{name}-1"),
+                router: format!("{name}-"),
+                name,
+                prefix: PREFIX.to_owned(),
+                first_epoch: 1000,
+                on_partition,
+                lost_router_after: Duration::from_secs(60),
+                copy_timeout: Duration::from_secs(1800),
+                rollout_time: Duration::from_secs(300),
+            },
+            seen,
+            timers: Timers::default(),
+            is_running: true,
+            is_stuck: false,
+            delays: BTreeSet::new(),
+        });
+    }
+
+    fn view(&self) -> View {
+        View::read(PREFIX, &self.store.read(PREFIX)).unwrap()
+    }
+
+    fn ring(&self) -> String {
+        describe(&self.view().rings["main"].record)
+    }
+
+    fn want(&mut self, router: usize, list: &str, adjust: impl FnOnce(&mut Want)) {
+        let mut want = Want::nothing_but(servers(list), "test");
+        want.unix_ms = self.unix_ms;
+        adjust(&mut want);
+        self.routers[router].seen.wants.insert("main".to_owned(), want);
+    }
+
+    fn waits_for(&self, words: &str, needs_force: bool) -> bool {
+        let mut delays = self.routers.iter().flat_map(|router| &router.delays);
+        delays.any(|(why, force)| why.contains(words) && *force == needs_force)
+    }
+
+    fn run(&mut self, seconds: u32) {
+        for _ in 0..seconds * 4 {
+            (self.now, self.unix_ms) = (self.now + STEP, self.unix_ms + 250);
+            self.store.expire(self.now);
+            let rests = (0..100).any(|_| (0..self.routers.len()).filter(|at| self.step(*at)).count() == 0);
+            assert!(rests, "the routers never come to rest: {:?}", self.story);
+        }
+    }
+
+    /// Makes one decision, and returns whether it changed anything.
+    fn step(&mut self, at: usize) -> bool {
+        let (view, now) = (self.view(), self.now);
+        let router = &mut self.routers[at];
+        if !router.is_running {
+            return false;
+        }
+        let seen = &mut router.seen;
+        let session = seen
+            .session
+            .map(|(id, _)| id)
+            .filter(|id| self.store.renew(*id, now).is_ok());
+        let session = session.unwrap_or_else(|| {
+            let id = SessionId(view.revision * 100 + at as u64);
+            self.store.open_session(id, SESSION_TTL, now);
+            (seen.heard, seen.confirmed) = (0, 0);
+            id
+        });
+        (seen.session, seen.unix_ms) = (Some((session, now + SESSION_TTL)), self.unix_ms);
+        let switch = view
+            .switches
+            .get(&seen.routes.shape.fingerprint())
+            .filter(|_| !router.is_stuck);
+        seen.routes.paused = switch.map_or(0, |switch| switch.revision);
+        let decision = next(&router.terms, &view, seen, &mut router.timers, now);
+        router.delays = decision
+            .delays
+            .into_iter()
+            .map(|delay| (delay.why, delay.needs_force))
+            .collect();
+        seen.outcomes.retain(|job, _| decision.consulted.contains(job));
+        let is_busy = decision.action.is_some() || !decision.jobs.is_empty();
+        for job in decision.jobs {
+            let outcome = self.outcome(&job);
+            self.routers[at].seen.outcomes.insert(job, (outcome, now));
+        }
+        decision
+            .action
+            .into_iter()
+            .for_each(|action| self.act(at, action, &view));
+        is_busy
+    }
+
+    fn outcome(&mut self, job: &Job) -> Outcome {
+        let (address, told) = match job {
+            Job::Probe { address, .. } => (address, None),
+            Job::Clean(cleaning) if cleaning.of == Items::All => (&cleaning.address, Some("empty")),
+            Job::Clean(cleaning) => (&cleaning.address, Some("clean")),
+            Job::Copy { source, .. } => (source, Some("copy")),
+        };
+        if self.silent.contains(address) {
+            return Outcome::Failed(format!("{address} does not answer"));
+        }
+        let Some(told) = told else {
+            let count = u64::from(self.full.contains(address));
+            return Outcome::Items {
+                count,
+                are_saved: false,
+            };
+        };
+        self.story.push(format!("{told} {address}"));
+        Outcome::Done
+    }
+
+    fn act(&mut self, at: usize, action: Action, view: &View) {
+        let router = &mut self.routers[at];
+        let swap = match action {
+            Action::Write(swap) | Action::Found { swap, .. } => Some(swap),
+            Action::Distrust(swap) => swap,
+            Action::Want { pool, swap } => {
+                router.seen.wants.remove(&pool);
+                swap
+            }
+            Action::Follow => {
+                let record = &view.rings["main"].record;
+                router.seen.followed = BTreeMap::from([("main".to_owned(), record.clone())]);
+                (router.seen.heard, router.seen.knew_until) = (view.revision, Some(self.now + SESSION_TTL));
+                if !router.is_stuck || record.phase != Phase::Fence {
+                    router.seen.confirmed = view.revision;
+                }
+                None
+            }
+            Action::SwitchRoutes => {
+                self.story.push(format!("{} switches", router.terms.name));
+                (router.seen.routes.shape, router.seen.routes.offers) = (shape("replicated"), None);
+                router.seen.offer = None;
+                None
+            }
+        };
+        let Some(swap) = swap else { return };
+        let before = view.rings.get("main").map(|ring| describe(&ring.record));
+        let is_ring = swap.key.ends_with("ring/main");
+        if matches!(self.store.swap(swap), Ok(Swapped::Done(_))) && is_ring && before != Some(self.ring()) {
+            self.story.push(self.ring());
+        }
+    }
+
+    fn offer_other_routes(&mut self, at: usize) {
+        let seen = &mut self.routers[at].seen;
+        (seen.routes.offers, seen.offer) = (Some(shape("replicated").fingerprint()), Some(Offer::default()));
+    }
+
+    fn count(&self, event: &str) -> usize {
+        self.story.iter().filter(|told| *told == event).count()
+    }
+}
+
+#[test]
+fn a_server_is_added_in_the_same_phases_by_one_router_and_by_three() {
+    let phases = [
+        "fence: a b -> a b c",
+        "pull: a b -> a b c",
+        "copy a",
+        "copy b",
+        "settle: a b -> a b c",
+        "steady: a b c",
+    ];
+    for (routers, mode, afterwards) in [
+        (1, Mode::Alone, &[][..]),
+        (3, Mode::Cluster, &["clean a", "clean b"]),
+    ] {
+        let mut cluster = Cluster::of(routers, mode, "a b");
+        cluster.want(routers - 1, "a b c", |_| {});
+        cluster.run(1);
+        assert_eq!(cluster.story, [&phases[..], afterwards].concat(), "{mode:?}");
+        assert!(cluster.view().wants.is_empty() && cluster.view().rings["main"].record.unclean.is_empty());
+    }
+}
+
+#[test]
+fn the_same_list_twice_empties_a_new_server_once() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.full.insert("c".to_owned());
+    cluster.want(0, "a b c", |_| {});
+    cluster.run(5);
+    assert!(cluster.waits_for("c has 1 items", true) && cluster.story.is_empty());
+    for router in [0, 1, 0] {
+        cluster.want(router, "a b c", |want| want.force = true);
+        cluster.step(router);
+    }
+    cluster.run(5);
+    assert_eq!(
+        (cluster.count("empty c"), cluster.ring().as_str()),
+        (1, "steady: a b c")
+    );
+}
+
+#[test]
+fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.silent.insert("c".to_owned());
+    cluster.want(0, "a b c", |_| {});
+    cluster.run(3);
+    assert!(cluster.waits_for("c does not answer", false));
+    cluster.want(1, "a b", |_| {});
+    cluster.run(1);
+    cluster.silent.clear();
+    // This request was made before the last one, at a router that did not reach the store then.
+    cluster.want(0, "a b d", |want| want.unix_ms -= 10_000);
+    cluster.run(5);
+    assert_eq!(cluster.story, [""; 0]);
+}
+
+#[test]
+fn a_file_that_reaches_a_router_late_does_not_undo_a_later_edit() {
+    let edit = |from: &str, to: &str| Some((from.to_owned(), to.to_owned()));
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    for (router, list, edit, then) in [
+        (0, "a b c", edit("v1", "v2"), "a b c"),
+        (0, "a b c d", edit("v2", "v3"), "a b c d"),
+        (1, "a b c", edit("v1", "v2"), "a b c d"),
+        (1, "a b c d", edit("v2", "v3"), "a b c d"),
+        (1, "a b c", edit("v3", "v2"), "a b c"),
+    ] {
+        cluster.want(router, list, |want| want.edit = edit);
+        cluster.run(1);
+        assert_eq!(cluster.ring(), format!("steady: {then}"));
+    }
+}
+
+#[test]
+fn the_guard_protects_only_servers_that_answer_and_have_not_asked_to_leave() {
+    for (silent, leaving, is_guarded) in [
+        ("", "", true),
+        ("a b", "", false),
+        ("a", "b", false),
+        ("x", "y", true),
+    ] {
+        let set = |names: &str| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
+        let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
+        cluster.silent = set(silent);
+        cluster.want(0, "x2 y2", |want| want.leaving = set(leaving));
+        cluster.run(2);
+        assert_eq!(
+            cluster.waits_for("would go at once", true),
+            is_guarded,
+            "{silent}; {leaving}"
+        );
+        assert_eq!(
+            cluster.ring() == "steady: x2 y2",
+            !is_guarded,
+            "{silent}; {leaving}"
+        );
+    }
+}
+
+#[test]
+fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() {
+    for (returns, copies) in [(true, 1), (false, 0)] {
+        let mut cluster = Cluster::of(1, Mode::Alone, "a b");
+        cluster.want(0, "a", |_| {});
+        while cluster.count("pull: a b -> a") == 0 {
+            cluster.step(0);
+        }
+        cluster.silent.insert("b".to_owned());
+        cluster.run(60);
+        assert_eq!(cluster.ring(), "pull: a b -> a");
+        assert!(cluster.waits_for("items are still to be copied", false));
+        match returns {
+            true => cluster.silent.clear(),
+            false => cluster.want(0, "a c", |_| {}),
+        }
+        cluster.run(2);
+        assert_eq!((cluster.count("steady: a"), cluster.count("copy b")), (1, copies));
+    }
+}
+
+#[test]
+fn a_change_that_requests_hold_up_goes_on_without_copies_in_the_end() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.routers[1].is_stuck = true;
+    cluster.want(0, "a b c", |_| {});
+    cluster.run(30);
+    assert_eq!(cluster.count("fence: a b -> a b c"), FENCES_MAX as usize);
+    assert_eq!(
+        (
+            cluster.count("settle cold: a b -> a b c"),
+            cluster.count("copy a")
+        ),
+        (1, 0)
+    );
+}
+
+#[test]
+fn no_change_begins_while_a_router_serves_without_the_coordinator() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.routers[1].is_running = false;
+    cluster.routers[0].seen.out_of_touch.insert("r1-1".to_owned());
+    cluster.run(10);
+    cluster.want(0, "a b c", |_| {});
+    cluster.run(200);
+    assert!(cluster.waits_for("the router r1 does not reach", false) && cluster.story.is_empty());
+    cluster.routers[0].seen.out_of_touch.clear();
+    cluster.run(62);
+    assert_eq!(cluster.ring(), "steady: a b c");
+    assert_eq!(
+        cluster.story[..2],
+        ["clean a", "clean b"],
+        "it may have stored any key"
+    );
+}
+
+#[test]
+fn a_list_that_the_store_has_lost_comes_from_a_router_that_used_it() {
+    let mut cluster = Cluster::of(0, Mode::Cluster, "");
+    cluster.add_router(Mode::Cluster, OnPartition::Miss, "a");
+    cluster.run(5);
+    assert!(
+        cluster.view().rings.is_empty(),
+        "another router may know the list"
+    );
+    cluster.run(3);
+    cluster.want(0, "a b", |_| {});
+    cluster.run(1);
+    cluster.store = Table::new(1_000_000);
+    cluster.add_router(Mode::Cluster, OnPartition::Miss, "a");
+    cluster.routers.reverse();
+    cluster.run(1);
+    assert_eq!(cluster.ring(), "steady: a b");
+}
+
+#[test]
+fn routers_switch_routes_only_when_all_have_them_and_have_paused() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.offer_other_routes(0);
+    cluster.run(100);
+    assert!(cluster.waits_for("the router r1 does not have it yet", true));
+    cluster.routers[1].is_stuck = true;
+    cluster.offer_other_routes(1);
+    cluster.run(20);
+    assert_eq!(cluster.story, [""; 0]);
+    cluster.routers[1].is_stuck = false;
+    cluster.run(8);
+    cluster.story.sort();
+    assert_eq!(cluster.story, ["r0 switches", "r1 switches"]);
+    assert!(cluster.view().switches.is_empty());
+}

@@ -17,7 +17,7 @@ use crate::route::config::definition::ServerList;
 
 /// How long a request to change servers blocks. A change that waits longer for another one gets 202 and is
 /// applied later.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
+pub(super) const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
 
 impl From<ChangeError> for Refusal {
     fn from(error: ChangeError) -> Self {

@@ -223,6 +223,8 @@ fn config_json(shared: &Shared) -> Value {
 /// invalid.
 async fn reload(State(admin): State<Admin>) -> Answer {
     admin.control.reread(ReloadMode::Always).await;
+    // A change that waits longer for another one is made later.
+    let _ = tokio::time::timeout(change::CHANGE_PATIENCE, admin.control.applied()).await;
     let told = config_json(&admin.shared);
     match told["last_error"].as_str() {
         Some(why) => Err(bad(why)),

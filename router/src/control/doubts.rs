@@ -120,6 +120,11 @@ impl Doubt {
         !self.keeps.iter().all(|keeps| are_within(shares, keeps))
     }
 
+    /// Whether the server certainly still has all keys that it had.
+    pub(super) fn is_void(&self) -> bool {
+        !self.is_due_with(&self.had)
+    }
+
     fn widen(&mut self, other: Self) {
         for share in other.had {
             if !self.had.iter().any(|had| share.is_within(had)) {
@@ -335,5 +340,100 @@ impl From<SavedDoubts> for Doubts {
             by_address: doubts.collect(),
             version: version.unwrap_or(0),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use invalidation::Rings as _;
+    use serde_json::json;
+
+    use super::{Doubts, LEFT_MAX, Shares};
+    use crate::route::tree::Config;
+
+    /// The keys of each server in a pool such as `a b c`, or `replicated a b`.
+    fn shares(pool: &str) -> Shares {
+        let (route, names) = match pool.strip_prefix("replicated ") {
+            Some(names) => (json!("ReplicatedPoolRoute|p"), names),
+            None => (
+                json!({"type": "PoolRoute", "pool": "p", "hash": {"hash_func": "rendezvous", "salt": "s"}}),
+                pool,
+            ),
+        };
+        let servers: Vec<String> = names.split(' ').map(|name| format!("{name}:1")).collect();
+        let config = Config::for_tests(json!({"pools": {"p": {"servers": servers}}, "route": route}));
+        Shares::of(&config.unwrap(), std::iter::empty())
+    }
+
+    /// The doubts after these configurations, with a restart after each.
+    fn after<'p>(pools: impl IntoIterator<Item = &'p str>) -> Doubts {
+        pools.into_iter().fold(Doubts::default(), |mut doubts, pool| {
+            doubts.advance(shares(pool), |_| false);
+            serde_json::from_value(serde_json::to_value(doubts).unwrap()).unwrap()
+        })
+    }
+
+    #[test]
+    fn a_doubt_is_due_when_its_server_gets_keys_back() {
+        for (pools, due) in [
+            ("a b; a b c", ""),
+            ("a b; a b c; a b c d", ""),
+            ("a b; a b c; a b", "a keeps some, b keeps some"),
+            ("a b c; a b; a b c", "c keeps none"),
+            ("a b; replicated a b", ""),
+            (
+                "replicated a b; a b; replicated a b",
+                "a keeps some, b keeps some",
+            ),
+            ("replicated a b; replicated a; replicated a b", "b keeps none"),
+        ] {
+            let doubts = after(pools.split("; "));
+            let found = doubts
+                .in_use()
+                .filter(|(.., is_due)| *is_due)
+                .map(|(address, doubt, _)| {
+                    let keeps = if doubt.keeps_nothing() { "none" } else { "some" };
+                    format!("{} keeps {keeps}", address.trim_end_matches(":1"))
+                });
+            assert_eq!(Vec::from_iter(found).join(", "), due, "{pools}");
+        }
+    }
+
+    #[test]
+    fn a_server_forgets_exactly_the_keys_that_it_had_and_lost_at_some_time() {
+        let pools = ["a b", "a b c", "a c", "a b c d", "a d", "a b"];
+        let (doubts, all) = (after(pools), pools.map(|pool| shares(pool).at("a:1")));
+        let doubt = doubts.get("a:1").unwrap();
+        for key in (0..2000).map(|number| format!("key:{number}").into_bytes()) {
+            let had = all.each_ref().map(|shares| doubt.has(shares, &key));
+            let was_lost = had.windows(2).any(|pair| pair == [true, false]);
+            assert!(doubt.is_due(&key) || !was_lost, "{had:?}");
+            assert!(
+                !doubt.is_due(&key) || had.contains(&true) && had.contains(&false),
+                "{had:?}"
+            );
+            assert_eq!(doubt.is_stray(&key), !had.contains(&true));
+        }
+    }
+
+    #[test]
+    fn a_cleaning_settles_only_the_doubt_that_it_began_with() {
+        let mut doubts = after(["a b", "a b c"]);
+        let began_with = doubts.get("a:1").unwrap().version;
+        doubts.advance(shares("a b c d"), |_| false);
+        doubts.settle("a:1", began_with);
+        let version = doubts.get("a:1").expect("it has lost more keys since").version;
+        doubts.settle("a:1", version);
+        assert!(doubts.get("a:1").is_none());
+    }
+
+    #[test]
+    fn only_the_last_servers_that_left_are_remembered() {
+        let mut doubts = Doubts::default();
+        for number in 0..LEFT_MAX + 3 {
+            doubts.advance(shares(&format!("s{number}")), |_| false);
+        }
+        assert_eq!(doubts.met().len(), LEFT_MAX + 1);
+        assert!(doubts.get("s1:1").is_none() && doubts.get("s2:1").is_some());
     }
 }

@@ -75,6 +75,15 @@ impl Control {
         }
     }
 
+    /// Waits until the requested servers are in use, or until it is known why they are not.
+    pub(crate) async fn applied(&self) {
+        let mut progress = self.shared.change.progress.subscribe();
+        // The sender lives as long as `shared`.
+        let _ = progress
+            .wait_for(|progress| !progress.is_unapplied || !progress.delays.is_empty())
+            .await;
+    }
+
     /// Looks up the names in a configuration, so that the driver does not wait for them.
     async fn resolve_names(&self, definition: &Definition) {
         for _ in 0..NAMES_ROUNDS {

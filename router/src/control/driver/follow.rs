@@ -293,6 +293,9 @@ impl Driver {
         let before = std::mem::replace(&mut self.layout, layout);
         self.seen.followed = records;
         self.has_records = serves;
+        if self.is_alone() {
+            self.found_own_records();
+        }
         if serves {
             let (is_cluster, layout) = (!self.is_alone(), &self.layout);
             let is_recorded = |pool: &str| is_cluster && layout.record_of(pool).is_some();
@@ -335,6 +338,17 @@ impl Driver {
         }
         self.shared.invalidations.configure(recipients);
         self.update_offer(config);
+    }
+
+    /// Gives each sharded pool a record, and no other pool. A router alone needs no store to agree on them.
+    fn found_own_records(&mut self) {
+        let (records, terms) = (&mut self.seen.followed, &self.place.terms);
+        records.retain(|pool, _| self.layout.pools.contains_key(pool));
+        for (name, pool) in &self.layout.pools {
+            records
+                .entry(name.clone())
+                .or_insert_with(|| pool.first_record(terms));
+        }
     }
 
     /// Tells the rest of the router that `config` is in use.

@@ -18,8 +18,13 @@ use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
 
 impl Driver {
-    /// Whoever gave the order may have stopped waiting, so errors of sending are ignored.
+    /// The caller may have stopped waiting, so errors of sending are ignored.
     pub(super) async fn obey(&mut self, order: Order) {
+        // The caller may read the progress before the next round has published it.
+        self.shared
+            .change
+            .progress
+            .send_modify(|progress| (progress.is_waiting, progress.is_unapplied) = (true, true));
         match order {
             Order::Load(definition, file, answer) => {
                 drop(answer.send(self.load(definition, file.as_deref()).await))
@@ -109,11 +114,11 @@ impl Driver {
     pub(super) fn want_of(&mut self, name: &str, pool: &Pool, cause: &str) -> Want {
         let mut want = Want {
             cold: self.shared.settings.warm_for.is_zero(),
+            hash: self.is_alone().then(|| pool.hash.clone()),
             unix_ms: u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX),
             ..Want::nothing_but(pool.servers.clone(), cause)
         };
         if let Some(record) = self.seen.followed.get(name).filter(|_| self.is_alone()) {
-            want.hash = Some(pool.hash.clone());
             want.renames = renames::between(&self.shared.config.load(), &self.own.config);
             let mut renamed = Placement::after(record);
             for server in &mut renamed.servers {

@@ -56,6 +56,7 @@ impl Driver {
                 .reduce(f64::min)
                 .unwrap_or(0.0),
             is_waiting,
+            is_unapplied: self.is_unapplied(),
             delays: self.delays(decision),
             cleaning: cleaning.collect(),
             withheld: self.withheld().into_iter().collect(),
@@ -85,6 +86,15 @@ impl Driver {
 
     pub(super) fn has_failed(&self, job: &Job) -> bool {
         matches!(self.seen.outcomes.get(job), Some((Outcome::Failed(_), _)))
+    }
+
+    fn is_unapplied(&self) -> bool {
+        let mut records = self.seen.followed.iter();
+        let is_behind = records.any(|(pool, record)| {
+            let wanted = self.open_want(pool);
+            record.phase == Phase::Fence || wanted.is_some_and(|want| control::differs(want, record))
+        });
+        is_behind || !self.seen.wants.is_empty() || self.seen.offer.is_some()
     }
 
     fn delays(&self, decision: &Decision) -> BTreeSet<Delay> {

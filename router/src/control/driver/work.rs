@@ -204,6 +204,9 @@ impl Driver {
             Job::Clean(cleaning) => {
                 let server = self.server(&cleaning.pool, &cleaning.address)?;
                 let (doubt, of, is_awaited) = (self.doubt_for(cleaning)?, cleaning.of, cleaning.is_awaited);
+                if of == Items::Moved && doubt.is_void() {
+                    return Ok(Box::pin(std::future::ready(Outcome::Done)));
+                }
                 let is_ordered = of != Items::Doubted && cleaning.epoch > 0;
                 let epoch = (cleaning.epoch > 0 && !cleaning.pool.is_empty())
                     .then(|| (self.epoch_scope(&cleaning.pool), cleaning.epoch));
