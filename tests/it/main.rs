@@ -49,6 +49,7 @@ mod operator_mistakes;
 mod packages;
 mod pipelining;
 mod read_your_writes;
+mod records;
 mod regions;
 mod rejoining_servers;
 mod reload;

@@ -17,27 +17,27 @@ use tests::{
 use crate::rejoining_servers::{KEYS, list, read, used, write};
 use crate::router_tls::cert;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-fn nodes(count: usize) -> Vec<Process> {
+pub(crate) fn nodes(count: usize) -> Vec<Process> {
     (0..count)
         .map(|_| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]))
         .collect()
 }
 
-fn router(args: &[&str]) -> Process {
+pub(crate) fn router(args: &[&str]) -> Process {
     let args: Vec<&str> = args.iter().copied().chain(["-t", "1"]).collect();
     Process::start(Program::Router, &args)
 }
 
-fn change(router: &Process) -> Value {
+pub(crate) fn change(router: &Process) -> Value {
     let (_, told) = scrape::get(router.admin(), "/change");
     serde_json::from_str(&told).expect("an answer in JSON")
 }
 
 /// Waits until the response of `GET /change` contains `what`.
 #[track_caller]
-fn says(router: &Process, what: &str) {
+pub(crate) fn says(router: &Process, what: &str) {
     eventually(PATIENCE, what, || match change(router).to_string() {
         told if told.contains(what) => Ok(()),
         told => Err(told),
@@ -45,7 +45,7 @@ fn says(router: &Process, what: &str) {
 }
 
 #[track_caller]
-fn uses(router: &Process, names: &[&str]) {
+pub(crate) fn uses(router: &Process, names: &[&str]) {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
     eventually(PATIENCE, "the router uses these servers", || match used(router) {
         used if used == names => Ok(()),
@@ -53,7 +53,7 @@ fn uses(router: &Process, names: &[&str]) {
     });
 }
 
-fn post(router: &Process, servers: &str, more: &str) -> u16 {
+pub(crate) fn post(router: &Process, servers: &str, more: &str) -> u16 {
     let body = format!(r#"{{"servers": [{servers}]{more}}}"#);
     scrape::post(router.admin(), "/topology", &body).0
 }

@@ -1,0 +1,256 @@
+//! A router serves only what its record says, and a restart continues where the record stands.
+
+use std::{fs, path::Path};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tests::{
+    client::Client,
+    cluster::server_list,
+    etcd::Etcd,
+    eventually,
+    fault::{FaultProxy, Side},
+    process::{Process, Program},
+    scrape,
+};
+
+use crate::operator_mistakes::{PATIENCE, nodes, post, router, says, uses};
+use crate::rejoining_servers::{KEYS, list, read, write};
+
+/// The keys that [`write`] leaves with a value.
+const STORED: usize = KEYS - KEYS / 3;
+const AT_REST: &str = r#""phase":"steady""#;
+
+fn state(folder: &TempDir, name: &str) -> String {
+    folder.path().join(name).display().to_string()
+}
+
+#[test]
+fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
+    for coordinator in [&[][..], &["--coordinator", "own"]] {
+        let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let (first, state) = (server_list(&servers), state(&folder, "router"));
+        let start =
+            |more: &[&str]| router(&[&["--sharded", &first, "--state", &state], coordinator, more].concat());
+        let mut slow = start(&["--migration-rate", "1"]);
+        write(&mut Client::connect(slow.addr()), "kept");
+        post(&slow, &list(&servers, &[0]), "");
+        says(&slow, r#""phase":"pull""#);
+        slow.kill();
+        let restarted = start(&[]);
+        uses(&restarted, &["n0"]);
+        says(&restarted, AT_REST);
+        servers[1].kill();
+        let hits = read(
+            &mut Client::connect(restarted.addr()),
+            "kept",
+            "after the restart",
+        );
+        assert_eq!(hits, STORED, "{coordinator:?}");
+    }
+}
+
+#[test]
+fn a_broken_connection_to_either_server_does_not_end_the_copying() {
+    for broken in [0, 1] {
+        let mut servers = nodes(2);
+        let links = [0, 1].map(|at| FaultProxy::start(servers[at].addr()));
+        let router = router(&["--sharded", &format!("old={}", links[0].addr())]);
+        write(&mut Client::connect(router.addr()), "kept");
+        // More than any probe gets, and less than the replies of a copy.
+        links[broken].cut_after(Side::Server, 4000);
+        post(&router, &format!(r#""new={}""#, links[1].addr()), "");
+        uses(&router, &["new"]);
+        says(&router, AT_REST);
+        assert!(links[broken].has_cut());
+        servers[0].kill();
+        assert_eq!(
+            read(&mut Client::connect(router.addr()), "kept", "after the copy"),
+            STORED
+        );
+    }
+}
+
+#[test]
+fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() {
+    let Ok(etcd) = Etcd::start() else {
+        return crate::skipped("an etcd", "there is none");
+    };
+    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let (first, url) = (server_list(&servers[..2]), etcd.url());
+    let start = |name| {
+        router(&[
+            "--sharded",
+            &first,
+            "--coordinator",
+            &url,
+            "--state",
+            &state(&folder, name),
+        ])
+    };
+    let (stays, mut restarts) = (start("stays"), start("restarts"));
+    post(&stays, &list(&servers, &[0, 1, 2]), "");
+    for router in [&stays, &restarts] {
+        uses(router, &["n0", "n1", "n2"]);
+        says(router, AT_REST);
+    }
+    write(&mut Client::connect(stays.addr()), "old");
+    etcd.signal(Signal::STOP);
+    restarts.kill();
+    let restarted = start("restarts");
+    eventually(PATIENCE, "it is ready", || {
+        match scrape::get(restarted.admin(), "/readyz") {
+            (200, _) => Ok(()),
+            (_, why) => Err(why),
+        }
+    });
+    write(&mut Client::connect(restarted.addr()), "new");
+    read(&mut Client::connect(stays.addr()), "new", "at the other router");
+}
+
+#[test]
+fn a_server_that_left_is_emptied_when_it_returns_after_any_number_of_restarts() {
+    for kind in ["--sharded", "--replicated"] {
+        let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let state = state(&folder, "router");
+        let start = |count| {
+            router(&[
+                kind,
+                &server_list(&servers[..count]),
+                "--state",
+                &state,
+                "--replica-read-lease",
+                "0ms",
+            ])
+        };
+        write(&mut Client::connect(start(2).addr()), "old");
+        write(&mut Client::connect(start(1).addr()), "new");
+        servers[1].freeze();
+        drop(start(2));
+        drop(start(2));
+        servers[1].signal(Signal::CONT);
+        let router = start(2);
+        read(&mut Client::connect(router.addr()), "new", "while it is emptied");
+        says(&router, r#""withheld":[]"#);
+        read(&mut Client::connect(router.addr()), "new", "after it was emptied");
+    }
+}
+
+#[test]
+fn servers_that_all_return_at_new_addresses_need_no_confirmation() {
+    for kind in ["--sharded", "--replicated"] {
+        let mut servers = nodes(4);
+        let router = router(&[kind, &server_list(&servers[..2])]);
+        servers[..2].iter_mut().for_each(Process::kill);
+        post(&router, &list(&servers, &[2, 3]), "");
+        uses(&router, &["n2", "n3"]);
+        says(&router, AT_REST);
+        Client::connect(router.addr()).set("k", "v");
+    }
+}
+
+fn give(file: &Path, servers: &[Process], route: &Value) {
+    let servers: Vec<String> = server_list(servers).split(',').map(str::to_owned).collect();
+    let fresh = file.with_extension("new");
+    let config = json!({"pools": {"main": {"servers": servers}}, "route": route});
+    fs::write(&fresh, config.to_string()).expect("the file is written");
+    fs::rename(fresh, file).expect("the file is put in place");
+}
+
+#[test]
+fn routes_that_move_keys_wait_until_all_routers_have_them() {
+    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let files = ["early.json", "late.json"].map(|name| folder.path().join(name));
+    let (sharded, replicated) = (json!("PoolRoute|main"), json!("ReplicatedPoolRoute|main"));
+    let start = |file: &Path, coordinator: &str| {
+        give(file, &servers, &sharded);
+        let args = [
+            "-t",
+            "1",
+            "-c",
+            &file.display().to_string(),
+            "--config-poll",
+            "50ms",
+            "--coordinator",
+            coordinator,
+        ];
+        Process::start(Program::Router, &args)
+    };
+    let early = start(&files[0], "own");
+    let late = start(&files[1], &format!("http://{}", early.admin()));
+    for (route, hash) in [(&replicated, "replicated"), (&sharded, "Ch3")] {
+        give(&files[0], &servers, route);
+        says(&early, "does not have it yet");
+        write(&mut Client::connect(early.addr()), "old");
+        write(&mut Client::connect(late.addr()), "new");
+        read(
+            &mut Client::connect(early.addr()),
+            "new",
+            "while the files differ",
+        );
+        give(&files[1], &servers, route);
+        for router in [&early, &late] {
+            eventually(PATIENCE, "it has switched", || {
+                let (_, topology) = scrape::get(router.admin(), "/topology");
+                let has_it = topology.to_lowercase().contains(&hash.to_lowercase());
+                has_it.then_some(()).ok_or(topology)
+            });
+            read(&mut Client::connect(router.addr()), "new", "after the switch");
+        }
+    }
+}
+
+/// A copy of a state folder that `tests/stored/router/README.md` describes.
+fn stored(name: &str) -> TempDir {
+    let folder = TempDir::new().expect("a scratch folder");
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("stored/router")
+        .join(name);
+    for file in fs::read_dir(stored)
+        .expect("a stored folder")
+        .map(|file| file.expect("a file"))
+    {
+        fs::copy(file.path(), folder.path().join(file.file_name())).expect("a copy");
+    }
+    folder
+}
+
+#[test]
+fn changes_that_earlier_processes_have_stored_continue() {
+    let pool = |servers: [&str; 2]| json!({"servers": servers, "hash": "rendezvous"});
+    let two_pools = json!({
+        "pools": {
+            "one": pool(["a=127.0.0.1:26001", "b=127.0.0.1:26002"]),
+            "two": pool(["c=127.0.0.1:26003", "d=127.0.0.1:26004"]),
+        },
+        "route": {"type": "PrefixSelectorRoute", "policies": {"two:": "PoolRoute|two"}, "wildcard": "PoolRoute|one"},
+    });
+    let (two_pools, three) = (
+        two_pools.to_string(),
+        "a=127.0.0.1:26001,b=127.0.0.1:26002,c=127.0.0.1:26003",
+    );
+    for (name, args, pools) in [
+        (
+            "coordinator-records-2",
+            &["-c", &two_pools, "--coordinator", "own"][..],
+            &["one", "two"][..],
+        ),
+        ("format-3", &["--sharded", three], &["main"]),
+    ] {
+        let folder = stored(name);
+        let router = router(&[args, &["--state", &folder.path().display().to_string()]].concat());
+        // The servers do not run, so the copies do not end.
+        says(&router, r#""copied""#);
+        let change = crate::operator_mistakes::change(&router);
+        for pool in pools {
+            let record = &change["pools"][pool];
+            let sizes = ["old", "new"].map(|side| record[side].as_array().map(Vec::len));
+            assert_eq!(
+                (&record["phase"], sizes),
+                (&json!("pull"), [Some(2), Some(1)]),
+                "{name}: {change}"
+            );
+        }
+    }
+}
