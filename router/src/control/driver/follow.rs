@@ -28,8 +28,8 @@ use crate::shared::Shared;
 
 /// How long to wait after records could not be followed.
 const FAILURE_REST: Duration = Duration::from_millis(500);
-/// How long a router that was paused looks at the servers for newer records, before it serves without its coordinator.
-const LOOK_AGAIN: Duration = Duration::from_millis(2500);
+/// How long a router that starts or was paused looks at the servers for newer records, before it serves without its coordinator.
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
 /// The epochs of the shortest change, and of one change after all servers were called unclean.
 const EPOCHS_OF_A_CHANGE: u64 = 4;
 const EPOCHS_OF_ONE_CHANGE_MAX: u64 = 5;
@@ -611,7 +611,8 @@ impl Driver {
         if self.open_until.is_some_and(|until| until <= now) {
             self.looks_until = Some(now + LOOK_AGAIN);
         }
-        if !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
+        // A router that reaches the coordinator is about to get the newest records there.
+        if self.is_reachable || !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
             let open = self.open_until.filter(|until| now < *until);
             return open.map_or(GateState::Closed, GateState::OpenUntil);
         }

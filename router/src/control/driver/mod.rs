@@ -108,10 +108,12 @@ impl Driver {
         } else {
             TICK
         };
-        let soonest = decision
-            .wake
-            .into_iter()
-            .chain(self.rests_until.filter(|rest| *rest > now));
+        let soonest = decision.wake.into_iter().chain(
+            [self.rests_until, self.looks_until]
+                .into_iter()
+                .flatten()
+                .filter(|at| *at > now),
+        );
         soonest.fold(clock::now() + tick, Instant::min)
     }
 

@@ -10,6 +10,7 @@ use servers::clock;
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use super::follow::LOOK_AGAIN;
 use super::state::{Driver, Own, Place};
 use crate::control::builder::Builder;
 use crate::control::doubts::{Doubts, Shares};
@@ -88,7 +89,7 @@ impl Driver {
             is_confirming: false,
             pausing: None,
             open_until: None,
-            looks_until: None,
+            looks_until: Some(clock::now() + LOOK_AGAIN),
             served_blind: None,
             was_unlisted: true,
             doubts: Doubts::default(),
