@@ -7,6 +7,7 @@ mod geometry;
 mod image;
 mod shard;
 mod staging;
+mod words;
 
 #[cfg(test)]
 mod tests;
@@ -24,12 +25,13 @@ pub use api::{
     StoreError, Updated,
 };
 use geometry::Geometry;
-pub use image::Malformed;
-pub(crate) use image::{Head, ImageError, Reader, Writer, in_parallel};
+pub(crate) use image::{Head, in_parallel};
 use shard::{CELL_BYTES_MAX, FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
 pub use shard::{EvictionListener, Item, Value, Visit};
 pub(crate) use shard::{RestoredShard, ShardReader, was_read};
 use staging::{Concatenation, Pin, Staging};
+pub use words::Malformed;
+pub(crate) use words::{ImageError, Reader, Writer};
 
 /// Keys read in one batch under their shards' locks: enough to overlap CPU cache misses, and few enough to
 /// keep lock times short.

@@ -4,6 +4,7 @@ use protocol::UnixSeconds;
 
 use super::super::StoreConfig;
 use super::super::geometry::Geometry;
+use super::super::words::ImageError;
 
 /// The store-wide metadata of a saved store: its layout, hash seeds and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,23 +18,6 @@ pub(crate) struct Head {
     pub(crate) hash_check: u64,
     /// The Unix time at which store time is zero.
     pub(crate) epoch: UnixSeconds,
-}
-
-/// Why an image is incompatible with the current configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ImageError {
-    #[error("the largest item size (-I) was {was} bytes when the items were saved, and is {is} bytes now")]
-    ItemSize { was: u64, is: u64 },
-    #[error(
-        "the memory limit (-m) is too different from the one that the items were saved with ({shards} shards, segments of {segment_bytes} bytes)"
-    )]
-    Geometry { shards: u32, segment_bytes: u32 },
-    #[error("the items were saved by a build that hashes keys differently")]
-    Hashing,
-    #[error("the saved clock started more than four years ago")]
-    Age,
-    #[error("the saved items need more memory than -m allows now")]
-    TooLarge,
 }
 
 /// The maximum age of a restored epoch. Expiries have one-second precision only for slightly longer than

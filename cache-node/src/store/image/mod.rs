@@ -3,21 +3,19 @@
 //! preserved. The caller handles files, checksums and versions.
 
 mod head;
-mod words;
 
 // A real mutex, because shuttle does not schedule scoped threads.
 use parking_lot::Mutex as PlainMutex;
 use protocol::UnixSeconds;
 
 use super::shard::{RestoredShard, Shard, ShardImage, ShardReader};
+use super::words::ImageError;
 use super::{Padded, Store, StoreConfig};
 use crate::sync::Mutex;
 use head::hash_check;
 
+pub(crate) use head::Head;
 pub(super) use head::hasher;
-pub(crate) use head::{Head, ImageError};
-pub use words::Malformed;
-pub(crate) use words::{Reader, Writer};
 
 impl Store {
     /// The metadata needed to restore the shard images. `drift` is how many seconds the wall clock is ahead

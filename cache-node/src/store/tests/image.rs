@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{START, get, later, now, observe, set, set_until, settle};
-use crate::store::image::{Head, ImageError, Malformed};
+use crate::store::{Head, ImageError, Malformed};
 use crate::store::{Read, Store, StoreConfig};
 
 /// A saved store held in memory: its head, and the tables and frames of each shard.

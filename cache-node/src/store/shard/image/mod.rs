@@ -13,7 +13,7 @@ use super::item::{Record, WORD_BYTES};
 use super::segment::State;
 use crate::store::StoreConfig;
 use crate::store::geometry::Geometry;
-use crate::store::image::{ImageError, Malformed};
+use crate::store::words::{ImageError, Malformed};
 
 /// A shard that was removed from its store to be saved.
 pub(crate) struct ShardImage {

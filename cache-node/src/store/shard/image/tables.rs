@@ -23,7 +23,7 @@ use super::super::queue::NONE;
 use super::super::segment::{Log, Segment, State};
 use super::super::ttl_class::CLASSES;
 use super::ShardReader;
-use crate::store::image::{Malformed, Reader, Writer};
+use crate::store::words::{Malformed, Reader, Writer};
 
 const FLUSH_NONE: u32 = u32::MAX;
 

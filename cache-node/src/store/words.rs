@@ -1,4 +1,21 @@
-//! Serialises little-endian numbers and length-prefixed lists. Truncated or invalid input is an error.
+//! The numbers and lists of a saved store, and the reasons why a saved store is refused.
+
+/// Why an image is incompatible with the current configuration.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ImageError {
+    #[error("the largest item size (-I) was {was} bytes when the items were saved, and is {is} bytes now")]
+    ItemSize { was: u64, is: u64 },
+    #[error(
+        "the memory limit (-m) is too different from the one that the items were saved with ({shards} shards, segments of {segment_bytes} bytes)"
+    )]
+    Geometry { shards: u32, segment_bytes: u32 },
+    #[error("the items were saved by a build that hashes keys differently")]
+    Hashing,
+    #[error("the saved clock started more than four years ago")]
+    Age,
+    #[error("the saved items need more memory than -m allows now")]
+    TooLarge,
+}
 
 /// Invalid data in a saved store. The checksum was correct, so this program did not write it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
