@@ -13,7 +13,7 @@ use crate::measure::event::happened;
 use crate::measure::outcome::{EventSummary, Outcome};
 
 #[expect(deprecated, reason = "keeps the former paths")]
-pub use super::former::{Run, Table, of_runs};
+pub use former::{Run, Table, of_runs};
 
 const PAGE: charts::Page<'_> = charts::Page {
     title: "Report",
@@ -129,7 +129,7 @@ pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
 }
 
 /// The report of the first run, with the curves of all runs. A comparison replaces its headline and figures.
-pub(super) fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Comparison>) -> String {
+fn of_named_runs(runs: &[(&str, &Outcome)], comparison: Option<&Comparison>) -> String {
     let series = runs.iter().map(|&(name, run)| Series::new(name.to_owned(), run));
     let mut data = Data {
         runs: series.collect(),
@@ -170,6 +170,61 @@ pub fn json_so_far(outcome: &Outcome) -> String {
         ..of_run(outcome)
     };
     serde_json::to_string(&data).expect("plain numbers and text always serialise")
+}
+
+/// Deprecated items, for programs that were written for an earlier release.
+#[expect(deprecated, reason = "this module implements the deprecated items")]
+mod former {
+    use serde::Serialize;
+
+    use super::{Comparison, Outcome, of_named_runs, table};
+
+    /// A run and its name in a legend.
+    #[deprecated(note = "use `report::compare::Group`")]
+    #[derive(Debug, Clone, Copy, Serialize)]
+    pub struct Run<'a> {
+        name: &'a str,
+        outcome: &'a Outcome,
+    }
+
+    impl<'a> Run<'a> {
+        #[must_use]
+        pub fn new(name: &'a str, outcome: &'a Outcome) -> Self {
+            Self { name, outcome }
+        }
+    }
+
+    /// A table of metrics. Each row has a name, a description and one cell per column.
+    #[deprecated(note = "use `report::table::Table`")]
+    #[derive(Debug, Default, Serialize)]
+    pub struct Table {
+        pub columns: Vec<String>,
+        pub rows: Vec<(String, &'static str, Vec<String>)>,
+    }
+
+    impl From<table::Table> for Table {
+        fn from(table: table::Table) -> Self {
+            let rows = table.rows.into_iter().map(|row| {
+                let cells = row.cells.into_iter().map(|cell| cell.text);
+                (row.name, row.help, cells.collect())
+            });
+            Self {
+                columns: table.columns,
+                rows: rows.collect(),
+            }
+        }
+    }
+
+    /// The page of one run, or of several runs and their comparison.
+    ///
+    /// # Panics
+    /// `runs` is empty.
+    #[deprecated(note = "use `page::report` or `page::comparison`")]
+    #[must_use]
+    pub fn of_runs(runs: &[Run<'_>], comparison: Option<&Comparison>) -> String {
+        let runs: Vec<_> = runs.iter().map(|run| (run.name, run.outcome)).collect();
+        of_named_runs(&runs, comparison)
+    }
 }
 
 #[cfg(test)]
