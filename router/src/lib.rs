@@ -1,6 +1,6 @@
 //! A memcached proxy that does mcrouter's job. Other programs start it through [`embedded`].
 //!
-//! `worker::sessions` parses a request in place, `route` chooses its server, and `upstream` appends it to that
+//! `worker::dispatch` parses a request in place, `route` chooses its server, and `upstream` appends it to that
 //! server's buffer. The reply takes the same way back. `wire` has the types of requests and replies.
 //!
 //! Each paragraph of modules below is a layer. A module imports only modules of earlier paragraphs.

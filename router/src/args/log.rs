@@ -40,6 +40,7 @@ const FORMER_MODULES: &[(&str, &str)] = &[
         "router::route::engine::gutter_writes",
     ),
     ("router::route::config", "router::route::tree"),
+    ("router::worker::sessions", "router::worker::dispatch"),
 ];
 
 /// The module paths that a filter for `module` covers: itself, and all that moved out of it or out of a parent.

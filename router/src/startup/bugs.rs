@@ -12,9 +12,9 @@ use servers::clock;
 
 use super::running::{Running, Signals};
 use crate::args::Options;
-use crate::route::engine::step::{Route, RouteContext, Step, Tried};
 use crate::route::engine::task::TaskContext;
 use crate::route::engine::{Answer, Blueprint, Explanation, Handle};
+use crate::route::engine::{Route, RouteContext, Step, Tried};
 use crate::route::tree::Config;
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::{Control, config_barrier};

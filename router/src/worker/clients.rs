@@ -17,9 +17,9 @@ use super::core::Core;
 use crate::net::ready::{SocketWaker, Token};
 use crate::net::socket::{Read, Socket};
 use crate::wire::ids::ClientId;
-use crate::worker::sessions::dispatch::ReadOutcome;
+use crate::worker::dispatch::{ReadOutcome, multiget_send};
+use crate::worker::sessions::Client;
 use crate::worker::sessions::session::ClientProtocol;
-use crate::worker::sessions::{Client, multiget_send};
 
 /// Memory use from which a client's holding time counts when choosing a client to disconnect.
 const HOLDS_MUCH_BYTES: usize = 64 * 1024;

@@ -11,7 +11,7 @@ use tracing::error;
 use super::core::Core;
 use crate::route::engine::walk::RequestSink as _;
 use crate::wire::ids::{ClientId, MultigetId, ServerId};
-use crate::worker::sessions::multiget_send;
+use crate::worker::dispatch::multiget_send;
 
 /// The error for work that panicked. Its partial state has been cleaned up.
 #[derive(Debug, Clone, Copy)]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use schemars::{Schema, SchemaGenerator};
 use serde::de::{DeserializeOwned, DeserializeSeed, Error};
 use serde_json::{Map, Value};
 
@@ -19,11 +20,29 @@ use config_file::runtime_vars;
 use discovery::table::Query;
 use invalidation::pending_deletes::replayers::ReplicatedPool;
 
-use super::handle_table::HandleTable;
 use super::live_state::LiveState;
-use crate::route::engine::Blueprint;
+use crate::route::engine::{Blueprint, Built};
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::hash::settings::HashSettings;
+
+/// A type of route handle: its name, description, constructor and JSON Schema.
+pub(crate) struct HandleKind {
+    pub name: &'static str,
+    /// The description of the route handle, which is published in the documentation.
+    pub about: &'static str,
+    /// Parses the handle's settings and returns its blueprint.
+    pub build: fn(&Value, &mut Checker<'_>) -> Built,
+    pub schema: fn(&mut SchemaGenerator) -> Schema,
+}
+
+/// All that the checker needs to know about route handles.
+pub(crate) struct HandleTable {
+    pub kinds: &'static [HandleKind],
+    /// Handles of mcrouter that are refused, each with the reason.
+    pub unsupported: &'static [(&'static str, &'static str)],
+    /// Reads a handle in a list of children, where it may stand for several.
+    pub children_of: fn(&Value, &mut Checker<'_>) -> Result<Vec<Blueprint>, ConfigError>,
+}
 
 /// Validates a configuration: first the pools, then each handle of the route tree.
 pub(crate) struct Checker<'v> {

@@ -4,7 +4,6 @@ pub(crate) mod big_values;
 pub(crate) mod check;
 pub(crate) mod defaults;
 pub(crate) mod definition;
-pub(crate) mod handle_table;
 pub(crate) mod live_state;
 mod place;
 pub(crate) mod pool_settings;

@@ -13,6 +13,7 @@ pub(crate) mod step;
 pub(crate) mod task;
 pub(crate) mod walk;
 
+use std::borrow::Cow;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -22,11 +23,63 @@ use config_file::error::ConfigError;
 use invalidation::pending_deletes::Invalidations;
 use servers::server::Server;
 
-use crate::wire::ids::ServerId;
+use crate::wire::ids::{ClientId, ServerId};
 use crate::wire::reply::Reply;
+use crate::wire::request::{OwnedRequest, RequestRef};
 pub(crate) use explanation::{Explanation, FailureDomain};
-pub(crate) use step::{Route, RouteContext, Step, Tried};
+pub(crate) use step::{RouteContext, Step, Tried};
 pub(crate) use task::{TaskContext, WorkerContext};
+
+/// A route handle: a node of the route tree. Each worker has its own instances.
+pub(crate) trait Route {
+    /// Decides what to do with a request. Called when the request arrives and after each tried child replies.
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r>;
+
+    /// Continues a request as a future after [`Step::Task`].
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, _cx: TaskContext) -> Answer {
+        debug_assert!(false, "no step of it is a task");
+        ready_reply(Reply::nothing(&request))
+    }
+
+    /// Called before a client gets misses for keys that this handle [watches](Step::Watch). Returns whether
+    /// to send the misses now. If false, [`Route::task`] is called immediately for one of the keys, and the
+    /// client waits for its reply. `client` is set only if the client does not pipeline.
+    fn missed(&self, _keys: &[&[u8]], _client: Option<ClientId>) -> bool {
+        true
+    }
+
+    /// Whether this handle may delay the misses that it watches.
+    fn holds_back(&self) -> bool {
+        false
+    }
+
+    /// Describes in one line of an explanation what this handle does with the request. With `None`, no line
+    /// is added and the children are not followed.
+    fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>>;
+
+    /// The children that may receive the request, first choice first. Explanations need this for handles that
+    /// choose at random or run as a task.
+    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        None
+    }
+
+    /// The children that receive the write `request`. Implemented by handles that only fan out a write or
+    /// only select a child.
+    fn written_to(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        None
+    }
+
+    /// The connection that all requests go to, if this is a server's route with one connection. A parent may
+    /// send there directly.
+    fn server(&self) -> Option<ServerId> {
+        None
+    }
+
+    /// The index of the child that `key` hashes to, if this handle selects by hash.
+    fn chosen(&self, _key: &[u8]) -> Option<usize> {
+        None
+    }
+}
 
 /// A future that resolves to a reply.
 pub(crate) type Answer = Pin<Box<dyn Future<Output = Reply>>>;

@@ -1,11 +1,10 @@
-//! The interface of a route handle: the inputs of one routing step and its possible decisions.
+//! The inputs of one routing step, and its possible decisions.
 
-use std::borrow::Cow;
 use std::rc::Rc;
 
-use super::task::{TaskContext, WorkerContext};
-use super::{Answer, Explanation, Handle, ready_reply};
-use crate::wire::ids::{ClientId, ServerId, Watcher};
+use super::Handle;
+use super::task::WorkerContext;
+use crate::wire::ids::{ServerId, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
@@ -18,7 +17,7 @@ pub(crate) enum Step<'r> {
     /// Send the request to this child, then call this handle again with the reply.
     Try(&'r Handle),
     /// Like `Forward`, and as cheap on a hit, but this handle learns of a miss. It gets another step, or a
-    /// call to [`Route::missed`] if no other handle waits for the reply.
+    /// call to [`Route::missed`](super::Route::missed) if no other handle waits for the reply.
     Watch(&'r Handle, Watcher),
     /// Send the child this request instead of the original. The reply carries the client's original key.
     Rewrite(Rc<OwnedRequest>, &'r Handle),
@@ -28,7 +27,7 @@ pub(crate) enum Step<'r> {
     Nothing,
     /// Return the reply of the child that was tried last.
     Accept,
-    /// Continue as a future in [`Route::task`].
+    /// Continue as a future in [`Route::task`](super::Route::task).
     Task,
 }
 
@@ -87,55 +86,4 @@ impl RouteContext<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Tried {
     pub last: Option<Reply>,
-}
-
-/// A route handle: a node of the route tree. Each worker has its own instances.
-pub(crate) trait Route {
-    /// Decides what to do with a request. Called when the request arrives and after each tried child replies.
-    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r>;
-
-    /// Continues a request as a future after [`Step::Task`].
-    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, _cx: TaskContext) -> Answer {
-        debug_assert!(false, "no step of it is a task");
-        ready_reply(Reply::nothing(&request))
-    }
-
-    /// Called before a client gets misses for keys that this handle [watches](Step::Watch). Returns whether
-    /// to send the misses now. If false, [`Route::task`] is called immediately for one of the keys, and the
-    /// client waits for its reply. `client` is set only if the client does not pipeline.
-    fn missed(&self, _keys: &[&[u8]], _client: Option<ClientId>) -> bool {
-        true
-    }
-
-    /// Whether this handle may delay the misses that it watches.
-    fn holds_back(&self) -> bool {
-        false
-    }
-
-    /// Describes in one line of an explanation what this handle does with the request. With `None`, no line
-    /// is added and the children are not followed.
-    fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>>;
-
-    /// The children that may receive the request, first choice first. Explanations need this for handles that
-    /// choose at random or run as a task.
-    fn possible_children(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
-        None
-    }
-
-    /// The children that receive the write `request`. Implemented by handles that only fan out a write or
-    /// only select a child.
-    fn written_to(&self, _request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
-        None
-    }
-
-    /// The connection that all requests go to, if this is a server's route with one connection. A parent may
-    /// send there directly.
-    fn server(&self) -> Option<ServerId> {
-        None
-    }
-
-    /// The index of the child that `key` hashes to, if this handle selects by hash.
-    fn chosen(&self, _key: &[u8]) -> Option<usize> {
-        None
-    }
 }

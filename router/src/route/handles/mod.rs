@@ -46,7 +46,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
 
 use crate::route::config::check::{Checker, Children, ConfigError, HANDLE};
-use crate::route::config::handle_table::{HandleKind, HandleTable};
+use crate::route::config::check::{HandleKind, HandleTable};
 use crate::route::engine::{Blueprint, Built};
 use all::Pick;
 

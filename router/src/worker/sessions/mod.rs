@@ -1,20 +1,12 @@
-//! Client sessions: reads requests and returns the replies in request order.
+//! Client sessions: the state of each connection, and its replies in request order.
 //!
 //! [`Sessions`] assembles the replies for clients and multigets. It sends nothing to servers, which is the
 //! job of `dispatch`.
 
-pub(crate) mod admin_gets;
-mod binary;
-pub(crate) mod dispatch;
-mod every_server;
-mod flight;
-pub(crate) mod local;
-mod merged_stats;
+pub(crate) mod binary;
+pub(crate) mod flight;
 pub(crate) mod multiget_keys;
 pub(crate) mod multiget_reply;
-pub(crate) mod multiget_send;
-mod protocol_detection;
-pub(crate) mod relay;
 pub(crate) mod replies;
 pub(crate) mod session;
 mod writes;

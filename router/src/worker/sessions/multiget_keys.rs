@@ -8,19 +8,19 @@ use crate::wire::request::Op;
 /// The multiget whose keys are being routed. Keys for the same server share one request line.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Batch {
-    pub(super) id: MultigetId,
-    pub(super) op: Op,
-    pub(super) touch: Option<Exptime>,
+    pub(in crate::worker) id: MultigetId,
+    pub(in crate::worker) op: Op,
+    pub(in crate::worker) touch: Option<Exptime>,
     /// Index of the key being routed.
-    pub(super) key: u32,
+    pub(in crate::worker) key: u32,
 }
 
 /// The keys of a multiget that have not been requested yet.
 #[derive(Debug)]
 pub(crate) struct Rest {
-    pub(super) with_cas: bool,
-    pub(super) touch: Option<Exptime>,
-    pub(super) keys: KeysBuf,
+    pub(in crate::worker) with_cas: bool,
+    pub(in crate::worker) touch: Option<Exptime>,
+    pub(in crate::worker) keys: KeysBuf,
 }
 
 impl Rest {

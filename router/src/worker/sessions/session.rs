@@ -6,11 +6,11 @@ use std::task::{Context, Waker};
 use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
 use servers::clock::Micros;
+use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::binary::conversation::Conversation;
 use super::multiget_keys::Rest;
-use super::relay::Relay;
 use super::replies::ReplyQueue;
 use super::writes::Writes;
 use crate::net::ready::SocketWaker;
@@ -225,6 +225,15 @@ impl Client {
         }
         self.ready.queue();
     }
+}
+
+/// The stream of chunks for a client. Dropping it closes the relay's server connections.
+#[derive(Debug)]
+pub(crate) struct Relay {
+    pub chunks: mpsc::Receiver<Bytes>,
+    /// Whether the stream runs until the client disconnects. Later requests from the client are then never
+    /// answered.
+    pub is_endless: bool,
 }
 
 /// A size estimate in bytes. It rises immediately with a larger sample and decays slowly.

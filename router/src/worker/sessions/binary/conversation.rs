@@ -10,11 +10,11 @@ use crate::wire::ids::ClientId;
 /// The state of a binary protocol connection.
 #[derive(Debug)]
 pub(crate) struct Conversation {
-    pub(super) decoder: RequestDecoder,
-    pub(super) limits: RequestLimits,
+    pub(crate) decoder: RequestDecoder,
+    pub(crate) limits: RequestLimits,
     /// The login exchange, while the client is not yet authenticated.
-    pub(super) login: Option<Exchange>,
-    pub(super) spelling: Spelling,
+    pub(crate) login: Option<Exchange>,
+    pub(crate) spelling: Spelling,
 }
 
 /// An outstanding reply, with the request fields that it must echo.
@@ -43,7 +43,7 @@ impl Conversation {
     }
 
     /// Whether this request is allowed in the client's current login state.
-    pub(super) fn admits(&self, tag: Tag) -> bool {
+    pub(crate) fn admits(&self, tag: Tag) -> bool {
         self.login.is_none() || tag.is_for_strangers()
     }
 }

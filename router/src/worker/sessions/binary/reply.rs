@@ -6,12 +6,12 @@ use protocol::meta::SetMode;
 use protocol::{Response, ResponseDecoder, ResponseStep};
 use servers::server::FailureReply;
 
-use super::PendingFrame;
+use super::conversation::PendingFrame;
 use crate::wire::reply::{Kind, ReplyRef};
 use crate::worker::sessions::Multiget;
 
 /// Whether a request is a read, whose failure may be returned as a miss.
-pub(in crate::worker::sessions) const fn reads(tag: Tag) -> bool {
+pub(crate) const fn reads(tag: Tag) -> bool {
     matches!(
         Operation::from_opcode(tag.opcode),
         Some(Operation::Get | Operation::GetAndTouch)
@@ -19,13 +19,13 @@ pub(in crate::worker::sessions) const fn reads(tag: Tag) -> bool {
 }
 
 /// Appends the reply frame for a request. A quiet write gets none on success, and a quiet get none on a miss.
-pub(in crate::worker::sessions) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<'_>) {
+pub(crate) fn answer(out: &mut Vec<u8>, awaited: &PendingFrame, reply: ReplyRef<'_>) {
     let PendingFrame { tag, ref key, .. } = *awaited;
     write(out, tag, key, reply);
 }
 
 /// Appends the replies to quiet gets that were routed as one multiget.
-pub(in crate::worker::sessions) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
+pub(crate) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
     let failure = retrieval.failure();
     for (tag, block) in retrieval.tags.iter().zip(retrieval.blocks()) {
         if !block.is_empty() {
@@ -101,7 +101,7 @@ fn flag<T: std::str::FromStr>(reply: &protocol::meta::Response<'_>, letter: u8) 
 }
 
 /// Appends the frame for a hit. `key` is used if the text reply does not include the key.
-pub(super) fn item(out: &mut Vec<u8>, tag: Tag, key: &[u8], hit: &[u8]) {
+pub(crate) fn item(out: &mut Vec<u8>, tag: Tag, key: &[u8], hit: &[u8]) {
     match response(hit) {
         Some(Response::Value {
             key,
@@ -139,7 +139,7 @@ fn cas_unique(told: &[u8]) -> u64 {
 }
 
 /// Appends one frame per `stats` line, and an empty frame that ends the list.
-pub(super) fn statistics(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
+pub(crate) fn statistics(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
     let mut rest = told;
     let mut decoder = ResponseDecoder::new(told.len());
     while let ResponseStep::Response { response, consumed } = decoder.next(rest) {

@@ -15,17 +15,17 @@ const EXPTIME_MAX: i64 = i32::MAX as i64;
 
 /// A reusable buffer for the translated request line.
 #[derive(Debug, Default)]
-pub(super) struct Spelling(BytesMut);
+pub(crate) struct Spelling(BytesMut);
 
 impl Spelling {
     /// Translates a frame into a single-key request. Returns `None` if the frame has no key, or a binary key
     /// that is too long for base64.
-    pub(super) fn translate<'a>(&'a mut self, request: &Request<'a>) -> Option<KeyRequest<'a>> {
+    pub(crate) fn translate<'a>(&'a mut self, request: &Request<'a>) -> Option<KeyRequest<'a>> {
         self.of(request.command, request.cas)
     }
 
     /// Builds an `md` of `key`. Returns `None` for a binary key that is too long for base64.
-    pub(super) fn delete<'a>(&'a mut self, key: Key<'a>) -> Option<KeyRequest<'a>> {
+    pub(crate) fn delete<'a>(&'a mut self, key: Key<'a>) -> Option<KeyRequest<'a>> {
         self.of(Command::Delete { key }, None)
     }
 

@@ -1,20 +1,28 @@
 //! Dispatches client requests to servers. Each request is decoded in place, routed, and written straight into
 //! its server's send buffer.
 
+pub(super) mod admin_gets;
+mod binary;
+mod every_server;
+mod local;
+mod merged_stats;
+pub(super) mod multiget_send;
+mod protocol_detection;
+mod relay;
+
 use std::rc::Rc;
 
 use bytes::Bytes;
 use protocol::meta::KeyScratch;
 use protocol::{AdminVerb, ProtocolError, Request, Step};
 
-use super::flight::is_large;
-use super::session::ClientProtocol;
-use super::{admin_gets, local, merged_stats, multiget_send, relay};
 use crate::route::engine::walk;
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::{KeyRequest, RequestRef, one_key};
 use crate::worker::Core;
 use crate::worker::crowding::LARGE_REQUEST_BYTES;
+use crate::worker::sessions::flight::is_large;
+use crate::worker::sessions::session::ClientProtocol;
 
 /// The result of parsing a client's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -204,7 +212,7 @@ impl Core {
     }
 
     /// Routes a request in the background and discards its reply.
-    pub(super) fn detach(&mut self, single: &KeyRequest<'_>, key: &[u8]) {
+    fn detach(&mut self, single: &KeyRequest<'_>, key: &[u8]) {
         let root = Rc::clone(&self.root);
         let request = RequestRef::new(single, key, 0);
         walk::begin(self, &root, &request, ReplyTo::Nobody, false);

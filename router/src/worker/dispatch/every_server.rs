@@ -13,9 +13,9 @@ use tracing::info;
 
 use super::merged_stats;
 use crate::args::FlushPolicy;
-use crate::route::engine::step::{Route, RouteContext, Step, Tried};
 use crate::route::engine::task::{TaskContext, join_all};
 use crate::route::engine::{Answer, Explanation, Handle, walk};
+use crate::route::engine::{Route, RouteContext, Step, Tried};
 use crate::route::handles::all::worst;
 use crate::route::pool::server;
 use crate::stats;

@@ -9,15 +9,16 @@ use std::rc::Rc;
 use bytes::BufMut;
 use protocol::{Get, Key, encode};
 
-use super::multiget_keys::{Batch, Rest};
-use super::session::TypicalSize;
-use super::{Multiget, admin_gets};
+use super::admin_gets;
 use crate::route::engine::walk;
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::{CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
+use crate::worker::sessions::Multiget;
+use crate::worker::sessions::multiget_keys::{Batch, Rest};
+use crate::worker::sessions::session::TypicalSize;
 
 /// Maximum keys per portion.
 const PORTION_KEYS_MAX: usize = 256;

@@ -5,11 +5,11 @@ use login::text::{self, Attempt};
 use protocol::RequestDecoder;
 use protocol::binary::MAGIC;
 
-use super::binary::conversation::Conversation;
-use super::dispatch::ReadOutcome;
-use super::session::ClientProtocol;
+use super::ReadOutcome;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
+use crate::worker::sessions::binary::conversation::Conversation;
+use crate::worker::sessions::session::ClientProtocol;
 
 impl ReadOutcome {
     /// Adds `before` to the number of consumed bytes.

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::old_values::own_keys::lists_router_state;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
+use crate::worker::sessions::session::Relay;
 
 /// Size of the chunks that are passed to the client, in bytes.
 const CHUNK_LEN_BYTES: usize = 16 * 1024;
@@ -26,15 +27,6 @@ const CHUNK_LEN_BYTES: usize = 16 * 1024;
 const CHUNKS_MAX: usize = 4;
 /// Unsent bytes in a client's output buffer at which the relay pauses.
 const UNREAD_MAX_BYTES: usize = 64 * 1024;
-
-/// The stream of chunks for a client. Dropping it closes the relay's server connections.
-#[derive(Debug)]
-pub(crate) struct Relay {
-    chunks: mpsc::Receiver<Bytes>,
-    /// Whether the stream runs until the client disconnects. Later requests from the client are then never
-    /// answered.
-    pub is_endless: bool,
-}
 
 /// Whether this command is handled by [`Core::relay`].
 pub(super) fn is_relayed(admin: &Admin<'_>) -> bool {

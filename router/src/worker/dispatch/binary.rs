@@ -1,0 +1,324 @@
+//! Serves binary protocol clients. Request frames are translated into the router's text requests, and the
+//! replies back into frames.
+//!
+//! Consecutive quiet gets are the binary protocol's multiget, and are routed as one.
+
+use std::rc::Rc;
+use std::sync::Once;
+
+use bytes::Bytes;
+use login::{Exchange, Verdict};
+use protocol::binary::{Command, Request, Status, Step, Tag, encode};
+use protocol::{Delete, FlushAll, Get, Key, Keys};
+use tracing::{info, warn};
+
+use super::ReadOutcome;
+use super::multiget_send::Opened;
+use super::{admin_gets, every_server, local, merged_stats, multiget_send};
+use crate::route::engine::walk;
+use crate::wire::ids::{ClientId, ReplyTo};
+use crate::wire::request::{KeyRequest, Op, RequestRef};
+use crate::worker::Core;
+use crate::worker::crowding::LARGE_REQUEST_BYTES;
+use crate::worker::sessions::Client;
+use crate::worker::sessions::binary::conversation::{Conversation, PendingFrame};
+use crate::worker::sessions::binary::reply;
+use crate::worker::sessions::binary::request::Spelling;
+use crate::worker::sessions::flight::is_large;
+
+/// Whether a client's connection stays open after a frame.
+enum After {
+    GoOn,
+    Close,
+}
+
+impl Core {
+    /// Parses the frames in `input` and dispatches their requests.
+    pub(super) fn frames(&mut self, id: ClientId, talk: &mut Conversation, input: &[u8]) -> ReadOutcome {
+        let mut used = 0;
+        // The current run of quiet gets, and how many more may join it.
+        let mut gets: Option<(Opened, usize)> = None;
+        let outcome = loop {
+            if used == input.len() {
+                break ReadOutcome::Waiting { used, additional: 0 };
+            }
+            if self.sessions.clients.get(id).is_none_or(Client::is_ahead) {
+                break ReadOutcome::Paused { used };
+            }
+            if self.crowding.is_full && input.len() - used >= LARGE_REQUEST_BYTES {
+                self.hold_up(id);
+                break ReadOutcome::Paused { used };
+            }
+            if self.sessions.clients.get(id).is_some_and(|client| {
+                !client.has_turn && is_large(client.next_reply(self.sessions.first_reply))
+            }) && !self.sessions.is_its_turn(id)
+            {
+                break ReadOutcome::Paused { used };
+            }
+            let step = talk.decoder.next(&input[used..]);
+            if let Step::Request { request, consumed } = &step
+                && talk.admits(request.tag)
+            {
+                if !self.writers.is_empty() && self.overtakes(id, &request.command) {
+                    break ReadOutcome::Paused { used };
+                }
+                used += consumed;
+                let client = self.sessions.clients.get(id);
+                if matches!(request.command, Command::Get { .. })
+                    && client.is_none_or(|client| client.hung_up)
+                {
+                    continue;
+                }
+                if let Some(get) = quiet_get(request) {
+                    gets = self.quiet_get(id, gets, (request.tag, &get), *consumed);
+                    continue;
+                }
+                self.end_quiet_gets(gets.take());
+                match self.frame(id, talk, request, *consumed) {
+                    After::GoOn => continue,
+                    After::Close => break ReadOutcome::Closing,
+                }
+            }
+            self.end_quiet_gets(gets.take());
+            let (answer, why) = match step {
+                Step::Skipped { consumed } => {
+                    used += consumed;
+                    continue;
+                }
+                Step::NeedMore { additional } => break ReadOutcome::Waiting { used, additional },
+                Step::Reject {
+                    tag,
+                    status,
+                    outdated,
+                    consumed,
+                } if talk.admits(tag) => {
+                    used += consumed;
+                    self.sessions.counters.protocol_errors.add(1);
+                    if let Some(key) = outdated {
+                        self.forget(key);
+                    }
+                    self.sessions
+                        .answer_now(id, |out| encode::error(out, tag, status));
+                    continue;
+                }
+                Step::Request {
+                    request: Request { tag, .. },
+                    ..
+                }
+                | Step::Reject { tag, .. } => (Some((tag, Status::AuthFailure)), "it has to log in first"),
+                Step::Close { answer: Some(answer) } => (Some(answer), "the lengths in a frame cannot be"),
+                Step::Close { answer: None } => (None, "something else than a frame"),
+            };
+            self.sessions.counters.protocol_errors.add(1);
+            let opcode = answer.map(|(tag, _)| tag.opcode);
+            info!(why, opcode, "client of the binary protocol closed");
+            if let Some((tag, status)) = answer {
+                self.sessions
+                    .answer_now(id, |out| encode::error(out, tag, status));
+            }
+            break ReadOutcome::Closing;
+        };
+        self.end_quiet_gets(gets);
+        outcome
+    }
+
+    /// Deletes the key after a `set` with an oversized value, so that the old value does not survive the
+    /// failed write.
+    #[cold]
+    pub(super) fn forget(&mut self, key: Key<'_>) {
+        if key.is_text() {
+            self.detach(&KeyRequest::Delete(Delete { key, noreply: true }), key.as_bytes());
+        } else if let Some(delete) = Spelling::default().delete(key) {
+            self.detach(&delete, key.as_bytes());
+        }
+    }
+
+    /// Whether a binary command must wait for an earlier write of the same client. See [`Core::has_to_wait`].
+    fn overtakes(&mut self, id: ClientId, command: &Command<'_>) -> bool {
+        let Some(client) = self.sessions.clients.get_mut(id) else {
+            return false;
+        };
+        let (writes, key) = (&client.writes, command.key().map(Key::as_bytes));
+        client.waits_for = match key {
+            Some(key) => writes.include(key).then(|| Bytes::copy_from_slice(key)),
+            None if matches!(command, Command::FlushAll { .. }) => (!writes.is_empty()).then(Bytes::new),
+            None => None,
+        };
+        client.waits_for.is_some()
+    }
+
+    /// Adds a quiet binary get to the multi-get that collects the client's preceding quiet gets.
+    fn quiet_get(
+        &mut self,
+        id: ClientId,
+        gets: Option<(Opened, usize)>,
+        (tag, get): (Tag, &Get<'_>),
+        cost: usize,
+    ) -> Option<(Opened, usize)> {
+        let (opened, room) = match gets {
+            Some(gets) => gets,
+            None => (
+                multiget_send::open(self, id, Op::Gets, cost)?,
+                multiget_send::portion_keys(multiget_send::usual_value(self, id)),
+            ),
+        };
+        if let Some(retrieval) = self.sessions.multigets.get_mut(opened.id) {
+            retrieval.tags.push(tag);
+        }
+        multiget_send::ask(self, opened, get);
+        if room <= 1 {
+            self.end_quiet_gets(Some((opened, 0)));
+            return None;
+        }
+        Some((opened, room - 1))
+    }
+
+    fn end_quiet_gets(&mut self, gets: Option<(Opened, usize)>) {
+        if let Some((opened, _)) = gets {
+            multiget_send::close(self, opened.id);
+        }
+    }
+
+    /// Dispatches any request other than a batched quiet get.
+    fn frame(&mut self, id: ClientId, talk: &mut Conversation, request: &Request<'_>, cost: usize) -> After {
+        let Request { tag, command, .. } = *request;
+        match command {
+            Command::Noop => self.sessions.answer_now(id, |out| encode::done(out, tag, 0)),
+            Command::Version => {
+                let version = self.settings.version_string.as_bytes();
+                self.sessions
+                    .answer_now(id, |out| encode::text(out, tag, Status::Ok, version));
+            }
+            Command::Quit => {
+                if !tag.is_quiet() {
+                    self.sessions.answer_now(id, |out| encode::done(out, tag, 0));
+                }
+                return After::Close;
+            }
+            Command::Stats { group } if group.is_empty() || merged_stats::is_of_servers(group) => {
+                let to = self.awaited(id, tag, b"", cost);
+                self.stats_of_servers(id, group, to);
+            }
+            Command::Stats { group } => {
+                let said = local::stats(self, group);
+                self.sessions
+                    .answer_now(id, |out| reply::statistics(out, tag, &said));
+            }
+            Command::FlushAll { .. } if !self.may_flush() => {
+                // memcached returns this status when flushes are disabled with `-F`.
+                self.sessions.answer_now(id, |out| {
+                    encode::text(out, tag, Status::AuthFailure, every_server::FLUSH_DENIED);
+                });
+            }
+            Command::FlushAll { delay } => {
+                let to = self.awaited(id, tag, b"", cost);
+                let flush = FlushAll {
+                    delay: Some(delay),
+                    noreply: false,
+                };
+                self.flush(id, &flush, to);
+            }
+            Command::SaslList | Command::SaslAuth { .. } | Command::SaslStep { .. } => {
+                self.log_in(id, talk, tag, &command);
+            }
+            Command::Get { .. }
+            | Command::GetAndTouch { .. }
+            | Command::Touch { .. }
+            | Command::Store(_)
+            | Command::Delete { .. }
+            | Command::Arith(_) => match (command.key(), talk.spelling.translate(request)) {
+                (Some(key), Some(single)) => self.ask_one(id, tag, (&single, key.as_bytes()), cost),
+                _ => self
+                    .sessions
+                    .answer_now(id, |out| encode::error(out, tag, Status::InvalidArguments)),
+            },
+        }
+        After::GoOn
+    }
+
+    /// Routes a single-key request.
+    fn ask_one(&mut self, id: ClientId, tag: Tag, (single, key): (&KeyRequest<'_>, &[u8]), cost: usize) {
+        if reply::reads(tag) && admin_gets::is_question(key) {
+            let said = admin_gets::block(self, key, true);
+            return self
+                .sessions
+                .answer_now(id, |out| reply::item(out, tag, key, &said));
+        }
+        let from = self.sessions.clients.get(id).map_or(0, |client| client.from);
+        let to = self.awaited(id, tag, key, cost);
+        let request = RequestRef::new(single, key, from);
+        self.sessions.counters.requests.count(request.op, 1);
+        self.calls.worker.hot_keys.seen(key);
+        let root = Rc::clone(&self.root);
+        walk::begin(self, &root, &request, to, false);
+    }
+
+    /// Reserves a reply slot for a request of `cost` bytes.
+    fn awaited(&mut self, client: ClientId, tag: Tag, key: &[u8], cost: usize) -> ReplyTo {
+        let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
+            return ReplyTo::Nobody;
+        };
+        let first_reply = self.sessions.first_reply;
+        let client_waits = self.sessions.clients.get(client);
+        if client_waits.is_some_and(|client| is_large(client.next_reply(first_reply))) {
+            self.sessions.expect_reply(client);
+        }
+        let key = if tag.wants_key() {
+            key.into()
+        } else {
+            Box::default()
+        };
+        ReplyTo::Frame(self.sessions.awaited.insert_with(|_| PendingFrame {
+            client,
+            seq,
+            tag,
+            key,
+        }))
+    }
+
+    /// Handles one step of a binary client's SASL login.
+    #[cold]
+    fn log_in(&mut self, id: ClientId, talk: &mut Conversation, tag: Tag, command: &Command<'_>) {
+        let users = self.shared.users.as_ref();
+        if users.is_none() && !self.settings.accept_any_login {
+            // Log only once, because the same fix applies to every client.
+            static TOLD: Once = Once::new();
+            let client = self
+                .sessions
+                .clients
+                .get(id)
+                .and_then(|client| client.socket.peer());
+            TOLD.call_once(|| warn!(?client, "{}", login::UNEXPECTED));
+            let unknown = |out: &mut Vec<u8>| encode::error(out, tag, Status::UnknownCommand);
+            return self.sessions.answer_now(id, unknown);
+        }
+        // An authenticated client stays authenticated, even if another attempt fails.
+        let mut another = Exchange::default();
+        let verdict = talk.login.as_mut().unwrap_or(&mut another).step(command, users);
+        match verdict {
+            Verdict::Allowed => {
+                self.sessions.counters.logins.add(1);
+                *talk = Conversation::new(talk.limits, false);
+            }
+            Verdict::Refused => self.sessions.counters.logins_refused.add(1),
+            Verdict::Continue(_) | Verdict::Offered => {}
+        }
+        let (status, text) = verdict.reply();
+        self.sessions
+            .answer_now(id, |out| encode::text(out, tag, status, text));
+    }
+}
+
+/// Converts a quiet get into a `gets` that can join a multiget. Returns `None` for other requests and for
+/// keys that are not valid text keys.
+fn quiet_get<'a>(request: &Request<'a>) -> Option<Get<'a>> {
+    let Command::Get { key } = request.command else {
+        return None;
+    };
+    let keys = Keys::one(key).filter(|_| request.tag.is_quiet())?;
+    Some(Get {
+        with_cas: true,
+        touch: None,
+        keys,
+    })
+}
