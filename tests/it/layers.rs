@@ -1,14 +1,17 @@
 //! Checks that imports run one way.
 //!
-//! Each paragraph of `mod` lines in a crate's `lib.rs` is a layer. A module imports only modules of earlier
-//! paragraphs. The same holds inside the folders of [`LAYERED_FOLDERS`], where tests may import any layer.
+//! In no folder do two modules import each other, directly or through others. A name that a folder's `mod.rs`
+//! imports from one of its modules counts as that module's. Test code may import anything.
+//!
+//! Crates and the folders of [`LAYERED_FOLDERS`] also state their order: each paragraph of `mod` lines is a
+//! layer, and a module imports only modules of earlier paragraphs. In a crate, that holds for test code too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders whose `mod.rs` lists layers, and the path by which their crate names them.
-const LAYERED_FOLDERS: [(&str, &str); 1] = [("router/src/route", "crate::route::")];
+/// Folders whose `mod.rs` lists layers, as their crate's `src` folder and their module path.
+const LAYERED_FOLDERS: [(&str, &[&str]); 1] = [("router/src", &["route"])];
 
 /// Whether the imports of test code count.
 #[derive(Clone, Copy, PartialEq)]
@@ -17,127 +20,263 @@ enum TestCode {
     Skipped,
 }
 
+/// The names that lead from a crate's root to a module or an item.
+type ItemPath = Vec<String>;
+/// For each module of a folder, the other modules of that folder that it imports.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
 fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-#[test]
-fn modules_import_only_layers_below_them() {
+/// The `src` folder of each crate.
+fn crates() -> impl Iterator<Item = PathBuf> {
     let programs = ["protocol", "cache-node", "router", "loadtest"].map(|name| workspace().join(name));
     let shared = fs::read_dir(workspace().join("crates")).expect("the shared crates");
     let shared = shared.map(|entry| entry.expect("an entry").path());
-    for folder in programs.into_iter().chain(shared) {
-        let wrong = upward_imports(&folder.join("src/lib.rs"), "crate::", TestCode::Checked);
-        assert!(wrong.is_empty(), "{}: {wrong:#?}", folder.display());
+    programs
+        .into_iter()
+        .chain(shared)
+        .map(|folder| folder.join("src"))
+}
+
+#[test]
+fn modules_import_only_layers_below_them() {
+    for src in crates() {
+        let wrong = Modules::read(&src, TestCode::Checked).upward_imports(&[]);
+        assert!(wrong.is_empty(), "{}: {wrong:#?}", src.display());
     }
 }
 
 #[test]
 fn folders_import_only_layers_below_them() {
-    for (folder, prefix) in LAYERED_FOLDERS {
-        let wrong = upward_imports(
-            &workspace().join(folder).join("mod.rs"),
-            prefix,
-            TestCode::Skipped,
-        );
-        assert!(wrong.is_empty(), "{folder}: {wrong:#?}");
+    for (src, folder) in LAYERED_FOLDERS {
+        let wrong = Modules::read(&workspace().join(src), TestCode::Skipped).upward_imports(folder);
+        assert!(wrong.is_empty(), "{src} {folder:?}: {wrong:#?}");
     }
 }
 
 #[test]
-fn an_import_of_a_higher_layer_is_found() {
-    let folder = tempfile::tempdir().expect("a scratch folder");
-    let write = |name: &str, code: &str| fs::write(folder.path().join(name), code).expect("written");
-    write("mod.rs", "mod low;\n\npub(crate) mod high;\n");
-    write("high.rs", "use crate::route::low::A;\n");
+fn no_folder_has_a_circle_of_imports() {
+    for src in crates() {
+        let wrong = Modules::read(&src, TestCode::Skipped).circles();
+        assert!(wrong.is_empty(), "{}: {wrong:#?}", src.display());
+    }
+}
+
+#[test]
+fn each_way_to_write_a_wrong_import_is_found() {
+    let src = tempfile::tempdir().expect("a scratch folder");
+    fs::create_dir_all(src.path().join("route/low")).expect("created");
+    let write = |name: &str, code: &str| fs::write(src.path().join(name), code).expect("written");
+    write("lib.rs", "mod route;\n");
+    write(
+        "route/mod.rs",
+        "mod low;\n\npub(crate) mod high;\n\npub use high::B;\n",
+    );
+    write("route/high.rs", "use crate::route::low::A;\n");
+    write("route/low/mod.rs", "mod inner;\n");
+    let read = |code: &str| {
+        write("route/low/inner.rs", code);
+        Modules::read(src.path(), TestCode::Skipped)
+    };
     for code in [
         "use crate::route::high::B;",
         "use crate::route::{A, high};",
-        "use super::high::B;",
+        "use crate::{route::{low::{self, A as C}, high::*}};",
+        "use super::super::high::B;",
+        "use crate::route::B;",
+        "fn f() { crate::route::high::g::<u8>() }",
     ] {
-        write("low.rs", code);
-        let wrong = upward_imports(&folder.path().join("mod.rs"), "crate::route::", TestCode::Skipped);
-        assert_eq!(wrong, ["low imports high"], "{code}");
+        let modules = read(code);
+        assert_eq!(modules.upward_imports(&["route"]), ["low imports high"], "{code}");
+        let circle = ["route: high imports low", "route: low imports high"];
+        assert_eq!(modules.circles(), circle, "{code}");
+    }
+    for code in [
+        "// crate::route::high",
+        "#[cfg(test)]\nmod tests { use crate::route::B; }",
+    ] {
+        assert!(read(code).circles().is_empty(), "{code}");
     }
 }
 
-/// Lists each import between the modules of `root` that does not go to an earlier paragraph.
-fn upward_imports(root: &Path, prefix: &str, tests: TestCode) -> Vec<String> {
-    let text = fs::read_to_string(root).expect("a list of modules");
-    let mut modules = Vec::new();
-    for (layer, paragraph) in text.split("\n\n").enumerate() {
-        let lines = paragraph.lines().filter_map(|line| {
-            let line = line.trim_start_matches("pub(crate) ").trim_start_matches("pub ");
-            line.strip_prefix("mod ")?.strip_suffix(';')
-        });
-        modules.extend(lines.map(|module| (module, layer)));
+/// The code of each file of a crate, without comments.
+struct Modules(BTreeMap<ItemPath, String>);
+
+impl Modules {
+    fn read(src: &Path, tests: TestCode) -> Self {
+        let mut modules = BTreeMap::new();
+        let mut unread = vec![(ItemPath::new(), src.join("lib.rs"))];
+        while let Some((module, file)) = unread.pop() {
+            let text =
+                fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+            let code = code_of(&text, tests);
+            for name in code.lines().filter_map(declared_module) {
+                let child = [&module[..], &[name.to_owned()]].concat();
+                let place = src.join(child.join("/"));
+                let files = [place.with_extension("rs"), place.join("mod.rs")];
+                unread.extend(
+                    files
+                        .into_iter()
+                        .find(|file| file.exists())
+                        .map(|file| (child, file)),
+                );
+            }
+            modules.insert(module, code);
+        }
+        Self(modules)
     }
-    let mut wrong = Vec::new();
-    for (module, layer) in &modules {
-        let path = root.with_file_name(module);
-        let mut imported = BTreeSet::new();
-        for file in rust_files(&path).into_iter().chain([path.with_extension("rs")]) {
-            let code = code_of(&file, tests);
-            imported.extend(names_after(&code, prefix));
-            let is_top = file == path.with_extension("rs") || file == path.join("mod.rs");
-            if is_top {
-                imported.extend(names_after(&code_of(&file, TestCode::Skipped), "super::"));
+
+    /// The imports between the modules of `folder`.
+    fn imports(&self, folder: &[String]) -> Imports {
+        let depth = folder.len();
+        let is_module = |name: &String| {
+            self.0
+                .contains_key(&[folder, std::slice::from_ref(name)].concat())
+        };
+        // The module behind each name that the folder's own file imports.
+        let own = paths_in(&self.0[folder], folder, "use ");
+        let own = own.iter().filter_map(|path| path.strip_prefix(folder));
+        let passed_on: BTreeMap<_, _> = own.filter_map(|path| path.last().zip(path.first())).collect();
+        let mut imports = Imports::new();
+        for (module, code) in &self.0 {
+            let Some([from, ..]) = module.strip_prefix(folder) else {
+                continue;
+            };
+            // In an inline test module, `super` is the file itself.
+            let outside_tests = code.split(INLINE_TESTS).next().unwrap_or_default();
+            let paths = [
+                paths_in(code, module, "crate::"),
+                paths_in(outside_tests, module, "super::"),
+            ];
+            let inside = paths.iter().flatten().filter(|path| path.starts_with(folder));
+            let names = inside.filter_map(|path| path.get(depth));
+            let modules = names.filter_map(|name| match is_module(name) {
+                true => Some(name),
+                false => passed_on.get(name).copied().filter(|name| is_module(name)),
+            });
+            let others = modules.filter(|to| *to != from).cloned();
+            imports.entry(from.clone()).or_default().extend(others);
+        }
+        imports
+    }
+
+    /// Lists each import between the modules of `folder` that does not go to an earlier paragraph.
+    fn upward_imports(&self, folder: &[&str]) -> Vec<String> {
+        let folder: ItemPath = folder.iter().map(|name| (*name).to_owned()).collect();
+        let paragraphs = self.0[&folder].split("\n\n").enumerate();
+        let layers: BTreeMap<&str, usize> = paragraphs
+            .flat_map(|(layer, text)| {
+                text.lines()
+                    .filter_map(declared_module)
+                    .map(move |name| (name, layer))
+            })
+            .collect();
+        let mut wrong = Vec::new();
+        for (from, imported) in self.imports(&folder) {
+            let upward = imported
+                .iter()
+                .filter(|to| layers[to.as_str()] >= layers[from.as_str()]);
+            wrong.extend(upward.map(|to| format!("{from} imports {to}")));
+        }
+        wrong
+    }
+
+    /// Lists each import that is part of a circle, in any folder.
+    fn circles(&self) -> Vec<String> {
+        let folders: BTreeSet<_> = self
+            .0
+            .keys()
+            .filter_map(|module| Some(module.split_last()?.1))
+            .collect();
+        let mut wrong = Vec::new();
+        for folder in folders {
+            let imports = self.imports(folder);
+            for (from, imported) in &imports {
+                let circular = imported.iter().filter(|to| reaches(&imports, to, from));
+                wrong.extend(circular.map(|to| format!("{}: {from} imports {to}", folder.join("/"))));
             }
         }
-        let others = modules
-            .iter()
-            .filter(|(other, theirs)| other != module && theirs >= layer && imported.contains(*other));
-        wrong.extend(others.map(|(other, _)| format!("{module} imports {other}")));
+        wrong
     }
-    wrong
 }
 
-fn rust_files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten();
-    let paths = entries.map(|entry| entry.expect("an entry").path());
-    let files = paths.flat_map(|path| {
-        if path.is_dir() {
-            rust_files(&path)
-        } else {
-            vec![path]
+/// Whether a chain of imports leads from `start` to `goal`.
+fn reaches(imports: &Imports, start: &String, goal: &String) -> bool {
+    let (mut seen, mut next) = (BTreeSet::new(), vec![start]);
+    while let Some(module) = next.pop() {
+        next.extend(imports[module].iter().filter(|to| seen.insert(*to)));
+    }
+    seen.contains(goal)
+}
+
+/// The start of the tests at the end of a file.
+const INLINE_TESTS: &str = "#[cfg(test)]\nmod tests {";
+
+/// Removes the comments and, if asked, the test modules.
+fn code_of(text: &str, tests: TestCode) -> String {
+    let text = match tests {
+        TestCode::Checked => text,
+        TestCode::Skipped => text.split(INLINE_TESTS).next().unwrap_or_default(),
+    };
+    let mut code = String::new();
+    let mut is_for_tests = false;
+    for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+        if !(is_for_tests && tests == TestCode::Skipped && declared_module(line).is_some()) {
+            code.extend([line, "\n"]);
         }
-    });
-    files
-        .filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
-        .collect()
+        is_for_tests = line.starts_with("#[cfg(") && line.contains("test");
+    }
+    code
 }
 
-/// The code of a file without its comments. A missing file has none.
-fn code_of(file: &Path, tests: TestCode) -> String {
-    let text = fs::read_to_string(file).unwrap_or_default();
-    let code = match tests {
-        TestCode::Checked => &text,
-        TestCode::Skipped if file.ends_with("tests.rs") => "",
-        TestCode::Skipped => text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default(),
-    };
-    let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
-    lines.flat_map(|line| [line, "\n"]).collect()
+/// The name in a line such as `pub(crate) mod NAME;`.
+fn declared_module(line: &str) -> Option<&str> {
+    let (visibility, name) = line.strip_suffix(';')?.split_once("mod ")?;
+    (visibility.is_empty() || visibility.starts_with("pub")).then_some(name)
 }
 
-/// The names that follow `prefix` in `code`, also those in braces.
-fn names_after(code: &str, prefix: &str) -> Vec<String> {
-    let name = |text: &str| -> String {
-        let letters = text.trim_start().chars();
-        letters.take_while(|c| c.is_alphanumeric() || *c == '_').collect()
-    };
-    let names = code
-        .split(prefix)
-        .skip(1)
-        .flat_map(|rest| match rest.strip_prefix('{') {
-            None => vec![name(rest)],
-            // The first word after each comma. Names in nested braces count too, but rarely equal a module's.
-            Some(group) => group
-                .split(';')
-                .next()
-                .unwrap_or_default()
-                .split(',')
-                .map(name)
-                .collect(),
-        });
-    names.collect()
+/// The paths in the code of `module` that begin with `start`, each from the crate's root.
+fn paths_in(code: &str, module: &[String], start: &str) -> Vec<ItemPath> {
+    let mut paths = Vec::new();
+    for (at, _) in code.match_indices(start) {
+        if !code[..at].ends_with(|before: char| before == ':' || is_in_name(before)) {
+            read_tree(code[at..].trim_start_matches("use "), module.to_vec(), &mut paths);
+        }
+    }
+    paths
+}
+
+fn is_in_name(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '_'
+}
+
+/// Reads `a::{b, c::d}` at the start of `text`, and adds each of its paths behind `path`. Returns the rest.
+fn read_tree<'t>(text: &'t str, mut path: ItemPath, paths: &mut Vec<ItemPath>) -> &'t str {
+    let text = text.trim_start();
+    if let Some(mut rest) = text.strip_prefix('{') {
+        loop {
+            rest = read_tree(rest, path.clone(), paths);
+            // Skip `*` and `as NAME`.
+            let end = rest.find([',', '}']).expect("the end of the braces");
+            let is_last = rest[end..].starts_with('}');
+            rest = &rest[end + 1..];
+            if is_last {
+                return rest;
+            }
+        }
+    }
+    let (name, rest) = text.split_at(text.find(|letter| !is_in_name(letter)).unwrap_or(text.len()));
+    match name {
+        "crate" => path.clear(),
+        "super" => drop(path.pop()),
+        "self" | "" => {}
+        name => path.push(name.to_owned()),
+    }
+    if let Some(rest) = rest.strip_prefix("::") {
+        return read_tree(rest, path, paths);
+    }
+    paths.push(path);
+    rest
 }
