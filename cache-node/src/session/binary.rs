@@ -4,9 +4,7 @@ use std::sync::Once;
 
 use bytes::BytesMut;
 use login::{Exchange, Verdict};
-use protocol::binary::{
-    Command, Operation, Request, RequestDecoder, Status as Reply, Step, Store, Tag, encode,
-};
+use protocol::binary::{Command, Operation, Request, Session, Status as Reply, Step, Store, Tag, encode};
 use protocol::meta::SetMode;
 use protocol::{Exptime, Key, RequestLimits};
 use tracing::{Level, enabled, trace, warn};
@@ -19,12 +17,7 @@ use crate::store::{Item, Read};
 
 /// The state of a binary protocol connection.
 #[derive(Debug)]
-pub(super) struct BinarySession {
-    decoder: RequestDecoder,
-    limits: RequestLimits,
-    /// The SASL exchange so far, while the client still has to authenticate.
-    login: Option<Exchange>,
-}
+pub(super) struct BinarySession(Session<Exchange>);
 
 /// Logs a request's operation and key (`-vvv`), but never its value.
 #[inline]
@@ -40,16 +33,7 @@ fn log_request(client: i32, request: &Request<'_>) {
 
 impl BinarySession {
     pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
-        // Do not buffer values from an unauthenticated client.
-        let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
-        Self {
-            decoder: RequestDecoder::new(RequestLimits {
-                value_len_bytes,
-                ..limits
-            }),
-            limits,
-            login: must_log_in.then(Exchange::default),
-        }
+        Self(Session::new(limits, must_log_in.then(Exchange::default)))
     }
 
     /// Executes every complete binary request in the input and appends the replies to `out`.
@@ -60,7 +44,7 @@ impl BinarySession {
         out: &mut BytesMut,
     ) -> ServeOutcome {
         loop {
-            let step = self.decoder.next(&run.input[run.at..]);
+            let step = self.0.next(&run.input[run.at..]);
             let ended = self.step(cx, &step, &mut run, out);
             if let Some(next) = ended.or_else(|| run.goes_on(out)) {
                 return run.served(next);
@@ -78,14 +62,14 @@ impl BinarySession {
     ) -> Option<Next> {
         let (tag, refused) = match *step {
             Step::Request { request, consumed } => {
-                if cx.fetches.is_some() && self.login.is_none() && must_fetch(cx, &request) {
-                    self.decoder = RequestDecoder::new(self.limits);
+                if cx.fetches.is_some() && self.0.is_logged_in() && must_fetch(cx, &request) {
+                    self.0.rewind();
                     return Some(Next::Fetch);
                 }
                 run.at += consumed;
                 run.requests += 1;
                 log_request(cx.client, &request);
-                if self.login.is_none() || request.tag.is_for_strangers() {
+                if self.0.admits(request.tag) {
                     return self.answer(cx, &request, out);
                 }
                 (request.tag, Reply::AuthFailure)
@@ -95,7 +79,7 @@ impl BinarySession {
                 status,
                 outdated,
                 consumed,
-            } if self.login.is_none() || tag.is_for_strangers() => {
+            } if self.0.admits(tag) => {
                 run.at += consumed;
                 run.requests += 1;
                 cx.counters.protocol_errors.add(1);
@@ -225,15 +209,9 @@ impl BinarySession {
             TOLD.call_once(|| warn!(client = ?cx.node.peer(cx.client), "{}", login::UNEXPECTED));
             return encode::error(out, tag, Reply::UnknownCommand);
         }
-        // An authenticated client stays authenticated even if a later attempt fails.
-        let mut another = Exchange::default();
-        let exchange = self.login.as_mut().unwrap_or(&mut another);
-        let verdict = exchange.step(command, cx.node.users.as_ref());
+        let verdict = Exchange::step_in(&mut self.0, command, cx.node.users.as_ref());
         match verdict {
-            Verdict::Allowed => {
-                cx.counters.auth_cmds.add(1);
-                *self = Self::new(self.limits, false);
-            }
+            Verdict::Allowed => cx.counters.auth_cmds.add(1),
             Verdict::Refused => {
                 cx.counters.auth_cmds.add(1);
                 cx.counters.auth_errors.add(1);

@@ -2,7 +2,7 @@
 //! 2195) for clients that request it explicitly.
 
 use md5::{Digest, Md5};
-use protocol::binary::{Command, Status};
+use protocol::binary::{Command, Session, Status};
 
 use crate::Users;
 
@@ -49,6 +49,17 @@ impl Verdict {
 }
 
 impl Exchange {
+    /// Handles one SASL request of a session, and finishes its login if the client is allowed. An
+    /// authenticated client stays authenticated, even if a later attempt fails.
+    pub fn step_in(session: &mut Session<Self>, command: &Command<'_>, users: Option<&Users>) -> Verdict {
+        let mut another = Self::default();
+        let verdict = session.login_mut().unwrap_or(&mut another).step(command, users);
+        if matches!(verdict, Verdict::Allowed) {
+            session.finish_login();
+        }
+        verdict
+    }
+
     /// Handles one SASL command. Any command other than AUTH or STEP is answered like SASL LIST. If `users`
     /// is `None`, all credentials are accepted.
     pub fn step(&mut self, command: &Command<'_>, users: Option<&Users>) -> Verdict {

@@ -27,9 +27,11 @@
 mod decoder;
 pub mod encode;
 mod request;
+mod session;
 
 pub use decoder::{RequestDecoder, Step};
 pub use request::{Arith, Command, Operation, Request, Store, Tag};
+pub use session::Session;
 
 /// The first byte of every request; no text command begins with it.
 pub const MAGIC: u8 = 0x80;

@@ -55,9 +55,9 @@ impl Core {
             {
                 break ReadOutcome::Paused { used };
             }
-            let step = talk.decoder.next(&input[used..]);
+            let step = talk.session.next(&input[used..]);
             if let Step::Request { request, consumed } = &step
-                && talk.admits(request.tag)
+                && talk.session.admits(request.tag)
             {
                 if !self.writers.is_empty() && self.overtakes(id, &request.command) {
                     break ReadOutcome::Paused { used };
@@ -91,7 +91,7 @@ impl Core {
                     status,
                     outdated,
                     consumed,
-                } if talk.admits(tag) => {
+                } if talk.session.admits(tag) => {
                     used += consumed;
                     self.sessions.counters.protocol_errors.add(1);
                     if let Some(key) = outdated {
@@ -292,14 +292,9 @@ impl Core {
             let unknown = |out: &mut Vec<u8>| encode::error(out, tag, Status::UnknownCommand);
             return self.sessions.answer_now(id, unknown);
         }
-        // An authenticated client stays authenticated, even if another attempt fails.
-        let mut another = Exchange::default();
-        let verdict = talk.login.as_mut().unwrap_or(&mut another).step(command, users);
+        let verdict = Exchange::step_in(&mut talk.session, command, users);
         match verdict {
-            Verdict::Allowed => {
-                self.sessions.counters.logins.add(1);
-                *talk = Conversation::new(talk.limits, false);
-            }
+            Verdict::Allowed => self.sessions.counters.logins.add(1),
             Verdict::Refused => self.sessions.counters.logins_refused.add(1),
             Verdict::Continue(_) | Verdict::Offered => {}
         }

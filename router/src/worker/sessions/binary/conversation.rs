@@ -2,7 +2,7 @@
 
 use login::Exchange;
 use protocol::RequestLimits;
-use protocol::binary::{RequestDecoder, Tag};
+use protocol::binary::{Session, Tag};
 
 use super::request::Spelling;
 use crate::wire::ids::ClientId;
@@ -10,10 +10,7 @@ use crate::wire::ids::ClientId;
 /// The state of a binary protocol connection.
 #[derive(Debug)]
 pub(crate) struct Conversation {
-    pub(crate) decoder: RequestDecoder,
-    pub(crate) limits: RequestLimits,
-    /// The login exchange, while the client is not yet authenticated.
-    pub(crate) login: Option<Exchange>,
+    pub(crate) session: Session<Exchange>,
     pub(crate) spelling: Spelling,
 }
 
@@ -29,21 +26,9 @@ pub(crate) struct PendingFrame {
 
 impl Conversation {
     pub(crate) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
-        // Do not buffer values from an unauthenticated client.
-        let value_len_bytes = if must_log_in { 0 } else { limits.value_len_bytes };
         Self {
-            decoder: RequestDecoder::new(RequestLimits {
-                value_len_bytes,
-                ..limits
-            }),
-            limits,
-            login: must_log_in.then(Exchange::default),
+            session: Session::new(limits, must_log_in.then(Exchange::default)),
             spelling: Spelling::default(),
         }
-    }
-
-    /// Whether this request is allowed in the client's current login state.
-    pub(crate) fn admits(&self, tag: Tag) -> bool {
-        self.login.is_none() || tag.is_for_strangers()
     }
 }
