@@ -1,28 +1,7 @@
 //! Per-worker counters, named as in memcached's `stats`. Each set has one writer, so an increment is a plain
 //! addition. Any thread may read and sum them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-/// A counter that only one thread increments and any thread may read.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    /// Increments the counter. Only the owning thread may call this: it is a load and a store, not an atomic
-    /// add.
-    #[inline]
-    pub(crate) fn add(&self, amount: u64) {
-        self.0.store(
-            self.0.load(Ordering::Relaxed).wrapping_add(amount),
-            Ordering::Relaxed,
-        );
-    }
-
-    #[inline]
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
+pub(crate) use service::counter::Counter;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use service::exposition::Exposition;
+use service::histogram::{Histogram, Totals};
 
 use protocol::binary::{MAGIC, Operation};
 
@@ -23,9 +24,10 @@ pub(crate) fn batches_until_sample(batches: u16, took: Duration) -> u16 {
         .clamp(1, SAMPLE_BATCHES_MAX)
 }
 
-/// Bucket bounds double from [`FIRST_NANOS`]. The last bounded bucket ends at 0.5 s.
-const BUCKETS: usize = 22;
-const FIRST_NANOS: u64 = 250;
+/// The histograms count in steps of this many nanoseconds.
+const STEP_NANOS: u64 = 250;
+/// The number of buckets in `/metrics`. Their bounds double from one step to 0.5 s.
+const BUCKETS: u32 = 22;
 
 /// The command type of a request, judged by its first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,64 +78,46 @@ impl Kind {
 /// The latency histograms of one worker thread. Only that thread writes them, and any thread may read them.
 #[derive(Debug, Default)]
 pub(crate) struct Latency {
-    kinds: [Histogram; KINDS.len()],
+    kinds: [Samples; KINDS.len()],
 }
 
 #[derive(Debug, Default)]
-struct Histogram {
-    /// Bucket `index` counts the samples above the previous bound and up to `FIRST_NANOS << index`
-    /// nanoseconds. The last bucket is unbounded.
-    buckets: [Counter; BUCKETS + 1],
+struct Samples {
+    /// A sample counts as `n` if it took more than `n` steps, and at most `n + 1`.
+    steps: Histogram,
     nanos: Counter,
 }
 
 impl Latency {
     pub(crate) fn note(&self, kind: Kind, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        let histogram = &self.kinds[kind as usize];
-        histogram.buckets[bucket(nanos)].add(1);
-        histogram.nanos.add(nanos);
+        let samples = &self.kinds[kind as usize];
+        samples.steps.record(nanos.saturating_sub(1) / STEP_NANOS);
+        samples.nanos.add(nanos);
     }
 }
 
-fn bucket(nanos: u64) -> usize {
-    (0..BUCKETS)
-        .find(|index| nanos <= FIRST_NANOS << index)
-        .unwrap_or(BUCKETS)
+fn totals<'l>(samples: impl Iterator<Item = &'l Samples>) -> Totals {
+    let mut totals = Totals::default();
+    samples.for_each(|samples| samples.steps.add_to(&mut totals));
+    totals
 }
 
-/// Latency sample counts per bucket, summed over all threads and command types.
-pub(crate) type Sampled = [u64; BUCKETS + 1];
+fn seconds(steps: u64) -> f64 {
+    Duration::from_nanos(steps * STEP_NANOS).as_secs_f64()
+}
+
+/// Latency samples of all threads and command types.
+pub(crate) type Sampled = Totals;
 
 pub(crate) fn sampled<'l>(threads: impl Iterator<Item = &'l Latency>) -> Sampled {
-    let mut sum = [0; BUCKETS + 1];
-    for histogram in threads.flat_map(|thread| &thread.kinds) {
-        let counted = sum.iter_mut().zip(&histogram.buckets);
-        counted.for_each(|(sum, bucket)| *sum += bucket.get());
-    }
-    sum
+    totals(threads.flat_map(|thread| &thread.kinds))
 }
 
-/// The `share` quantile, in seconds, of the samples between two snapshots. Interpolates linearly within a
-/// bucket.
-#[expect(clippy::cast_precision_loss, reason = "an estimate")]
+/// The `share` quantile, in seconds, of the samples between two snapshots. It is the end of a bucket.
 pub(crate) fn quantile(now: &Sampled, before: &Sampled, share: f64) -> Option<f64> {
-    let new = now
-        .iter()
-        .zip(before)
-        .map(|(now, before)| now.saturating_sub(*before));
-    let new: Vec<f64> = new.map(|count| count as f64).collect();
-    let total: f64 = new.iter().sum();
-    let mut left = share * total;
-    for (index, count) in new.into_iter().enumerate() {
-        if count > 0.0 && left <= count {
-            let end = (FIRST_NANOS << index) as f64;
-            let start = if index == 0 { 0.0 } else { end / 2.0 };
-            return Some((start + (end - start) * left / count) / 1e9);
-        }
-        left -= count;
-    }
-    None
+    let new = now.since(before);
+    (new.count() > 0).then(|| seconds(new.quantile(share) + 1))
 }
 
 /// Writes the latency histogram of each command type to the metrics page, summed over all threads.
@@ -143,17 +127,11 @@ pub(crate) fn write<'l>(threads: impl Iterator<Item = &'l Latency> + Clone, page
     page.metric(name, "histogram", help);
     for (kind, command) in KINDS {
         let of_kind = || threads.clone().map(|thread| &thread.kinds[kind as usize]);
-        let mut total = 0;
-        let up_to: [u64; BUCKETS + 1] = std::array::from_fn(|index| {
-            total += of_kind()
-                .map(|histogram| histogram.buckets[index].get())
-                .sum::<u64>();
-            total
-        });
-        let ends = (0..BUCKETS).map(|index| Duration::from_nanos(FIRST_NANOS << index).as_secs_f64());
-        let nanos = of_kind().map(|histogram| histogram.nanos.get()).sum();
+        let totals = totals(of_kind());
+        let buckets = (0..BUCKETS).map(|index| (seconds(1 << index), totals.up_to((1 << index) - 1)));
+        let nanos = of_kind().map(|samples| samples.nanos.get()).sum();
         let sum = Duration::from_nanos(nanos).as_secs_f64();
-        page.histogram(name, &[("command", command)], ends.zip(up_to), (sum, total));
+        page.histogram(name, &[("command", command)], buckets, (sum, totals.count()));
     }
 }
 

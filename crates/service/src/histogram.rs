@@ -1,5 +1,5 @@
 //! A latency histogram with four buckets per doubling, from one microsecond to an hour. One thread writes,
-//! and any thread may read.
+//! and any thread may read. The names say microseconds, but any unit works: the node counts steps of 250 ns.
 
 use super::counter::Counter;
 
@@ -64,7 +64,7 @@ impl Histogram {
 }
 
 /// Several histograms added up.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub struct Totals {
     buckets: [u64; BUCKETS],
     pub sum_micros: u64,
