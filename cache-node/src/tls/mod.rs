@@ -12,7 +12,6 @@ use certificates::{Authorities, Identity, Presence};
 use parking_lot::RwLock;
 use protocol::UnixSeconds;
 use rustls::ServerConfig;
-use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 
 use crate::config::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};
@@ -38,7 +37,7 @@ pub(crate) struct Tls {
     config: TlsConfig,
     /// The client certificate policies that the listeners use.
     kinds: Vec<ClientCerts>,
-    greetings: RwLock<ServerConfigs>,
+    loaded: RwLock<ServerConfigs>,
     sessions: Option<Arc<Sessions>>,
     /// The Unix time at which the certificate files were last loaded.
     refreshed_at: AtomicU64,
@@ -63,11 +62,11 @@ impl Tls {
             }
         }
         let sessions = config.session_cache.then(|| Arc::new(Sessions::default()));
-        let greetings = build(config, &kinds, sessions.as_ref())?;
+        let loaded = build(config, &kinds, sessions.as_ref())?;
         Ok(Self {
             config: config.clone(),
             kinds,
-            greetings: RwLock::new(greetings),
+            loaded: RwLock::new(loaded),
             sessions,
             refreshed_at: AtomicU64::new(now.0),
         })
@@ -76,21 +75,21 @@ impl Tls {
     /// The rustls configuration for this client certificate policy, or `None` if no listener uses it.
     pub(crate) fn server_config(&self, kind: ClientCerts) -> Option<Arc<ServerConfig>> {
         let at = self.kinds.iter().position(|known| *known == kind)?;
-        self.greetings.read().configs.get(at).cloned()
+        self.loaded.read().configs.get(at).cloned()
     }
 
     /// Reloads the certificate files for new connections. Existing connections are not affected. On error,
     /// the old certificates stay in use.
     pub(crate) fn refresh(&self, now: UnixSeconds) -> Result<(), TlsError> {
-        let greetings = build(&self.config, &self.kinds, self.sessions.as_ref())?;
-        *self.greetings.write() = greetings;
+        let loaded = build(&self.config, &self.kinds, self.sessions.as_ref())?;
+        *self.loaded.write() = loaded;
         self.refreshed_at.store(now.0, Ordering::Relaxed);
         Ok(())
     }
 
     /// The server certificate's expiry in Unix seconds, or `None` if unknown.
     pub(crate) fn ends(&self) -> Option<u64> {
-        self.greetings.read().ends
+        self.loaded.read().ends
     }
 
     pub(crate) fn config(&self) -> &TlsConfig {
@@ -122,47 +121,39 @@ fn build(
             // Without `ssl_ca_cert`, verify clients against the CA of the server's own chain.
             None => Authorities::behind(&config.chain)?,
         };
-        let judge = authorities.of_clients(presence);
-        judge.map_err(|error| TlsError::Setup(error.to_string()))
+        Ok::<_, TlsError>((authorities, presence))
+    };
+    let versions: &[_] = match config.min_version {
+        TlsVersion::V1_2 => &[&rustls::version::TLS13, &rustls::version::TLS12],
+        TlsVersion::V1_3 => &[&rustls::version::TLS13],
     };
     let configs: Result<Vec<_>, TlsError> = kinds
         .iter()
         .map(|kind| {
-            let builder = versions(config.min_version, &provider)?;
-            let builder = match kind {
-                ClientCerts::Ignore => builder.with_no_client_auth(),
-                ClientCerts::Request => builder.with_client_cert_verifier(clients(Presence::Optional)?),
-                ClientCerts::Require => builder.with_client_cert_verifier(clients(Presence::Required)?),
+            let clients = match kind {
+                ClientCerts::Ignore => None,
+                ClientCerts::Request => Some(clients(Presence::Optional)?),
+                ClientCerts::Require => Some(clients(Presence::Required)?),
             };
-            let mut greeting = builder.with_cert_resolver(Arc::clone(&identity.shown) as _);
+            let mut server = identity
+                .server_config(clients.as_ref(), Arc::clone(&provider), versions)
+                .map_err(|error| TlsError::Setup(error.to_string()))?;
             match sessions {
                 // TLS 1.3 tickets use the same session cache, so issue only one per handshake.
                 Some(sessions) => {
-                    greeting.session_storage = Arc::clone(sessions) as _;
-                    greeting.send_tls13_tickets = 1;
+                    server.session_storage = Arc::clone(sessions) as _;
+                    server.send_tls13_tickets = 1;
                 }
                 None => {
-                    greeting.session_storage = Arc::new(NoServerSessionStorage {});
-                    greeting.send_tls13_tickets = 0;
+                    server.session_storage = Arc::new(NoServerSessionStorage {});
+                    server.send_tls13_tickets = 0;
                 }
             }
-            Ok(Arc::new(greeting))
+            Ok(Arc::new(server))
         })
         .collect();
     Ok(ServerConfigs {
         configs: configs?,
         ends: identity.ends,
     })
-}
-
-type Builder = rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier>;
-
-fn versions(oldest: TlsVersion, provider: &Arc<CryptoProvider>) -> Result<Builder, TlsError> {
-    let versions: &[_] = match oldest {
-        TlsVersion::V1_2 => &[&rustls::version::TLS13, &rustls::version::TLS12],
-        TlsVersion::V1_3 => &[&rustls::version::TLS13],
-    };
-    ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(versions)
-        .map_err(|error| TlsError::Setup(error.to_string()))
 }

@@ -9,6 +9,8 @@ mod identity;
 
 mod verifier;
 
+mod accepting;
+
 use std::path::{Path, PathBuf};
 
 use rustls::crypto::{CryptoProvider, ring};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use certificates::{Authorities, Identity, KeyFormat, Presence, anybody, provider};
+use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TlsError;
@@ -57,8 +57,10 @@ impl UpstreamTls {
     pub(super) fn of(files: &ServerFiles) -> Result<Self, TlsError> {
         let own = identity(files.cert.as_deref(), files.key.as_deref())?;
         let authorities = files.ca.as_deref().map(Authorities::load).transpose()?;
-        let by = |judge: Option<Arc<dyn ServerCertVerifier>>| {
-            judge.map(|judge| connector(judge, own.as_ref())).transpose()
+        let by = |verifier: Option<Arc<dyn ServerCertVerifier>>| {
+            verifier
+                .map(|verifier| connector(verifier, own.as_ref()))
+                .transpose()
         };
         Ok(Self {
             verified: by(authorities.as_ref().map(Authorities::of_servers))?,
@@ -96,15 +98,10 @@ impl SessionConfigs {
             let own = identity(clients.cert.as_deref(), clients.key.as_deref())?;
             let own = own.ok_or(TlsError::NoIdentity)?;
             made.shown = clients.cert.clone().zip(own.ends);
-            let builder = ServerConfig::builder_with_provider(Arc::new(provider()))
-                .with_safe_default_protocol_versions()?;
-            let builder = match &clients.ca {
-                None => builder.with_no_client_auth(),
-                Some(ca) => {
-                    builder.with_client_cert_verifier(Authorities::load(ca)?.of_clients(Presence::Required)?)
-                }
-            };
-            let config = builder.with_cert_resolver(own.shown);
+            let authorities = clients.ca.as_deref().map(Authorities::load).transpose()?;
+            let required = authorities.map(|authorities| (authorities, Presence::Required));
+            let config =
+                own.server_config(required.as_ref(), Arc::new(provider()), rustls::DEFAULT_VERSIONS)?;
             made.acceptor = Some(TlsAcceptor::from(Arc::new(config)));
         }
         Ok(made)
@@ -141,15 +138,15 @@ pub(super) fn texts<'f>(
     .collect()
 }
 
-/// A connector that verifies servers with `judge`, and presents our certificate on request.
+/// A connector that verifies servers with `verifier`, and presents our certificate on request.
 fn connector(
-    judge: Arc<dyn ServerCertVerifier>,
+    verifier: Arc<dyn ServerCertVerifier>,
     own: Option<&Identity>,
 ) -> Result<TlsConnector, rustls::Error> {
     let config = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(judge);
+        .with_custom_certificate_verifier(verifier);
     let config = match own {
         Some(own) => config.with_client_cert_resolver(Arc::clone(&own.shown) as _),
         None => config.with_no_client_auth(),

@@ -35,8 +35,6 @@ pub enum TlsError {
     Certificates(#[from] certificates::Error),
     #[error("{0}")]
     Rejected(#[from] rustls::Error),
-    #[error("{0}")]
-    Verifier(#[from] rustls::server::VerifierBuilderError),
     #[error("--tls-port needs --tls-cert and --tls-key")]
     NoIdentity,
     #[error("a certificate needs its key, and a key needs its certificate")]
