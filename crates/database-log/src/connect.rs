@@ -8,6 +8,8 @@ use tokio::net::TcpStream;
 
 use super::url::DatabaseUrl;
 use servers::plain::keep_alive;
+use servers::stream::Stream;
+use servers::tls::{ServerTls, Tls, Verification};
 
 /// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged before the connection is closed.
 #[cfg(target_os = "linux")]
@@ -21,4 +23,21 @@ pub(crate) async fn tcp(url: &DatabaseUrl) -> io::Result<TcpStream> {
     #[cfg(target_os = "linux")]
     socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNCONFIRMED_MAX))?;
     Ok(stream)
+}
+
+/// Performs the TLS handshake on a connection whose server has agreed to it.
+pub(crate) async fn secure(
+    stream: TcpStream,
+    url: &DatabaseUrl,
+    tls: &Tls,
+    verify: Verification,
+) -> io::Result<Box<dyn Stream>> {
+    let files = url.files.clone();
+    tls.prepare(&files).map_err(io::Error::other)?;
+    let how = ServerTls {
+        name: None,
+        verify,
+        files,
+    };
+    Ok(Box::new(tls.stream(&how, &url.host, stream).await?))
 }

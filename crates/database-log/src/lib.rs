@@ -1,7 +1,9 @@
 //! Follows the log of PostgreSQL, MySQL or MariaDB, and passes each changed row to a [`sink::ChangeSink`].
 //!
-//! A follower reconnects by itself. It confirms a position to the database only when the sink has finished the
-//! deletes of all transactions up to there. A restart therefore repeats changes and never skips one.
+//! A follower reconnects by itself, and pauses longer if its [`FollowError`] needs an operator.
+//!
+//! It confirms a position to the database only when the sink has finished the deletes of all transactions up to
+//! there. A restart therefore repeats changes and never skips one.
 //!
 //! ```no_run
 //! use std::sync::Arc;
@@ -16,6 +18,7 @@
 //! }
 //! ```
 
+mod error;
 pub mod log;
 mod lsn;
 pub mod sampler;
@@ -34,3 +37,5 @@ mod saved;
 
 pub mod mysql;
 pub mod postgres;
+
+pub use error::FollowError;

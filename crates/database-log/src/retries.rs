@@ -6,6 +6,7 @@ use servers::clock;
 use tokio::time::sleep;
 use tracing::error;
 
+use super::error::FollowError;
 use super::log::Role;
 use super::sink::ChangeSink;
 use super::url::DatabaseUrl;
@@ -13,13 +14,16 @@ use super::url::DatabaseUrl;
 /// Initial and maximum backoff after a database error.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Minimum pause after an error that only an operator can end. It spares the database a burst of failed logins.
+const REFUSED_MIN: Duration = Duration::from_secs(1);
 
 /// Exponential backoff between attempts to read the log.
 pub(crate) struct Retries {
     wait: Duration,
     /// When the last attempt to connect to the database began.
     began: Instant,
-    told: String,
+    /// The error that was logged last.
+    logged: String,
 }
 
 impl Default for Retries {
@@ -27,25 +31,55 @@ impl Default for Retries {
         Self {
             wait: RETRY_MIN,
             began: clock::now(),
-            told: String::new(),
+            logged: String::new(),
         }
     }
 }
 
 impl Retries {
     /// Logs the error unless it is a repeat, then sleeps for the backoff time.
-    pub(crate) async fn wait(&mut self, database: &dyn ChangeSink, url: &DatabaseUrl, error: String) {
+    pub(crate) async fn wait(&mut self, database: &dyn ChangeSink, url: &DatabaseUrl, error: FollowError) {
         database.status().set_role(Role::Disconnected);
         if self.began.elapsed() > 2 * RETRY_MAX {
             *self = Self::default();
         }
-        if self.told != error {
+        let pause = self.pause_after(&error);
+        let error = error.to_string();
+        if self.logged != error {
             error!(database = %url.shown(), error, "cannot read the log of the database: trying again");
-            self.told.clone_from(&error);
+            self.logged.clone_from(&error);
         }
         *database.status().error.lock() = Some(error);
-        sleep(self.wait).await;
-        self.wait = (self.wait * 2).min(RETRY_MAX);
+        sleep(pause).await;
         self.began = clock::now();
+    }
+
+    /// Returns the pause before the next attempt, and doubles the one after it.
+    fn pause_after(&mut self, error: &FollowError) -> Duration {
+        let pause = match error.is_retryable() {
+            true => self.wait,
+            false => self.wait.max(REFUSED_MIN),
+        };
+        self.wait = (pause * 2).min(RETRY_MAX);
+        pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FollowError, Retries};
+
+    #[test]
+    fn an_error_that_needs_an_operator_skips_the_quick_attempts() {
+        for (error, pauses_ms) in [
+            (FollowError::Interrupted(String::new()), [100, 200, 400, 800]),
+            (FollowError::Refused(String::new()), [1000, 2000, 4000, 5000]),
+        ] {
+            let mut retries = Retries::default();
+            assert_eq!(
+                pauses_ms.map(|_| retries.pause_after(&error).as_millis()),
+                pauses_ms
+            );
+        }
     }
 }

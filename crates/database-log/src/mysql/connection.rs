@@ -8,13 +8,13 @@ use std::{fmt, io};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use changes::binlog::Gtids;
 use servers::stream::Stream;
-use servers::tls::{ServerTls, Tls, Verification};
+use servers::tls::{Tls, Verification};
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use crate::connect::tcp;
+use crate::connect::{secure, tcp};
 use crate::url::{DatabaseUrl, Encryption};
 
 /// Timeout for connecting and logging in to MySQL.
@@ -193,11 +193,7 @@ impl Connection {
         request.put_slice(&[32, 0, 0, 1]);
         put_capabilities(&mut request, CAPABILITIES | SSL | with_database(url));
         stream.write_all(&request).await?;
-        let files = url.files.clone();
-        tls.prepare(&files).map_err(io::Error::other)?;
-        let name = None;
-        let how = ServerTls { name, verify, files };
-        let mut connection = Self::over(Box::new(tls.stream(&how, &url.host, stream).await?), true);
+        let mut connection = Self::over(secure(stream, url, tls, verify).await?, true);
         connection.sequence = 2;
         connection.log_in(url, greeting).await?;
         Ok(connection)

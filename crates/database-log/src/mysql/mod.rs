@@ -23,6 +23,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval, timeout_at};
 use tracing::{info, warn};
 
 use super::batch::Batch;
+use super::error::FollowError;
 use super::log::Role;
 use super::positions::Position;
 use super::retries::Retries;
@@ -114,7 +115,7 @@ impl Follower {
                     "the database cannot send its log from {place} on: {error}"
                 ));
             }
-            retries.wait(&*self.database, &self.url, advice(&error)).await;
+            retries.wait(&*self.database, &self.url, explained(&error)).await;
         }
     }
 
@@ -417,12 +418,17 @@ fn committed(unix_seconds: u32) -> u64 {
     }
 }
 
-/// The error text, with advice for the operator.
-fn advice(error: &io::Error) -> String {
+/// Classifies an error, and adds advice for the operator.
+fn explained(error: &io::Error) -> FollowError {
     let advice = match code(error) {
         Some(1045) => ". Check the user and the password in the URL",
         Some(1227) => ". Run: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO the user in the URL",
         _ => "",
     };
-    format!("{error}{advice}")
+    let text = format!("{error}{advice}");
+    match code(error) {
+        // No access to the database, a wrong login, an unknown database, a missing right.
+        Some(1044 | 1045 | 1049 | 1227) => FollowError::Refused(text),
+        _ => FollowError::Interrupted(text),
+    }
 }

@@ -10,11 +10,11 @@ use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::frontend;
 use servers::stream::Stream;
-use servers::tls::{ServerTls, Tls, Verification};
+use servers::tls::{Tls, Verification};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use crate::connect::tcp;
+use crate::connect::{secure, tcp};
 use crate::url::{DatabaseUrl, Encryption};
 
 /// Timeout for connecting and logging in to PostgreSQL.
@@ -275,14 +275,7 @@ async fn stream(url: &DatabaseUrl, tls: &Tls) -> io::Result<Box<dyn Stream>> {
             "the server does not use TLS, but the URL requires it",
         ));
     }
-    let files = url.files.clone();
-    tls.prepare(&files).map_err(io::Error::other)?;
-    let how = ServerTls {
-        name: None,
-        verify,
-        files,
-    };
-    Ok(Box::new(tls.stream(&how, &url.host, stream).await?))
+    secure(stream, url, tls, verify).await
 }
 
 /// Parses a result row, in which each column is prefixed with its length. A length of -1 means NULL.

@@ -24,6 +24,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
 use super::batch::Batch;
+use super::error::FollowError;
 use super::log::Role;
 use super::positions::Position;
 use super::retries::Retries;
@@ -102,7 +103,7 @@ impl Follower {
         let saving = saved::keep_saving(self.state.clone(), seen::FILE, self.seen.subscribe());
         let following = async {
             while let Err(error) = self.follow().await {
-                retries.wait(&*self.database, &self.url, advice(&error)).await;
+                retries.wait(&*self.database, &self.url, explained(&error)).await;
             }
         };
         tokio::select! {
@@ -447,8 +448,8 @@ async fn carry_out(
     }
 }
 
-/// The error text, with advice for the operator.
-fn advice(error: &io::Error) -> String {
+/// Classifies an error, and adds advice for the operator.
+fn explained(error: &io::Error) -> FollowError {
     let text = error.to_string();
     let advice = match code(error) {
         Some("55000") if text.contains("wal_level") => {
@@ -458,5 +459,9 @@ fn advice(error: &io::Error) -> String {
         Some("53400") => ". Raise max_replication_slots, or remove slots that nobody uses",
         _ => "",
     };
-    format!("{text}{advice}")
+    match code(error) {
+        // An unknown user, a wrong password, an unknown database, a missing right.
+        Some("28000" | "28P01" | "3D000" | "42501") => FollowError::Refused(text + advice),
+        _ => FollowError::Interrupted(text + advice),
+    }
 }
