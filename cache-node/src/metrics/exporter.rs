@@ -13,11 +13,7 @@ pub(super) fn write(page: &mut Exposition, s: &Sample<'_>) {
         "Commands by status, as memcached_exporter counts them.",
     );
     for (command, status, count) in commands(s) {
-        page.sample(
-            "memcached_commands_total",
-            &[("command", command), ("status", status)],
-            count,
-        );
+        page.record(&[("command", command), ("status", status)], count);
     }
     metrics! { page;
         gauge "memcached_version" by "version" = [(s.node.config.version.as_str(), 1)], "Version that the node reports to clients.";

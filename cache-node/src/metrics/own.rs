@@ -15,11 +15,7 @@ pub(super) fn write(page: &mut Exposition, s: &Sample<'_>) {
         "Keys that requests named, by command and result.",
     );
     for (command, result, count) in commands(s) {
-        page.sample(
-            "cache_node_commands_total",
-            &[("command", command), ("result", result)],
-            count,
-        );
+        page.record(&[("command", command), ("result", result)], count);
     }
     store(page, s);
     flash(page, s);
@@ -112,7 +108,7 @@ fn clients(page: &mut Exposition, s: &Sample<'_>) {
             ("handshake", s.totals.tls_handshake_errors),
             ("later", s.totals.tls_errors),
         ], "TLS connections that failed, by phase: handshake, or later.";
-        gauge "cache_node_tls_certificate_expiry_timestamp_seconds" = s.node.tls.as_ref().and_then(Tls::ends).map_or("+Inf".to_owned(), |end| end.to_string()),
+        gauge "cache_node_tls_certificate_expiry_timestamp_seconds" = s.node.tls.as_ref().and_then(Tls::ends).map_or(f64::INFINITY, |end| end as f64),
             "Unix time when the server certificate expires. +Inf without TLS.";
         gauge "cache_node_watchers" = s.watch.watchers, "Clients that receive events after a watch command.";
         counter "cache_node_watch_lines_total" by "result" = [

@@ -1,5 +1,5 @@
-//! Renders `/metrics` in the Prometheus text format. There is no global registry: each scrape reads the
-//! current values into a new recorder.
+//! Renders `/metrics` in the Prometheus text format. Each scrape passes the current figures to a new recorder.
+//! A lasting recorder would keep the series of servers that have left.
 
 use std::fmt::{Display, Write as _};
 
@@ -11,16 +11,51 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 /// Placeholder metadata that the recorder's API requires. Nothing filters on it.
 const ORIGIN: Metadata<'static> = Metadata::new("service", Level::INFO, None);
 
+/// The value of a sample.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Figure {
+    /// A number that is whole and not negative. Large ones stay exact.
+    Whole(u64),
+    Real(f64),
+}
+
+macro_rules! whole_figures {
+    ($($number:ty),+) => {$(
+        impl From<$number> for Figure {
+            fn from(number: $number) -> Self {
+                u64::try_from(number).map_or(Self::Real(number as f64), Self::Whole)
+            }
+        }
+    )+};
+}
+whole_figures!(u8, u16, u32, u64, usize, i32, i64);
+
+impl From<f64> for Figure {
+    fn from(number: f64) -> Self {
+        Self::Real(number)
+    }
+}
+
 /// Builds the response to one Prometheus scrape, one metric at a time.
 pub struct Exposition {
     recorder: PrometheusRecorder,
-    /// The name, type and help text of the current metric.
-    begun: (String, String, String),
-    /// Rendered text for samples that the recorder does not support: pre-aggregated histograms and fractional
-    /// counters.
-    counted: String,
+    /// The type of the current metric.
+    kind: String,
+    /// The metrics begun so far, also under their old names.
+    families: Vec<Family>,
+    /// The index in `families` of the current metric. Its old names follow it.
+    current: usize,
     /// Renamed metrics, as pairs of (old name, new name).
     renamed: &'static [(&'static str, &'static str)],
+}
+
+/// A metric under one of its names.
+struct Family {
+    name: String,
+    /// Its `HELP` and `TYPE` lines.
+    head: String,
+    /// The samples that the recorder does not support: pre-aggregated histograms and fractional counters.
+    lines: String,
 }
 
 /// Labels of a sample: names and values.
@@ -30,8 +65,9 @@ impl Default for Exposition {
     fn default() -> Self {
         Self {
             recorder: PrometheusBuilder::new().build_recorder(),
-            begun: Default::default(),
-            counted: String::new(),
+            kind: String::new(),
+            families: Vec::new(),
+            current: 0,
             renamed: &[],
         }
     }
@@ -50,54 +86,83 @@ impl Exposition {
 
     /// Begins a metric: its samples follow.
     pub fn metric(&mut self, name: &str, kind: &str, help: &str) {
-        let (key, about) = (name.to_owned().into(), help.to_owned().into());
-        match kind {
-            "counter" => self.recorder.describe_counter(key, None, about),
-            "gauge" => self.recorder.describe_gauge(key, None, about),
-            _ => {}
+        kind.clone_into(&mut self.kind);
+        self.current = self.families.len();
+        let former = self.renamed.iter().filter(|(_, now)| *now == name);
+        let former = former.map(|(former, _)| (*former, format!("Renamed to {name}")));
+        for (name, help) in std::iter::once((name, help.to_owned())).chain(former) {
+            self.families.push(Family {
+                name: name.to_owned(),
+                head: format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"),
+                lines: String::new(),
+            });
+            let (key, about) = (name.to_owned().into(), help.into());
+            match kind {
+                "counter" => self.recorder.describe_counter(key, None, about),
+                "gauge" => self.recorder.describe_gauge(key, None, about),
+                _ => {}
+            }
         }
-        self.begun = (name.to_owned(), kind.to_owned(), help.to_owned());
     }
 
     /// Adds a sample to the current metric.
+    pub fn record(&mut self, labels: Labels<'_>, figure: impl Into<Figure>) {
+        self.add("", labels, figure.into());
+    }
+
+    /// Adds a sample under each name of the current metric, followed by `suffix`.
+    fn add(&mut self, suffix: &str, labels: Labels<'_>, figure: Figure) {
+        for family in &mut self.families[self.current..] {
+            let name = [&family.name, suffix].concat();
+            let key = || {
+                let labels = labels
+                    .iter()
+                    .map(|(name, text)| Label::new((*name).to_owned(), (*text).to_owned()));
+                Key::from_parts(name.clone(), labels.collect::<Vec<_>>())
+            };
+            let gauge = || self.recorder.register_gauge(&key(), &ORIGIN);
+            match (self.kind.as_str(), figure) {
+                ("counter", Figure::Whole(count)) => {
+                    self.recorder.register_counter(&key(), &ORIGIN).absolute(count)
+                }
+                ("gauge", Figure::Whole(number)) => gauge().set(number as f64),
+                ("gauge", Figure::Real(number)) => gauge().set(number),
+                (_, Figure::Whole(count)) => write_line(&mut family.lines, &name, labels, count),
+                (_, Figure::Real(number)) => write_line(&mut family.lines, &name, labels, number),
+            }
+        }
+    }
+
+    /// Like [`Exposition::record`], for a number that is at hand only as text. Text that is no number is left out.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
-        let value = value.to_string();
-        let key = || {
-            let labels = labels
-                .iter()
-                .map(|(name, text)| Label::new((*name).to_owned(), (*text).to_owned()));
-            Key::from_parts(name.to_owned(), labels.collect::<Vec<_>>())
-        };
-        match (self.begun.1.as_str(), value.parse::<u64>(), value.parse::<f64>()) {
-            ("counter", Ok(count), _) => self.recorder.register_counter(&key(), &ORIGIN).absolute(count),
-            ("gauge", _, Ok(value)) => self.recorder.register_gauge(&key(), &ORIGIN).set(value),
-            _ => self.write(name, labels, &value),
+        let text = value.to_string();
+        let figure = text
+            .parse()
+            .map(Figure::Whole)
+            .or_else(|_| text.parse().map(Figure::Real));
+        if let Ok(figure) = figure {
+            let suffix = self.suffix_of(name);
+            self.add(suffix, labels, figure);
         }
     }
 
-    /// Renders a sample directly as text, bypassing the recorder.
-    fn write(&mut self, name: &str, labels: Labels<'_>, value: &str) {
-        let (metric, kind, help) = std::mem::take(&mut self.begun);
-        if !help.is_empty() {
-            let _ = write!(self.counted, "# HELP {metric} {help}\n# TYPE {metric} {kind}\n");
-        }
-        self.begun = (metric, kind, String::new());
-        self.counted.push_str(name);
-        for (index, (label, text)) in labels.iter().enumerate() {
-            self.counted.push(if index == 0 { '{' } else { ',' });
-            let text = text
-                .replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('\n', "\\n");
-            let _ = write!(self.counted, "{label}=\"{text}\"");
-        }
-        if !labels.is_empty() {
-            self.counted.push('}');
-        }
-        let _ = writeln!(self.counted, " {value}");
+    /// Returns what `name` adds to the current metric's name. Any other name begins a metric of the same type.
+    fn suffix_of<'n>(&mut self, name: &'n str) -> &'n str {
+        let current = self.families.get(self.current);
+        current
+            .and_then(|family| name.strip_prefix(&family.name))
+            .unwrap_or_else(|| {
+                self.current = self.families.len();
+                self.families.push(Family {
+                    name: name.to_owned(),
+                    head: String::new(),
+                    lines: String::new(),
+                });
+                ""
+            })
     }
 
-    /// Adds a metric with a single unlabelled sample.
+    /// Adds a metric with a single unlabelled [sample](Exposition::sample).
     pub fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.metric(name, kind, help);
         self.sample(name, &[], value);
@@ -111,53 +176,44 @@ impl Exposition {
         buckets: impl IntoIterator<Item = (f64, u64)>,
         (sum, count): (f64, u64),
     ) {
-        let bucket = format!("{name}_bucket");
-        for (bound, up_to) in buckets {
-            let le = bound.to_string();
-            self.sample(&bucket, &[labels, &[("le", &le)]].concat(), up_to);
+        let base = self.suffix_of(name);
+        let [bucket, of_sum, of_count] = ["_bucket", "_sum", "_count"].map(|end| [base, end].concat());
+        let bounded = buckets
+            .into_iter()
+            .map(|(bound, up_to)| (bound.to_string(), up_to));
+        for (le, up_to) in bounded.chain([("+Inf".to_owned(), count)]) {
+            self.add(&bucket, &[labels, &[("le", &le)]].concat(), up_to.into());
         }
-        self.sample(&bucket, &[labels, &[("le", "+Inf")]].concat(), count);
-        self.sample(&format!("{name}_sum"), labels, sum);
-        self.sample(&format!("{name}_count"), labels, count);
+        self.add(&of_sum, labels, sum.into());
+        self.add(&of_count, labels, count.into());
     }
 
     /// Renders all metrics in the Prometheus text format.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut text = self.recorder.handle().render() + &self.counted;
-        let former = self.former(&text);
-        text.push_str(&former);
+        let mut text = self.recorder.handle().render();
+        for family in self.families.iter().filter(|family| !family.lines.is_empty()) {
+            text.extend([family.head.as_str(), &family.lines]);
+        }
         text
     }
+}
 
-    /// Returns a copy of the lines of each renamed metric in `text`, under the metric's old name.
-    fn former(&self, text: &str) -> String {
-        let mut lines = String::new();
-        let split = |line| -> (&str, &str, &str) {
-            let (about, rest) = ["# HELP ", "# TYPE "]
-                .iter()
-                .find_map(|about| str::strip_prefix(line, about).map(|rest| (*about, rest)))
-                .unwrap_or(("", line));
-            let (name, rest) = rest.split_at(rest.find(['{', ' ']).unwrap_or(rest.len()));
-            (about, name, rest)
-        };
-        let is_renamed = |name: &str| self.renamed.iter().any(|(_, now)| *now == name);
-        let renamed: Vec<_> = text
-            .lines()
-            .map(split)
-            .filter(|(_, name, _)| is_renamed(name))
-            .collect();
-        // Prometheus requires a metric's lines to be adjacent, and a metric may have several old names.
-        for (former, now) in self.renamed {
-            for (about, _, rest) in renamed.iter().filter(|(_, name, _)| name == now) {
-                let _ = match *about {
-                    "# HELP " => writeln!(lines, "{about}{former} Renamed to {now}"),
-                    _ => writeln!(lines, "{about}{former}{rest}"),
-                };
-            }
-        }
-        lines
+/// Appends the line of one sample.
+fn write_line(lines: &mut String, name: &str, labels: Labels<'_>, value: impl Display) {
+    lines.push_str(name);
+    for (index, (label, text)) in labels.iter().enumerate() {
+        lines.push(if index == 0 { '{' } else { ',' });
+        let text = text
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"")
+            .replace('\n', "\\n");
+        let _ = write!(lines, "{label}=\"{text}\"");
     }
+    if !labels.is_empty() {
+        lines.push('}');
+    }
+    let _ = writeln!(lines, " {value}");
 }
 
 impl std::fmt::Debug for Exposition {
@@ -177,11 +233,11 @@ impl IntoResponse for Exposition {
 #[macro_export]
 macro_rules! metrics {
     (@samples $page:expr, $name:literal, $value:expr) => {
-        $page.sample($name, &[], $value);
+        $page.record(&[], $value);
     };
     (@samples $page:expr, $name:literal, $pairs:expr, $label:literal) => {
         for (value, sample) in $pairs {
-            $page.sample($name, &[($label, value)], sample);
+            $page.record(&[($label, value)], sample);
         }
     };
     ($page:expr; $($kind:ident $name:literal $(by $label:literal)? = $value:expr, $help:literal;)+) => {
@@ -215,6 +271,21 @@ mod tests {
             );
         }
         assert!(!text.contains("t_older"), "{text}");
+    }
+
+    #[test]
+    fn a_fractional_counter_has_one_head_even_if_a_sample_is_whole() {
+        let mut page = Exposition::with_former_names(&[("t_old", "t_seconds_total")]);
+        crate::metrics! { page;
+            counter "t_seconds_total" by "mode" = [("user", 0.5), ("system", 0.0)], "Time.";
+        }
+        let text = page.text();
+        for name in ["t_seconds_total", "t_old"] {
+            let samples =
+                format!("{name} counter\n{name}{{mode=\"user\"}} 0.5\n{name}{{mode=\"system\"}} 0\n");
+            assert!(text.contains(&samples), "{text}");
+            assert_eq!(text.matches(&format!("# TYPE {name}")).count(), 1, "{text}");
+        }
     }
 
     #[test]

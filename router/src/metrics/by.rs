@@ -41,7 +41,7 @@ impl<'c> By<'c> {
         for &part in parts {
             for (value, sum) in self.sum(|counted| of(counted, part)) {
                 for name in names_of_value(label, name(part)) {
-                    page.sample(metric, &[(self.label, value), (label, name)], sum);
+                    page.record(&[(self.label, value), (label, name)], sum);
                 }
             }
         }

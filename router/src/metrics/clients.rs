@@ -17,7 +17,8 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
     {
         let kind = if counter.is_gauge() { "gauge" } else { "counter" };
         let sum = shared.registry.sum(|worker| (counter.of)(worker).get());
-        page.one(counter.metric, kind, counter.about, sum);
+        page.metric(counter.metric, kind, counter.about);
+        page.record(&[], sum);
     }
     let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.registry.sum(of);
     let settings = &shared.settings;

@@ -47,7 +47,7 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
         );
         for status in &statuses {
             let labels = [("pool", status.pool.as_str()), ("server", status.server.as_str())];
-            page.sample(name, &labels, of(status));
+            page.record(&labels, of(status));
         }
     }
     let (disk_bytes, error) = shared.invalidations.disk();

@@ -76,7 +76,7 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
         for server in &view.pool.servers {
             let is_out = out.is_some_and(|out| out.contains(&server.name));
             let labels = [("pool", pool.as_str()), ("server", &server.name)];
-            page.sample("router_server_ejected", &labels, u8::from(is_out));
+            page.record(&labels, u8::from(is_out));
         }
     }
     let expiry = "router_tls_certificate_expiry_timestamp_seconds";
@@ -86,7 +86,7 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
         "Unix time at which the router's certificate expires",
     );
     for (to, file, end) in shared.settings.tls.ends() {
-        page.sample(expiry, &[("to", to), ("file", &file.display().to_string())], end);
+        page.record(&[("to", to), ("file", &file.display().to_string())], end);
     }
     let handshakes = shared.settings.tls.handshakes();
     let help = "TLS handshakes with clients and servers, by result";
@@ -94,7 +94,7 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
     for (with, count) in [("clients", &handshakes.clients), ("servers", &handshakes.servers)] {
         for (result, counter) in [("made", &count.made), ("failed", &count.failed)] {
             let labels = [("with", with), ("result", result)];
-            page.sample("router_tls_handshakes_total", &labels, counter.load(Relaxed));
+            page.record(&labels, counter.load(Relaxed));
         }
     }
 }

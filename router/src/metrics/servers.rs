@@ -21,8 +21,7 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
     for (name, _) in &servers.groups {
         let is = shared.registry.state(name);
         for state in ServerState::ALL {
-            page.sample(
-                "router_server_state",
+            page.record(
                 &[("server", name), ("state", state.name())],
                 u8::from(state == is),
             );
@@ -40,7 +39,7 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
                 .iter()
                 .any(|(server, known)| server == name && *known == lack);
             let labels = [("server", *name), ("lacks", lack.name())];
-            page.sample("router_server_lacks", &labels, u8::from(lacks));
+            page.record(&labels, u8::from(lacks));
         }
     }
     metrics! { page;
