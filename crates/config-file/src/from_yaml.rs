@@ -1,8 +1,9 @@
 //! Converts a YAML configuration to JSON. Each value stays on its line, so that errors report the right line
 //! number.
 
-use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::Number;
+
+use super::yaml::{self, Content, Node};
 
 /// Whether a configuration is YAML rather than JSON, which is so if its first line begins with a name. A
 /// twemproxy file is YAML too, but is excluded because it is not a router configuration.
@@ -24,47 +25,8 @@ pub(super) fn is_yaml(text: &str) -> bool {
 /// Invalid YAML, or YAML with no JSON equivalent, with its line.
 pub(super) fn json(text: &str) -> Result<String, String> {
     let mut writer = Writer::default();
-    let mut documents = 0;
-    // The name that the next value belongs to.
-    let mut name = String::new();
-    // Normalise line endings.
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
-    for event in Parser::new_from_str(&text) {
-        let (event, span) = event.map_err(|why| format!("line {}: {}", why.marker().line(), why.info()))?;
-        let line = span.start.line();
-        let wrong = |why: &str| format!("line {line}: {why}");
-        match event {
-            Event::DocumentStart(_) => documents += 1,
-            Event::Alias(_) => return Err(wrong("aliases such as *name are not supported; write the value")),
-            Event::Scalar(value, style, ..) => {
-                writer.separate(line);
-                let json = match style {
-                    ScalarStyle::Plain if !writer.is_at_name() => plain(&value, &name),
-                    _ => quoted(&value),
-                };
-                name = if writer.is_at_name() {
-                    value.to_string()
-                } else {
-                    String::new()
-                };
-                writer.json.push_str(&json);
-                writer.count();
-            }
-            Event::SequenceStart(..) | Event::MappingStart(..) if writer.is_at_name() => {
-                return Err(wrong("expected a name"));
-            }
-            Event::SequenceStart(..) => writer.open(line, '['),
-            Event::MappingStart(..) => writer.open(line, '{'),
-            Event::SequenceEnd => writer.close(']'),
-            Event::MappingEnd => writer.close('}'),
-            Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
-        }
-        if documents > 1 {
-            return Err(wrong("expected one document, and another one begins here"));
-        }
+    if let Some(node) = yaml::read(text)? {
+        writer.value(&node, "");
     }
     Ok(writer.json)
 }
@@ -116,46 +78,42 @@ struct Writer {
     json: String,
     /// The number of newlines written to the JSON output so far.
     lines: usize,
-    /// The stack of unclosed YAML lists and mappings. Each entry says whether it is a mapping, and how many
-    /// keys and values it has so far.
-    open: Vec<(bool, usize)>,
 }
 
 impl Writer {
-    /// Whether the next YAML value is the key of a mapping.
-    fn is_at_name(&self) -> bool {
-        matches!(self.open.last(), Some((true, written)) if written % 2 == 0)
+    /// Writes a value. `name` is the name that it belongs to, if it is in a mapping.
+    fn value(&mut self, node: &Node, name: &str) {
+        self.go_to(node.line);
+        match &node.content {
+            Content::Plain(text) => self.json.push_str(&plain(text, name)),
+            Content::Quoted(text) => self.json.push_str(&quoted(text)),
+            Content::List(items) => self.each(['[', ']'], items, |writer, item| writer.value(item, "")),
+            Content::Mapping(entries) => self.each(['{', '}'], entries, |writer, entry| {
+                writer.go_to(entry.line);
+                writer.json.extend([&quoted(&entry.name), ":"]);
+                writer.value(&entry.value, &entry.name);
+            }),
+        }
     }
 
-    /// Writes the separator and the newlines before a value that starts on `line`.
-    fn separate(&mut self, line: usize) {
-        match self.open.last() {
-            Some((true, written)) if written % 2 == 1 => self.json.push(':'),
-            Some((_, written)) if *written > 0 => self.json.push(','),
-            _ => {}
+    /// Writes `items` between brackets, with commas.
+    fn each<T>(&mut self, [open, close]: [char; 2], items: &[T], write: impl Fn(&mut Self, &T)) {
+        self.json.push(open);
+        for (index, item) in items.iter().enumerate() {
+            if index > 0 {
+                self.json.push(',');
+            }
+            write(self, item);
         }
+        self.json.push(close);
+    }
+
+    /// Writes newlines until the output is on `line`.
+    fn go_to(&mut self, line: usize) {
         while self.lines + 1 < line {
             self.json.push('\n');
             self.lines += 1;
         }
-    }
-
-    fn count(&mut self) {
-        if let Some((_, written)) = self.open.last_mut() {
-            *written += 1;
-        }
-    }
-
-    fn open(&mut self, line: usize, bracket: char) {
-        self.separate(line);
-        self.count();
-        self.json.push(bracket);
-        self.open.push((bracket == '{', 0));
-    }
-
-    fn close(&mut self, bracket: char) {
-        self.json.push(bracket);
-        self.open.pop();
     }
 }
 
@@ -207,7 +165,9 @@ mod tests {
     #[test]
     fn what_cannot_be_json_is_refused_with_its_line() {
         let deep = format!("a: {}", "[".repeat(100_000));
+        let deep_block = format!("a:\n{}x", "- ".repeat(100_000));
         for (text, words) in [
+            (deep_block.as_str(), "line 2: recursion limit"),
             ("a: &x 1\nb: *x\n", "line 2: aliases"),
             ("a: 1\n---\nb: 1\n", "one document"),
             ("? [a]\n: 1\n", "expected a name"),

@@ -11,8 +11,9 @@
 //! ```
 
 pub mod error;
-mod from_yaml;
 mod yaml;
+
+mod from_yaml;
 
 mod jsonm;
 mod outline;
@@ -210,8 +211,8 @@ pub fn parse(text: &str) -> Result<Value, ConfigError> {
                 .to_owned(),
         }),
         Err(error) => {
-            let told = error.to_string();
-            let placed = told
+            let text = error.to_string();
+            let placed = text
                 .rsplit_once(" on line ")
                 .and_then(|(message, place)| Some((message, place.split_once(" column ")?)));
             Err(match placed {
@@ -221,7 +222,7 @@ pub fn parse(text: &str) -> Result<Value, ConfigError> {
                 },
                 None => ConfigError {
                     path: "config".to_owned(),
-                    message: told,
+                    message: text,
                 },
             })
         }

@@ -1,11 +1,13 @@
 //! Converts a twemproxy configuration file to ours. Each key stays on the server where twemproxy puts it.
 
+mod pools;
+
 use std::str::FromStr;
 
 use cluster::HashKind;
 use serde_json::{Map, Value, json};
 
-use super::yaml::{self, Setting, Settings};
+use pools::{Setting, Settings};
 
 /// twemproxy's default hash function.
 pub const HASH: &str = "fnv1a_64";
@@ -23,7 +25,7 @@ pub struct Converted {
 /// # Errors
 /// An invalid twemproxy file or an unsupported setting, with its line.
 pub fn convert(text: &str, pool: Option<&str>) -> Result<Converted, String> {
-    let pools = yaml::read(text.trim_start_matches('\u{feff}'))?;
+    let pools = pools::read(text)?;
     let names: Vec<&str> = pools.iter().map(|(name, _)| name.as_str()).collect();
     // A twemproxy file may have Redis pools as well as memcached pools.
     let for_memcached: Vec<&(String, Settings)> =
