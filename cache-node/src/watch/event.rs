@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::EventKinds;
 use crate::clients::{Client, CloseReason, Peer};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 
 /// A `watch` event. Each `len` is the length of a value.
 #[derive(Debug)]
@@ -133,13 +134,12 @@ fn key_of(line: &mut Vec<u8>, key: &[u8]) {
 
 /// Appends a percent-encoded key (RFC 3986), so that it is a single word whatever bytes it contains.
 pub(crate) fn percent_encode(out: &mut impl Extend<u8>, key: &[u8]) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    for byte in key {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => out.extend([*byte]),
-            _other => out.extend([b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]),
-        }
-    }
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    percent_encoding::percent_encode(key, RESERVED).for_each(|part| out.extend(part.bytes()));
 }
 
 #[cfg(test)]

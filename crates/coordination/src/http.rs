@@ -1,16 +1,13 @@
 //! An HTTP(S) client with failover. It tries the server that answered last, then the others.
 
 use std::io;
-use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use http_body_util::BodyExt as _;
-use hyper::client::conn::http1;
-use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use servers::stream::Stream;
 use servers::tls::{ServerFiles, ServerTls, Tls};
+pub use service::http::Answer;
+use service::http::Request;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -18,8 +15,6 @@ use super::store::StoreError;
 
 /// Timeout for connecting to the coordination store, and for its reply.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Maximum size of an HTTP response from the store, in bytes. It fits thousands of records.
-const ANSWER_LEN_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub struct Servers {
@@ -66,23 +61,6 @@ impl<'q> Question<'q> {
     }
 }
 
-#[derive(Debug)]
-pub struct Answer {
-    pub status: StatusCode,
-    pub body: Vec<u8>,
-}
-
-impl Answer {
-    /// The status and body, for error messages.
-    pub fn text(&self) -> String {
-        format!(
-            "{} {}",
-            self.status.as_u16(),
-            String::from_utf8_lossy(&self.body).trim()
-        )
-    }
-}
-
 impl Servers {
     pub fn new(addresses: Vec<String>, secured: Option<Secured>) -> Self {
         Self {
@@ -122,7 +100,7 @@ impl Servers {
     async fn exchange(&self, address: &str, question: Question<'_>) -> io::Result<Answer> {
         let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
-        let host = stream.peer_addr()?.to_string();
+        let peer = stream.peer_addr()?;
         let stream: Box<dyn Stream> = match &self.secured {
             None => Box::new(stream),
             Some(Secured { tls, files }) => {
@@ -135,43 +113,13 @@ impl Servers {
                 Box::new(tls.stream(&how, host, stream).await?)
             }
         };
-        let (method, body) = match question.body {
-            Some(body) => ("POST", body),
-            None => ("GET", ""),
+        let request = Request {
+            method: if question.body.is_some() { "POST" } else { "GET" },
+            path: question.path,
+            authorization: question.authorization,
+            body: question.body.unwrap_or_default(),
+            enough: question.enough,
         };
-        let mut request = Request::builder()
-            .method(method)
-            .uri(question.path)
-            // Send the IP address as `Host`, because an admin port rejects host names that it does not know.
-            .header(header::HOST, host)
-            .header(header::CONTENT_TYPE, "application/json");
-        if let Some(authorization) = question.authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
-        }
-        let request = request.body(body.to_owned()).map_err(io::Error::other)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(io::Error::other)?;
-        let mut answer = pin!(async {
-            let mut response = sender.send_request(request).await.map_err(io::Error::other)?;
-            let mut body = Vec::new();
-            while !(question.enough)(&body)
-                && let Some(frame) = response.frame().await
-            {
-                body.extend(frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
-                if body.len() > ANSWER_LEN_MAX {
-                    return Err(io::Error::other("the answer is too long"));
-                }
-            }
-            Ok(Answer {
-                status: response.status(),
-                body,
-            })
-        });
-        tokio::select! {
-            answer = &mut answer => answer,
-            // The connection has closed, but the response that it read is still buffered.
-            _ = connection => answer.await,
-        }
+        request.send(stream, peer).await
     }
 }

@@ -8,6 +8,7 @@ use coordination::store::Revision;
 use parking_lot::Mutex;
 use servers::server::{Address, NamedAddress};
 
+use super::error::LookupError;
 use super::table::{Answer, DiscoveredServer};
 
 pub(super) struct Keys {
@@ -23,10 +24,14 @@ impl Keys {
     }
 
     /// The servers listed under `key`. After the first call, blocks until they change or a timeout passes.
-    pub(super) async fn members(&self, key: &str) -> Result<Answer, String> {
+    pub(super) async fn members(&self, key: &str) -> Result<Answer, LookupError> {
         let etcd = self.etcd.as_ref();
-        let etcd =
-            etcd.ok_or("etcd+KEY is looked for in the etcd of `--coordinator etcd://…`, and there is none")?;
+        let etcd = etcd.ok_or_else(|| {
+            LookupError::NotConfigured(
+                "etcd+KEY is looked for in the etcd of `--coordinator etcd://…`, and there is none"
+                    .to_owned(),
+            )
+        })?;
         let seen = self.seen.lock().get(key).copied();
         if let Some(seen) = seen {
             etcd.watch_key(key, seen)

@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use servers::server::Source;
 use servers::tls::{ServerFiles, Tls};
+use url::Url;
 
+use super::error::LookupError;
 use super::table::{Answer, DiscoveredServer};
 
 /// The folder with the pod's service account token and CA certificate.
@@ -78,13 +80,37 @@ struct Port {
     port: Option<u16>,
 }
 
+/// Joins a host and a port. An IPv6 address gets brackets.
+fn with_port(host: &str, port: impl std::fmt::Display) -> String {
+    match host.contains(':') && !host.starts_with('[') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}
+
+/// Returns the `HOST:PORT` of the API's URL, and whether it uses TLS.
+fn api_address(text: &str) -> Result<(String, bool), String> {
+    // Check this first, because the other error shows the URL.
+    if text.contains('@') {
+        return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
+    }
+    let url = Url::parse(text).ok();
+    let url = url
+        .filter(|url| ["http", "https"].contains(&url.scheme()) && url.path().trim_matches('/').is_empty());
+    let address = url.and_then(|url| {
+        let address = with_port(url.host_str()?, url.port_or_known_default()?);
+        Some((address, url.scheme() == "https"))
+    });
+    address.ok_or_else(|| format!("{text:?} is not http://HOST:PORT or https://HOST:PORT"))
+}
+
 impl Kubernetes {
     /// A client for the API at `url`. The default is the cluster that this pod runs in.
     pub(super) fn new(url: Option<&str>, tls: &Tls) -> Self {
         let in_a_pod = || {
             let [host, port] =
                 ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")));
-            Some(format!("https://{}:{}", host.ok()?, port.ok()?))
+            Some(format!("https://{}", with_port(&host.ok()?, port.ok()?)))
         };
         let url = url.map(str::to_owned).or_else(in_a_pod);
         let servers = url
@@ -92,25 +118,16 @@ impl Kubernetes {
                 "this is no pod of Kubernetes: --kubernetes-api URL says where its API is".to_owned()
             })
             .and_then(|url| {
-                let ca = Some(Path::new(ACCOUNT).join("ca.crt"));
-                if url.contains('@') {
-                    return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
-                }
-                match url.trim_end_matches('/').split_once("://") {
-                    Some(("http", address)) => Ok(Servers::new(vec![address.to_owned()], None)),
-                    Some(("https", address)) => {
-                        let files = ServerFiles {
-                            ca,
-                            ..ServerFiles::default()
-                        };
-                        let tls = tls.clone();
-                        Ok(Servers::new(
-                            vec![address.to_owned()],
-                            Some(Secured { tls, files }),
-                        ))
-                    }
-                    _ => Err(format!("{url:?} is not http://HOST:PORT or https://HOST:PORT")),
-                }
+                let (address, is_secure) = api_address(&url)?;
+                let files = ServerFiles {
+                    ca: Some(Path::new(ACCOUNT).join("ca.crt")),
+                    ..ServerFiles::default()
+                };
+                let tls = tls.clone();
+                Ok(Servers::new(
+                    vec![address],
+                    is_secure.then_some(Secured { tls, files }),
+                ))
             });
         Self {
             servers,
@@ -119,14 +136,16 @@ impl Kubernetes {
     }
 
     /// The endpoints of a service. After the first call, blocks until they change or a timeout passes.
-    pub(super) async fn members(&self, source: &Source) -> Result<Answer, String> {
+    pub(super) async fn members(&self, source: &Source) -> Result<Answer, LookupError> {
         let Source::Endpoints {
             namespace,
             service,
             port,
         } = source
         else {
-            return Err("expected k8s+NAMESPACE/SERVICE:PORT".to_owned());
+            return Err(LookupError::NotConfigured(
+                "expected k8s+NAMESPACE/SERVICE:PORT".to_owned(),
+            ));
         };
         let path = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3D{service}"
@@ -152,8 +171,11 @@ impl Kubernetes {
         Ok(members(&list, port))
     }
 
-    async fn ask(&self, question: Question<'_>) -> Result<Vec<u8>, String> {
-        let servers = self.servers.as_ref().map_err(Clone::clone)?;
+    async fn ask(&self, question: Question<'_>) -> Result<Vec<u8>, LookupError> {
+        let servers = self
+            .servers
+            .as_ref()
+            .map_err(|why| LookupError::NotConfigured(why.clone()))?;
         // Read the token each time, because Kubernetes rotates it.
         let token = fs::read_to_string(Path::new(ACCOUNT).join("token")).ok();
         let authorization = token.map(|token| format!("Bearer {}", token.trim()));
@@ -167,7 +189,7 @@ impl Kubernetes {
             .map_err(|error| error.to_string())?;
         match answer.status.is_success() {
             true => Ok(answer.body),
-            false => Err(format!("the Kubernetes API returned an error: {}", answer.text())),
+            false => Err(format!("the Kubernetes API returned an error: {}", answer.text()).into()),
         }
     }
 }
@@ -203,10 +225,7 @@ fn serving<'l>(list: &'l List, port: &str) -> Vec<Serving<'l>> {
                 continue;
             };
             found.push(Serving {
-                address: match host.contains(':') {
-                    true => format!("[{host}]:{port}"),
-                    false => format!("{host}:{port}"),
-                },
+                address: with_port(host, port),
                 address_type: &slice.address_type,
                 hostname: endpoint.hostname.as_deref().filter(|name| !name.is_empty()),
                 pod: endpoint
@@ -263,8 +282,28 @@ fn members(list: &List, port: &str) -> Answer {
 mod tests {
     use serde_json::json;
 
-    use super::members;
+    use super::{api_address, members};
     use crate::table::Answer;
+
+    #[test]
+    fn the_url_of_the_api_gives_its_address() {
+        for (url, address, is_secure) in [
+            ("http://127.0.0.1:8001/", "127.0.0.1:8001", false),
+            ("https://api.local:443", "api.local:443", true),
+            ("https://api.local", "api.local:443", true),
+            ("https://[fd00::1]:6443", "[fd00::1]:6443", true),
+        ] {
+            assert_eq!(api_address(url), Ok((address.to_owned(), is_secure)));
+        }
+        for wrong in [
+            "api.local:443",
+            "ftp://h:1",
+            "https://h:1/apis",
+            "https://u:secret@h:1",
+        ] {
+            assert!(!api_address(wrong).expect_err(wrong).contains("secret"));
+        }
+    }
 
     #[test]
     fn endpoints_are_servers_by_their_hosts_names() {

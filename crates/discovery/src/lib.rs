@@ -3,7 +3,8 @@
 //! table is applied like a changed configuration. A host's new address applies at once. A new server list
 //! must first pass [`membership_damping`].
 //!
-//! A failed lookup is repeated here, so callers get no errors. Example: the servers behind a DNS name.
+//! A failed lookup is repeated here if its [`LookupError`] says that a retry can help. Callers get no errors, and
+//! the last answer stays in use. Example: the servers behind a DNS name.
 //!
 //! ```
 //! use std::collections::BTreeSet;
@@ -20,6 +21,7 @@
 //! }
 //! ```
 
+mod error;
 pub mod round_trips;
 pub mod table;
 
@@ -48,6 +50,7 @@ use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 use dns::{StubResolver, SystemFiles};
+pub use error::LookupError;
 use key::Keys;
 use kubernetes::Kubernetes;
 use members::{Clusters, Gossip};
@@ -67,7 +70,7 @@ const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub struct LookupState {
     pub last_error: Option<String>,
-    /// When the next lookup is due. `None` while one is in flight.
+    /// When the next lookup is due. `None` while one is in flight, and after an error that no retry can help.
     due: Option<Instant>,
     /// The lookup in flight may be outdated, so repeat it as soon as it returns.
     ask_again: bool,
@@ -133,7 +136,7 @@ impl Querier {
     }
 
     /// Runs a lookup, and returns the answer and its expiry time. An empty answer is an error.
-    async fn ask(&self, query: &Query) -> Result<(Answer, Instant), String> {
+    async fn ask(&self, query: &Query) -> Result<(Answer, Instant), LookupError> {
         let dns = || self.dns.lock().clone();
         let (found, until) = match query {
             Query::Host(host) => {
@@ -154,7 +157,7 @@ impl Querier {
             Query::Members(Source::Cluster(name)) => (self.clusters.members(name).await?, clock::now()),
         };
         match found.is_empty() {
-            true => Err("an empty answer".to_owned()),
+            true => Err(LookupError::Unavailable("an empty answer".to_owned())),
             false => Ok((found, until)),
         }
     }
@@ -180,7 +183,7 @@ struct Inner {
     standings: Mutex<LookupStates>,
     /// A version number that is incremented when the discovery results change.
     changed: watch::Sender<u64>,
-    words: Mutex<Option<mpsc::UnboundedSender<Command>>>,
+    commands: Mutex<Option<mpsc::UnboundedSender<Command>>>,
     lookups: AtomicU64,
     failures: AtomicU64,
 }
@@ -194,7 +197,7 @@ impl Resolver {
             table: ArcSwap::default(),
             standings: Mutex::default(),
             changed: watch::Sender::new(0),
-            words: Mutex::default(),
+            commands: Mutex::default(),
             lookups: AtomicU64::new(0),
             failures: AtomicU64::new(0),
         }))
@@ -265,8 +268,8 @@ impl Resolver {
 
     /// Keeps exactly these queries up to date from now on.
     pub fn want(&self, queries: &BTreeSet<Query>) {
-        if self.0.words.lock().is_some() || !queries.is_empty() {
-            self.say(Command::Want(queries.clone()));
+        if self.0.commands.lock().is_some() || !queries.is_empty() {
+            self.send(Command::Want(queries.clone()));
         }
     }
 
@@ -282,14 +285,14 @@ impl Resolver {
             return;
         }
         let (asking, asked) = channel::channel();
-        self.say(Command::Ask(unknown, asking));
+        self.send(Command::Ask(unknown, asking));
         // Nothing is ever sent. The closing of the channel signals completion.
         let _ = asked.recv_timeout(patience);
     }
 
-    fn say(&self, word: Command) {
-        let mut words = self.0.words.lock();
-        if words.is_none() {
+    fn send(&self, command: Command) {
+        let mut commands = self.0.commands.lock();
+        if commands.is_none() {
             let (sender, receiver) = mpsc::unbounded_channel();
             let inner = Arc::downgrade(&self.0);
             let spawned = std::thread::Builder::new()
@@ -297,18 +300,18 @@ impl Resolver {
                 .spawn(move || run(&inner, receiver));
             match spawned {
                 // The thread stops when all senders are dropped.
-                Ok(_detached) => *words = Some(sender),
+                Ok(_detached) => *commands = Some(sender),
                 Err(error) => warn!(%error, "cannot resolve names"),
             }
         }
-        if let Some(words) = words.as_ref() {
+        if let Some(commands) = commands.as_ref() {
             // If the thread has stopped, it has already logged why.
-            let _ = words.send(word);
+            let _ = commands.send(command);
         }
     }
 }
 
-fn run(inner: &std::sync::Weak<Inner>, words: mpsc::UnboundedReceiver<Command>) {
+fn run(inner: &std::sync::Weak<Inner>, commands: mpsc::UnboundedReceiver<Command>) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -316,14 +319,14 @@ fn run(inner: &std::sync::Weak<Inner>, words: mpsc::UnboundedReceiver<Command>) 
             return;
         }
     };
-    runtime.block_on(keep(inner, words));
+    runtime.block_on(keep(inner, commands));
 }
 
 /// A query and the result of its lookup.
-type FinishedLookup = (Query, Result<(Answer, Instant), String>);
+type FinishedLookup = (Query, Result<(Answer, Instant), LookupError>);
 
 /// Runs lookups as they become due, until the resolver is dropped.
-async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver<Command>) {
+async fn keep(inner: &std::sync::Weak<Inner>, mut commands: mpsc::UnboundedReceiver<Command>) {
     let Some(target) = inner
         .upgrade()
         .map(|inner| Arc::new(Querier::new(&inner.sources, Arc::clone(&inner.clusters))))
@@ -342,9 +345,9 @@ async fn keep(inner: &std::sync::Weak<Inner>, mut words: mpsc::UnboundedReceiver
             None => return,
         };
         tokio::select! {
-            word = words.recv() => {
-                let (Some(word), Some(inner)) = (word, inner.upgrade()) else { return };
-                match word {
+            command = commands.recv() => {
+                let (Some(command), Some(inner)) = (command, inner.upgrade()) else { return };
+                match command {
                     Command::Want(queries) => inner.want(&queries),
                     Command::Ask(queries, target) => {
                         waiting.push((inner.add(queries), target));
@@ -461,7 +464,7 @@ impl Inner {
     }
 
     /// Records the result of a lookup. After a failure, the previous answer stays in use.
-    fn record_answer(&self, query: &Query, answer: Result<(Answer, Instant), String>) {
+    fn record_answer(&self, query: &Query, answer: Result<(Answer, Instant), LookupError>) {
         let mut standings = self.standings.lock();
         let Some(standing) = standings.get_mut(query) else {
             return;
@@ -489,8 +492,13 @@ impl Inner {
                 if let Answer::Members(members) = &found {
                     standing.heard = Some((members.clone(), now));
                 }
-                let told = found.describe().join(" ");
-                info!(name = query.name(), kind = query.kind(), told, "name resolved");
+                let answer = found.describe().join(" ");
+                info!(
+                    name = query.name(),
+                    kind = query.kind(),
+                    told = answer,
+                    "name resolved"
+                );
                 // Addresses and the first server list apply at once. Later lists must settle first.
                 if !is_known || matches!(found, Answer::Addresses(_)) {
                     self.edit_table(&standings, |table| {
@@ -501,21 +509,22 @@ impl Inner {
             Err(why) => {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 let pause = RETRY_MIN * 2u32.saturating_pow(standing.failures.min(8));
-                standing.due = Some(if ask_again {
-                    now
+                let pause = if ask_again {
+                    Duration::ZERO
                 } else {
-                    now + pause.min(RETRY_MAX)
-                });
+                    pause.min(RETRY_MAX)
+                };
+                standing.due = why.is_retryable().then(|| now + pause);
                 standing.failures = standing.failures.saturating_add(1);
                 if standing.last_error.is_none() {
                     warn!(
                         name = query.name(),
                         kind = query.kind(),
-                        why,
+                        why = why.to_string(),
                         "cannot resolve a name: keeping its last known addresses"
                     );
                 }
-                standing.last_error = Some(why);
+                standing.last_error = Some(why.to_string());
             }
         }
     }
@@ -528,7 +537,7 @@ mod tests {
     use servers::clock;
     use servers::server::Source;
 
-    use super::{Answer, DiscoveredServer, Query, Resolver, Sources};
+    use super::{Answer, DiscoveredServer, LookupError, Query, Resolver, Sources};
 
     #[test]
     fn answers_that_come_together_are_all_kept() {
@@ -559,6 +568,21 @@ mod tests {
             let table = resolver.table();
             let known = (0..SOURCES).filter(|number| table.knows(&query(*number))).count();
             assert_eq!(known, SOURCES, "round {round}");
+        }
+    }
+
+    #[test]
+    fn a_failed_lookup_is_repeated_only_if_that_can_help() {
+        for (error, is_repeated) in [
+            (LookupError::Unavailable("timeout".to_owned()), true),
+            (LookupError::NotConfigured("no etcd".to_owned()), false),
+        ] {
+            let resolver = Resolver::new(Sources::default());
+            let query = Query::Members(Source::Key("/servers".to_owned()));
+            resolver.0.add(vec![query.clone()]);
+            resolver.0.record_answer(&query, Err(error.clone()));
+            assert_eq!(resolver.0.due().is_some(), is_repeated, "{error}");
+            assert_eq!(resolver.standings()[0].1.last_error, Some(error.to_string()));
         }
     }
 

@@ -4,6 +4,7 @@ pub mod amount;
 pub mod arguments;
 pub mod counter;
 pub mod exposition;
+pub mod http;
 pub mod listen;
 pub mod logins;
 pub mod mistake;

@@ -1,4 +1,4 @@
-//! Sends HTTP requests on a blocking thread, so that they do not stall the load generator.
+//! Sends requests to a router's admin port.
 
 use service::admin::Token;
 use service::admin::client::{self, RequestError};
@@ -11,10 +11,5 @@ pub async fn request(
     body: &str,
     token: Option<&Token>,
 ) -> Result<String, RequestError> {
-    let [method, address, path, body] = [method, address, path, body].map(str::to_owned);
-    let token = token.cloned();
-    let ask = move || client::request(&method, &address, &path, &body, token.as_ref());
-    tokio::task::spawn_blocking(ask)
-        .await
-        .expect("asking does not panic")
+    client::send(client::PATIENCE, method, address, path, body, token).await
 }

@@ -1,15 +1,16 @@
-//! A minimal HTTP client for another program's admin port.
+//! Requests to another program's admin port.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io;
 use std::time::Duration;
 
-use super::{Token, TokenError};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
-/// The default read and write timeout.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The maximum size of a response, in bytes.
-const ANSWER_LEN_MAX: u64 = 1 << 20;
+use super::token::{Token, TokenError};
+use crate::http::Request;
+
+/// The default timeout of a request.
+pub const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why a request to an admin port failed.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +42,16 @@ pub enum RequestError {
     Token(#[from] TokenError),
 }
 
+impl RequestError {
+    fn io(address: &str, path: &str, source: io::Error) -> Self {
+        Self::Io {
+            address: address.to_owned(),
+            path: path.to_owned(),
+            source,
+        }
+    }
+}
+
 /// Sends a blocking request with an optional JSON `body` to `HOST:PORT`. Returns the body of a 2xx response.
 ///
 /// # Errors
@@ -55,7 +66,7 @@ pub fn request(
     request_within(PATIENCE, method, address, path, body, token)
 }
 
-/// Like `request`, with a custom read timeout for operations that take long.
+/// Like `request`, with a custom timeout for operations that take long.
 ///
 /// # Errors
 /// There is no response, or its status is not 2xx.
@@ -67,45 +78,108 @@ pub fn request_within(
     body: &str,
     token: Option<&Token>,
 ) -> Result<String, RequestError> {
-    let fail = |source| RequestError::Io {
-        address: address.to_owned(),
-        path: path.to_owned(),
-        source,
+    let blocking = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|source| RequestError::io(address, path, source))?;
+        let answer = runtime.block_on(send(patience, method, address, path, body, token));
+        // Do not wait for a name lookup that has timed out.
+        runtime.shutdown_background();
+        answer
     };
-    let authorization = match token {
-        Some(token) => format!("Authorization: Bearer {}\r\n", token.secret()?),
-        None => String::new(),
+    // Use a new thread, because the caller may be inside a runtime, where blocking on another runtime panics.
+    std::thread::scope(|threads| threads.spawn(blocking).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Like `request_within`, for async code.
+///
+/// # Errors
+/// There is no response, or its status is not 2xx.
+pub async fn send(
+    patience: Duration,
+    method: &str,
+    address: &str,
+    path: &str,
+    body: &str,
+    token: Option<&Token>,
+) -> Result<String, RequestError> {
+    let secret = token.map(Token::secret).transpose()?;
+    let authorization = secret.map(|secret| format!("Bearer {secret}"));
+    let request = Request {
+        method,
+        path,
+        authorization: authorization.as_deref(),
+        body,
+        enough: |_| false,
     };
-    let exchange = || {
-        let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
-        // Send the IP address as `Host`, because the server may not accept the host name.
-        let host = stream.peer_addr()?;
-        let length = body.len();
-        let head =
-            format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{authorization}");
-        let kind = "Content-Type: application/json\r\n";
-        stream.write_all(format!("{head}{kind}Content-Length: {length}\r\n\r\n{body}").as_bytes())?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_LEN_MAX).read_to_end(&mut answer)?;
-        Ok(answer)
+    let exchange = async {
+        let stream = TcpStream::connect(address).await?;
+        let peer = stream.peer_addr()?;
+        request.send(stream, peer).await
     };
-    let answer = exchange().map_err(fail)?;
-    let text = String::from_utf8_lossy(&answer);
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
-    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-    match status {
-        Some(200..=299) => Ok(body.to_owned()),
-        Some(status) => Err(RequestError::Status {
+    let answer = timeout(patience, exchange).await;
+    let answer = answer
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map_err(|source| RequestError::io(address, path, source))?;
+    let body = String::from_utf8_lossy(&answer.body);
+    match answer.status.is_success() {
+        true => Ok(body.into_owned()),
+        false => Err(RequestError::Status {
             address: address.to_owned(),
             path: path.to_owned(),
-            status,
+            status: answer.status.as_u16(),
             body: body.trim().to_owned(),
         }),
-        None => Err(fail(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the answer is no HTTP",
-        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::{Duration, request, request_within};
+
+    /// Sends a request to a server that answers with `response`. Returns the body or the error.
+    fn outcome(response: &'static str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("bound").to_string();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a client");
+            let head = BufReader::new(&stream).lines().map_while(Result::ok);
+            head.take_while(|line| !line.is_empty()).for_each(drop);
+            stream.write_all(response.as_bytes()).expect("sent");
+        });
+        let answer = request("GET", &address, "/readyz", "", None);
+        server.join().expect("no panic");
+        answer.unwrap_or_else(|error| error.to_string())
+    }
+
+    /// The test runs inside a runtime, as some callers do.
+    #[tokio::test]
+    async fn each_kind_of_response_gives_its_body_or_a_reason() {
+        for (response, end) in [
+            ("HTTP/1.1 200 OK\r\n\r\nready", "ready"),
+            (
+                "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nre\r\n3\r\nady\r\n0\r\n\r\n",
+                "ready",
+            ),
+            (
+                "HTTP/1.1 503 No\r\nContent-Length: 5\r\n\r\nbusy\n",
+                "answered 503: busy",
+            ),
+            ("ERROR\r\nERROR\r\n", "the answer is no HTTP"),
+        ] {
+            let outcome = outcome(response);
+            assert!(outcome.ends_with(end), "{response:?}: {outcome}");
+        }
+    }
+
+    #[test]
+    fn a_silent_server_is_a_timeout() {
+        let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = silent.local_addr().expect("bound").to_string();
+        let answer = request_within(Duration::from_millis(20), "GET", &address, "/", "", None);
+        assert!(answer.expect_err("no answer").to_string().ends_with("timed out"));
     }
 }
