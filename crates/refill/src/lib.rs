@@ -5,15 +5,24 @@
 //! derives how many concurrent reads the database handles well. [`Gate`] lets that many misses through, one
 //! per key, and makes the other clients wait.
 //!
-//! This crate has no clock, socket or thread. Callers pass in the time and poll for decisions.
+//! This crate has no clock, socket or thread. Callers pass in the time and poll for decisions. No call can fail.
 //!
-//! Example: two clients miss `user:1` at the same time.
+//! Example: two clients miss the key with the hash 7 at the same time.
 //!
-//! ```text
-//! Gate::missed   first client    gets the miss and reads the database
-//! Gate::missed   second client   waits, because the key is being filled
-//! Gate::stored   first client    the time since its miss adjusts the limit
-//! Gate::decided                  returns the second client, which now reads the stored value
+//! ```
+//! use refill::{Decision, Gate, Missed, Outcome, Settings};
+//!
+//! let mut gate = Gate::new(Settings::default());
+//! let miss = |key: &'static [u64], client| Missed { keys: key, client: Some(client) };
+//! // The gate learns that clients store what they have missed.
+//! gate.missed(0, miss(&[1], 1), || ("first", 0));
+//! gate.stored(1_000, 1);
+//!
+//! // The first client gets the miss and reads the database. The second waits for its value.
+//! assert_eq!(gate.missed(2_000, miss(&[7], 1), || ("first", 0)), Decision::Miss);
+//! assert_eq!(gate.missed(2_100, miss(&[7], 2), || ("second", 0)), Decision::Wait);
+//! gate.stored(3_000, 7);
+//! assert_eq!(gate.decided().next(), Some(("second", Outcome::Stored)));
 //! ```
 
 mod clients;

@@ -3,6 +3,16 @@
 //! The router's workers keep their own connections for clients' requests. This crate has what the rest of the
 //! router needs to name a server, to decide whether it is up, and to talk to it beside that traffic.
 //!
+//! | to | use |
+//! |---|---|
+//! | name a server | [`server`] |
+//! | decide whether it gets requests | [`health`] |
+//! | send it a few commands | [`plain::connection`], [`tls::Tls`] |
+//! | learn what it holds and supports | [`key_list`], [`proxy`], [`limited`] |
+//!
+//! [`key_list::InspectError`] says whether a retry can help. Other calls fail like a socket, or on text that must
+//! be corrected first.
+//!
 //! ```
 //! use servers::server::NamedAddress;
 //!
