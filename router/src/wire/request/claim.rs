@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 pub(crate) use client::PLACEHOLDER_FLAGS as CLAIM_FLAGS;
 use cluster::transition::LEASE;
 use protocol::meta::{Base64Scratch, Flags};
@@ -41,13 +41,11 @@ impl OwnedRequest {
         encode::meta::flag_number(&mut wire, b'T', span.as_secs());
         encode::meta::flag(&mut wire, b'c');
         encode::meta::end_with_data(&mut wire, &[]);
-        Some(Self {
-            op: if mode.is_some() { Op::Add } else { Op::Set },
-            expect: ReplyFormat::MetaSet,
-            wire: wire.freeze(),
-            note: Bytes::new(),
-            ..self.clone()
-        })
+        Some(self.with_meta(
+            if mode.is_some() { Op::Add } else { Op::Set },
+            ReplyFormat::MetaSet,
+            wire,
+        ))
     }
 
     /// Builds a request that stores a value if the claim with cas unique `lease` still exists.
@@ -59,13 +57,7 @@ impl OwnedRequest {
         encode::meta::flag_number(&mut wire, b'F', u64::from(*flags));
         encode::meta::flag_signed(&mut wire, b'T', exptime.0);
         encode::meta::end_with_data(&mut wire, data);
-        Some(Self {
-            op: Op::Cas,
-            expect: ReplyFormat::MetaSet,
-            wire: wire.freeze(),
-            note: Bytes::new(),
-            ..self.clone()
-        })
+        Some(self.with_meta(Op::Cas, ReplyFormat::MetaSet, wire))
     }
 
     /// Builds a request that releases the claim with cas unique `lease`.
@@ -75,13 +67,7 @@ impl OwnedRequest {
         encode::meta::begin_delete(&mut wire, self.sendable(&mut scratch)?);
         encode::meta::flag_number(&mut wire, b'C', lease);
         encode::meta::end(&mut wire);
-        Some(Self {
-            op: Op::Delete,
-            expect: ReplyFormat::MetaDelete,
-            wire: wire.freeze(),
-            note: Bytes::new(),
-            ..self.clone()
-        })
+        Some(self.with_meta(Op::Delete, ReplyFormat::MetaDelete, wire))
     }
 
     /// Rewrites an `add` so that it replaces the claim `lease` instead of failing on it. Returns `None` for

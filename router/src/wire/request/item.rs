@@ -69,13 +69,7 @@ impl OwnedRequest {
         let mut scratch = Base64Scratch::new();
         encode::meta::begin_debug(&mut wire, self.sendable(&mut scratch)?);
         encode::meta::end(&mut wire);
-        Some(Self {
-            op: Op::Get,
-            expect: ReplyFormat::MetaPeek,
-            wire: wire.freeze(),
-            note: Bytes::new(),
-            ..self.clone()
-        })
+        Some(self.with_meta(Op::Get, ReplyFormat::MetaPeek, wire))
     }
 
     /// Builds a meta get (`mg`) for this request's key, with the given flags.
@@ -87,13 +81,7 @@ impl OwnedRequest {
             encode::meta::flag(&mut wire, *letter);
         }
         encode::meta::end(&mut wire);
-        Some(Self {
-            op: Op::Get,
-            expect: ReplyFormat::MetaPeek,
-            wire: wire.freeze(),
-            note: Bytes::new(),
-            ..self.clone()
-        })
+        Some(self.with_meta(Op::Get, ReplyFormat::MetaPeek, wire))
     }
 
     pub(super) fn sendable<'s>(&'s self, scratch: &'s mut Base64Scratch) -> Option<MetaKey<'s>> {

@@ -133,6 +133,17 @@ impl OwnedRequest {
         }
     }
 
+    /// Builds a request for the same key and client from the encoded meta command `wire`.
+    pub(super) fn with_meta(&self, op: Op, expect: ReplyFormat, wire: BytesMut) -> Self {
+        Self {
+            op,
+            expect,
+            wire: wire.freeze(),
+            note: Bytes::new(),
+            ..self.clone()
+        }
+    }
+
     /// The key, if it is valid in a classic command.
     pub(super) fn text_key(&self) -> Option<Key<'_>> {
         Key::new(&self.key).ok().filter(|key| key.is_text())
@@ -179,13 +190,7 @@ impl OwnedRequest {
         let mut wire = BytesMut::new();
         protocol::encode::meta::begin_delete(&mut wire, MetaKey::sendable(key, &mut scratch).ok()?);
         protocol::encode::meta::end(&mut wire);
-        Some(Self {
-            op: Op::Delete,
-            expect: ReplyFormat::MetaDelete,
-            wire: wire.freeze(),
-            note: Bytes::new(),
-            ..self.clone()
-        })
+        Some(self.with_meta(Op::Delete, ReplyFormat::MetaDelete, wire))
     }
 
     /// Whether the request is conditional on a cas unique, which is valid on one server only.
