@@ -17,26 +17,6 @@ use tests::{
 /// The time limit for the router to use a server again after it recovers.
 const BACK_WITHIN: Duration = Duration::from_secs(1);
 
-/// Starts a cache node on the port of one that was just stopped, retrying until the port is free.
-fn restart(addr: std::net::SocketAddr) -> Process {
-    let port = addr.port().to_string();
-    eventually(Duration::from_secs(10), "the node starts on its old port", || {
-        let args = [
-            "-p",
-            &port,
-            "-l",
-            "127.0.0.1",
-            "-m",
-            "64",
-            "-t",
-            "1",
-            "--admin",
-            "127.0.0.1:0",
-        ];
-        Process::try_start(Program::CacheNode, &args)
-    })
-}
-
 fn kill_and_restart_under_load(layout: Layout) {
     let mut cluster = Cluster::routed(layout, Program::CacheNode, 4, &["--server-timeout", "500ms"]);
     let load = Load::start(cluster.addr(), &Plan::default());
@@ -44,7 +24,7 @@ fn kill_and_restart_under_load(layout: Layout) {
     let addr = cluster.servers[2].addr();
     cluster.servers[2].kill();
     load.run_for(4000);
-    cluster.servers[2] = restart(addr);
+    cluster.servers[2] = Process::restart_node(addr);
     load.run_until_clean(2000, Duration::from_secs(20));
     let tally = load.stop();
     tally.assert_sound();
@@ -130,7 +110,7 @@ fn a_server_that_is_back_is_asked_again_within_a_second() {
                 Err(error) => Err(error.to_string()),
             }
         });
-        cluster.servers[0] = restart(addr);
+        cluster.servers[0] = Process::restart_node(addr);
         let back = now();
         eventually(
             Duration::from_secs(20),

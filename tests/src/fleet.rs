@@ -13,22 +13,12 @@ use crate::{
     etcd::Etcd,
     eventually,
     fault::{Fault, FaultProxy},
-    process::{Process, Program},
+    process::{self, Process, Program},
     scrape,
 };
 
 /// The time limit for a process to restart on its old port, on a machine that is busy with other tests.
 const START_DEADLINE: Duration = Duration::from_secs(20);
-
-/// Router flags with short timeouts, so that failures are detected quickly.
-const QUICK: &[&str] = &[
-    "--server-timeout",
-    "300ms",
-    "--connect-timeout",
-    "300ms",
-    "-t",
-    "2",
-];
 
 /// The coordinator through which the routers agree on their server list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +160,7 @@ impl Fleet {
         if self.plan.agreement != Agreement::None {
             args.extend(["--coordinator", &coordinator]);
         }
-        args.extend(QUICK);
+        args.extend(process::QUICK);
         args.extend(self.plan.args.iter().map(String::as_str));
         let process = eventually(START_DEADLINE, "the router starts on its port", || {
             Process::try_start(Program::Router, &args)

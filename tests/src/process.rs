@@ -19,6 +19,16 @@ use tempfile::TempDir;
 
 use crate::{eventually, ports};
 
+/// Router flags with short timeouts, so that failures are detected quickly.
+pub(crate) const QUICK: &[&str] = &[
+    "--server-timeout",
+    "300ms",
+    "--connect-timeout",
+    "300ms",
+    "-t",
+    "2",
+];
+
 /// How long a program may take until it accepts connections, on a machine that is busy with other tests.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
@@ -130,6 +140,27 @@ pub struct Process {
 }
 
 impl Process {
+    /// Starts a cache-node on the port of one that was just stopped, as soon as that port is free.
+    #[track_caller]
+    pub fn restart_node(addr: SocketAddr) -> Self {
+        let port = addr.port().to_string();
+        let args = [
+            "-p",
+            &port,
+            "-l",
+            "127.0.0.1",
+            "-m",
+            "64",
+            "-t",
+            "1",
+            "--admin",
+            "127.0.0.1:0",
+        ];
+        eventually(Duration::from_secs(20), "the node starts on its old port", || {
+            Self::try_start(Program::CacheNode, &args)
+        })
+    }
+
     /// Starts `program` on a free port of 127.0.0.1 with `args` added, and waits until it accepts connections.
     #[track_caller]
     pub fn start(program: Program, args: &[&str]) -> Self {

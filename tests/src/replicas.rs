@@ -10,23 +10,13 @@ use crate::{
     client::Client,
     eventually,
     fault::{Fault, FaultProxy},
-    process::{Process, Program},
+    process::{self, Process, Program},
     scrape,
 };
 
 /// The time limit for a replica to get its pending deletes and be read again, on a machine that is busy with
 /// other tests.
 pub const PAID_WITHIN: Duration = Duration::from_secs(60);
-
-/// Router flags with short timeouts, so that failures are detected quickly.
-const QUICK: &[&str] = &[
-    "--server-timeout",
-    "300ms",
-    "--connect-timeout",
-    "300ms",
-    "-t",
-    "2",
-];
 
 /// A replicated pool `n0 n1 …` and its routers.
 #[derive(Debug)]
@@ -96,7 +86,7 @@ impl Replicas {
             .collect();
         let (list, spool) = (list.join(","), self.spools[router].display().to_string());
         let mut args = vec!["--replicated", &list, "--spool", &spool];
-        args.extend(QUICK);
+        args.extend(process::QUICK);
         args.extend(self.more.iter().map(String::as_str));
         self.routers[router] = Some(Process::start(Program::Router, &args));
     }
@@ -139,22 +129,7 @@ impl Replicas {
     /// Restarts a killed node, empty, on its old port.
     #[track_caller]
     pub fn restart_node(&mut self, replica: usize) {
-        let port = self.addrs[replica].port().to_string();
-        let args = [
-            "-p",
-            &port,
-            "-l",
-            "127.0.0.1",
-            "-m",
-            "64",
-            "-t",
-            "1",
-            "--admin",
-            "127.0.0.1:0",
-        ];
-        self.nodes[replica] = eventually(Duration::from_secs(20), "the node starts on its old port", || {
-            Process::try_start(Program::CacheNode, &args)
-        });
+        self.nodes[replica] = Process::restart_node(self.addrs[replica]);
     }
 
     pub fn fault(&self, router: usize, replica: usize, fault: Fault) {
