@@ -82,13 +82,13 @@ impl LogStatus {
     }
 
     /// Records that a transaction with this commit time is waiting for its deletes.
-    pub fn begin(&self, committed_us: Option<u64>) {
+    pub(crate) fn begin(&self, committed_us: Option<u64>) {
         let since = committed_us.unwrap_or_else(now_us);
         self.behind_since_us.store(since, Ordering::Relaxed);
     }
 
     /// Records that the transaction's keys are deleted.
-    pub fn end(&self, committed_us: Option<u64>) {
+    pub(crate) fn end(&self, committed_us: Option<u64>) {
         self.behind_since_us.store(0, Ordering::Relaxed);
         if let Some(committed_us) = committed_us {
             self.delay_us.record(now_us().saturating_sub(committed_us));

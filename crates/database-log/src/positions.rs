@@ -120,7 +120,7 @@ impl Positions {
     }
 
     /// Resumes after the transactions `finished`. Resets the file offsets, which differ after a failover.
-    pub fn go_on(&self, finished: &Gtids) {
+    pub(crate) fn go_on(&self, finished: &Gtids) {
         let mut state = self.state.lock();
         state.applied.offset = 0;
         state.finished.offset = 0;
@@ -134,7 +134,7 @@ impl Positions {
         self.state.lock().is_unsure = false;
     }
 
-    pub fn apply(&self, position: Position) {
+    pub(crate) fn apply(&self, position: Position) {
         self.state.lock().applied.reach(position);
     }
 

@@ -68,7 +68,7 @@ impl Sampler {
 
     /// Records that a sampled key was deleted for a change committed at `committed_us`. Hits since that
     /// commit count as stale.
-    pub fn deleted(&self, sample: Sample, committed_us: u64) {
+    pub(crate) fn deleted(&self, sample: Sample, committed_us: u64) {
         let mut state = self.0.lock();
         let State { reads, counts } = &mut *state;
         // Each stale read counts only once, even if the row changes again.
@@ -82,12 +82,12 @@ impl Sampler {
         });
     }
 
-    /// Calls `tell` with the number of sampled reads, the number of stale reads, and a histogram of how stale
+    /// Calls `read` with the number of sampled reads, the number of stale reads, and a histogram of how stale
     /// they were.
-    pub fn with_figures<T>(&self, tell: impl FnOnce(u64, u64, &Histogram) -> T) -> T {
+    pub fn with_figures<T>(&self, read: impl FnOnce(u64, u64, &Histogram) -> T) -> T {
         let state = self.0.lock();
         let counts = &state.counts;
-        tell(counts.reads.get(), counts.old.get(), &counts.age_us)
+        read(counts.reads.get(), counts.old.get(), &counts.age_us)
     }
 }
 

@@ -94,7 +94,7 @@ impl Answer {
         Self::Members(found.into_values().take(MEMBERS_MAX).collect())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Addresses(addresses) => addresses.is_empty(),
             Self::Members(members) => members.is_empty(),
@@ -128,12 +128,12 @@ impl Table {
         self.0.contains_key(query)
     }
 
-    pub fn get(&self, query: &Query) -> Option<&Answer> {
+    pub(crate) fn get(&self, query: &Query) -> Option<&Answer> {
         self.0.get(query)
     }
 
     /// Drops the answers to queries that are not in `wanted`.
-    pub fn keep(&mut self, wanted: &BTreeSet<Query>) {
+    pub(crate) fn keep(&mut self, wanted: &BTreeSet<Query>) {
         self.0.retain(|query, _| wanted.contains(query));
     }
 
