@@ -28,9 +28,9 @@ const TIMES: [u64; 6] = [60, 600, 3600, 86_400, 604_800, u64::MAX];
 pub(crate) struct Class {
     /// The inclusive upper bound, or `None` if unbounded.
     pub up_to: Option<u64>,
-    /// This bucket's share of the items.
+    /// The fraction of all items that fall into this class.
     pub items: f64,
-    /// This bucket's share of the memory.
+    /// The fraction of all memory that they use.
     pub memory: f64,
 }
 
@@ -183,7 +183,7 @@ fn prefixes(samples: &[Sample], all_bytes: u64) -> Vec<PrefixShare> {
         others.bytes += sum.bytes;
         others.unread += sum.unread;
     }
-    let told = |prefix: Option<String>, sum: Sum| PrefixShare {
+    let share_of = |prefix: Option<String>, sum: Sum| PrefixShare {
         prefix,
         items: share(sum.items, samples.len() as u64),
         memory: share(sum.bytes, all_bytes),
@@ -191,9 +191,9 @@ fn prefixes(samples: &[Sample], all_bytes: u64) -> Vec<PrefixShare> {
     };
     let named = sums
         .iter()
-        .map(|(prefix, sum)| told(Some(prefix.escape_ascii().to_string()), *sum));
+        .map(|(prefix, sum)| share_of(Some(prefix.escape_ascii().to_string()), *sum));
     named
-        .chain((others.items > 0).then(|| told(None, others)))
+        .chain((others.items > 0).then(|| share_of(None, others)))
         .collect()
 }
 

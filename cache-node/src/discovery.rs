@@ -48,11 +48,11 @@ impl Discovery {
     /// Returns the version of this list. A changed list gets the current time or the last version plus one,
     /// whichever is higher.
     fn version(&self, servers: &[SocketAddr], now: u64) -> u64 {
-        let mut told = self.0.lock();
-        if told.1 == 0 || told.0 != servers {
-            *told = (servers.to_vec(), now.max(told.1 + 1));
+        let mut last = self.0.lock();
+        if last.1 == 0 || last.0 != servers {
+            *last = (servers.to_vec(), now.max(last.1 + 1));
         }
-        told.1
+        last.1
     }
 }
 
@@ -74,15 +74,15 @@ fn reply(version: u64, servers: impl Iterator<Item = SocketAddr>) -> String {
     // Sort the servers, so that every node returns the same order.
     servers.sort_unstable();
     servers.dedup();
-    let mut told = format!("{version}\n");
+    let mut text = format!("{version}\n");
     for (number, server) in servers.iter().enumerate() {
         let blank = if number == 0 { "" } else { " " };
         let ip = server.ip().to_canonical();
         // Writing to memory cannot fail.
-        let _infallible = write!(told, "{blank}{ip}|{ip}|{}", server.port());
+        let _infallible = write!(text, "{blank}{ip}|{ip}|{}", server.port());
     }
-    told.push('\n');
-    format!("CONFIG cluster 0 {}\r\n{told}\r\nEND\r\n", told.len())
+    text.push('\n');
+    format!("CONFIG cluster 0 {}\r\n{text}\r\nEND\r\n", text.len())
 }
 
 #[cfg(test)]
@@ -109,9 +109,9 @@ mod tests {
 
     #[test]
     fn the_reply_has_its_length_and_every_server_once_in_order() {
-        let told = reply(7, [server(2), server(1), server(2)].into_iter());
+        let found = reply(7, [server(2), server(1), server(2)].into_iter());
         assert_eq!(
-            told,
+            found,
             "CONFIG cluster 0 42\r\n7\n10.0.0.1|10.0.0.1|1 10.0.0.1|10.0.0.1|2\n\r\nEND\r\n"
         );
     }

@@ -171,7 +171,7 @@ mod tests {
             "cache_node_command_seconds_count{command=\"set\"} 0",
         ] {
             assert!(
-                text.lines().any(|told| told == line),
+                text.lines().any(|written| written == line),
                 "{line} is missing in\n{text}"
             );
         }

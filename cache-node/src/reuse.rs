@@ -414,7 +414,7 @@ mod tests {
             .store(u32::MAX / 8, std::sync::atomic::Ordering::Relaxed);
         let mut rng = SmallRng::seed_from_u64(7);
         let (zipf, value) = (Zipf::new(100_000.0, 0.9).unwrap(), [0; 200]);
-        let (mut gets, mut hits, mut told) = (0_u32, 0_u32, (0, 0));
+        let (mut gets, mut hits, mut reported) = (0_u32, 0_u32, (0, 0));
         for number in 1..=400_000_u64 {
             let group = ["a", "b"][usize::from(rng.random_bool(0.1))];
             let key = format!("{group}:{}", zipf.sample(&mut rng));
@@ -422,7 +422,7 @@ mod tests {
             let size = store.get(lookup, Seconds(2), Read::Plain, |item| {
                 item.map(|item| item.size_bytes())
             });
-            told = (told.0 + 1, told.1 + u64::from(size.is_some()));
+            reported = (reported.0 + 1, reported.1 + u64::from(size.is_some()));
             gets += 1;
             hits += u32::from(size.is_some());
             let wanted = reuse.wants(lookup.hash);
@@ -442,8 +442,8 @@ mod tests {
             if number % 10_000 == 0 {
                 let counters = store.counters();
                 #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-                reuse.refresh(number / 1000, counters.item_bytes as f64, told.0, told.1);
-                told = (0, 0);
+                reuse.refresh(number / 1000, counters.item_bytes as f64, reported.0, reported.1);
+                reported = (0, 0);
             }
         }
         let forecast = reuse.forecast(factors).unwrap();

@@ -139,7 +139,7 @@ mod tests {
         let (one, two) = (drawn(jitter, 3600, 1), drawn(jitter, 3600, 2));
         let middling: Vec<i64> = one.iter().zip(&two).map(|(one, two)| (one + two) / 2).collect();
         assert!(distance_from_uniform(&middling, 3240, 3960) > 10.0 * bound(DRAWS));
-        // The top 5 % of the range is missing.
+        // The check must also reject TTLs that never reach the top 5 % of the range.
         let tilted: Vec<i64> = one.iter().map(|ttl| ttl - (ttl - 3240) / 20).collect();
         assert!(distance_from_uniform(&tilted, 3240, 3960) > bound(DRAWS));
     }

@@ -79,16 +79,16 @@ where
             if matches!(error.kind(), DisplayHelp | DisplayVersion) {
                 return answer(&error.to_string());
             }
-            let mut told = mistake::mistake(&error);
+            let mut output = mistake::mistake(&error);
             if let Some(word) = mistake::stray_word(&error) {
-                told += &format!("; for a configuration file, write -c {word}");
+                output += &format!("; for a configuration file, write -c {word}");
             }
-            eprintln!("router: {told}");
+            eprintln!("router: {output}");
             return ExitCode::from(BAD_CONFIG);
         }
     };
-    if let Some(told) = one_shot_output(&options) {
-        return match told {
+    if let Some(output) = one_shot_output(&options) {
+        return match output {
             Ok(text) => answer(&text),
             Err(why) => refuse(&why),
         };

@@ -82,12 +82,12 @@ fn a_bucket_of_keys_lies_on_one_server() {
     for number in 0..120 {
         let key = format!("key:{number}");
         client.set(&key, "v");
-        let told = client
+        let text = client
             .get(&format!("__mcrouter__.get_bucket({key})"))
             .expect("an answer");
-        let told = String::from_utf8(told).expect("text");
-        let fields: Vec<&str> = told.split('\t').collect();
-        assert_eq!((fields[0], fields[2]), (key.as_str(), "shop"), "{told:?}");
+        let text = String::from_utf8(text).expect("text");
+        let fields: Vec<&str> = text.split('\t').collect();
+        assert_eq!((fields[0], fields[2]), (key.as_str(), "shop"), "{text:?}");
         buckets
             .entry(fields[1].to_owned())
             .or_default()
@@ -192,8 +192,8 @@ fn variables_move_keys_while_the_configuration_stays() {
         Duration::from_secs(10),
         "the router says what is wrong",
         || match house.client().get("__mcrouter__.config_last_error") {
-            Some(told) if told.ends_with(b"hash_route_weights.shop: expected a list of weights") => Ok(()),
-            told => Err(format!("{:?}", told.map(String::from_utf8))),
+            Some(text) if text.ends_with(b"hash_route_weights.shop: expected a list of weights") => Ok(()),
+            text => Err(format!("{:?}", text.map(String::from_utf8))),
         },
     );
     assert_eq!(places("third:"), [1]);

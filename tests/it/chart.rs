@@ -162,11 +162,11 @@ fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
         for router in &routers {
             has_servers(router, names.clone());
             eventually(PATIENCE, "the change is over", || {
-                let (_, told) = scrape::get(router.admin(), "/change");
-                let change: Value = serde_json::from_str(&told).map_err(|error| error.to_string())?;
+                let (_, body) = scrape::get(router.admin(), "/change");
+                let change: Value = serde_json::from_str(&body).map_err(|error| error.to_string())?;
                 match change["phase"] == "steady" {
                     true => Ok(()),
-                    false => Err(told),
+                    false => Err(body),
                 }
             });
         }

@@ -60,7 +60,7 @@ fn a_bad_value_says_what_was_expected() {
 }
 
 #[test]
-fn a_port_in_use_is_said_plainly() {
+fn a_port_in_use_gets_a_plain_message() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = taken.local_addr().expect("a bound address").port().to_string();
     for (program, more) in [
@@ -101,8 +101,8 @@ fn a_closed_stdout_pipe_is_not_an_error() {
         drop(reader);
         let mut command = Command::new(program.locate().expect("it is built"));
         let output = command.arg("--help").stdout(writer).output().expect("it starts");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!((output.status.code(), &*told), (Some(0), ""), "{program:?}");
+        let found = String::from_utf8_lossy(&output.stderr);
+        assert_eq!((output.status.code(), &*found), (Some(0), ""), "{program:?}");
     }
 }
 

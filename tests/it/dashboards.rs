@@ -120,16 +120,16 @@ text = "look here"
             let _ = lines.send(line);
         }
     });
-    let told = first
+    let scraped = first
         .recv_timeout(PATIENCE)
         .expect("loadtest says where its metrics are");
-    let address = told
+    let address = scraped
         .strip_prefix("metrics: http://")
         .and_then(|rest| rest.strip_suffix("/metrics"))
         .and_then(|address| address.parse().ok());
     Load {
         child,
-        metrics: address.unwrap_or_else(|| panic!("{told:?}")),
+        metrics: address.unwrap_or_else(|| panic!("{scraped:?}")),
         _scratch: scratch,
     }
 }
@@ -294,14 +294,14 @@ fn named(expression: &str) -> BTreeSet<String> {
 #[track_caller]
 fn rules_are_healthy(prometheus: &Prometheus) {
     let names: BTreeSet<String> = prometheus.names().into_iter().collect();
-    let told = prometheus.ask("rules", &[]).expect("rules");
-    let groups = list(&told, "groups");
+    let received = prometheus.ask("rules", &[]).expect("rules");
+    let groups = list(&received, "groups");
     assert!(!groups.is_empty());
     for rule in groups.iter().flat_map(|group| list(group, "rules")) {
         assert_eq!(rule["health"], "ok", "{rule}");
         for name in named(rule["query"].as_str().expect("a query")) {
-            let told = names.contains(&name) || WITH_TLS_ONLY.contains(&name.as_str());
-            assert!(told, "{}: nobody tells {name}", rule["name"]);
+            let received = names.contains(&name) || WITH_TLS_ONLY.contains(&name.as_str());
+            assert!(received, "{}: nobody tells {name}", rule["name"]);
         }
     }
 }
@@ -382,11 +382,11 @@ fn alerts_fire_when_they_should_and_not_before() {
         let Ok(output) = Command::new("promtool").args(args).current_dir(&folder).output() else {
             return crate::skipped("the alerts", "no promtool on PATH");
         };
-        let told = [output.stdout, output.stderr].concat();
+        let found = [output.stdout, output.stderr].concat();
         assert!(
             output.status.success(),
             "{args:?}: {}",
-            String::from_utf8_lossy(&told)
+            String::from_utf8_lossy(&found)
         );
     }
 }

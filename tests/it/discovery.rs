@@ -23,21 +23,21 @@ fn node() -> Process {
 }
 
 fn change(router: &Process) -> Value {
-    let (_, told) = scrape::get(router.admin(), "/change");
-    serde_json::from_str(&told).expect("an answer in JSON")
+    let (_, body) = scrape::get(router.admin(), "/change");
+    serde_json::from_str(&body).expect("an answer in JSON")
 }
 
 /// Waits until `GET /names` shows that the discovery source last returned `count` servers.
 #[track_caller]
 fn finds(router: &Process, count: usize) {
     eventually(PATIENCE, "what the source names", || {
-        let (_, told) = scrape::get(router.admin(), "/names");
-        let told: Value = serde_json::from_str(&told).map_err(|error| error.to_string())?;
-        let names = told["names"].as_array().into_iter().flatten();
+        let (_, body) = scrape::get(router.admin(), "/names");
+        let body: Value = serde_json::from_str(&body).map_err(|error| error.to_string())?;
+        let names = body["names"].as_array().into_iter().flatten();
         let mut found = names.filter(|name| name["kind"] != "host");
         match found.any(|name| name["heard"].as_array().is_some_and(|heard| heard.len() == count)) {
             true => Ok(()),
-            false => Err(told.to_string()),
+            false => Err(body.to_string()),
         }
     });
 }
@@ -132,8 +132,8 @@ fn kubernetes_pods_join_and_leave_without_losing_items() {
     api.tell(&[pod(0, true), pod(1, false), pod(2, false)]);
     has_servers(&router, names(&[1, 2]));
     eventually(PATIENCE, "the change is over", || match change(&router) {
-        told if told["phase"] == "steady" => Ok(()),
-        told => Err(told.to_string()),
+        text if text["phase"] == "steady" => Ok(()),
+        text => Err(text.to_string()),
     });
     assert_eq!(read(&mut client, "v", "without the first pod"), all);
 }

@@ -271,8 +271,8 @@ fn srv_record_weights_are_applied() {
     // Wait for the resize to finish, because sets at the start of a resize may not be stored.
     eventually(PATIENCE, "the change is over", || {
         match scrape::get(router.admin(), "/change").1 {
-            told if told.contains("\"phase\": \"steady\"") => Ok(()),
-            told => Err(told),
+            found if found.contains("\"phase\": \"steady\"") => Ok(()),
+            found => Err(found),
         }
     });
     let mut client = Client::connect(router.addr());

@@ -17,7 +17,7 @@ use crate::rejoining_servers::{read, write};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 /// A gossip seed address on which nothing listens.
-const NOBODY: &str = "127.0.0.1:1";
+const UNUSED_SEED: &str = "127.0.0.1:1";
 
 /// Starts a cache node that joins through the gossip seed `seed`.
 fn node(seed: &str, args: &[&str]) -> Process {
@@ -42,30 +42,30 @@ fn names(nodes: &[&Process]) -> Vec<String> {
 }
 
 /// The members from the router's `GET /members`, and the raw response body.
-pub(crate) fn told(router: &Process) -> (Vec<Value>, String) {
-    let (_, told) = scrape::get(router.admin(), "/members");
-    let list: Value = serde_json::from_str(&told).expect("JSON");
+pub(crate) fn members_of(router: &Process) -> (Vec<Value>, String) {
+    let (_, document) = scrape::get(router.admin(), "/members");
+    let list: Value = serde_json::from_str(&document).expect("JSON");
     let clusters = list["clusters"].as_array().into_iter().flatten();
     let members = clusters.flat_map(|cluster| cluster["members"].as_array().into_iter().flatten());
-    (members.cloned().collect(), told)
+    (members.cloned().collect(), document)
 }
 
 /// Waits until the router reports the member in one of these states.
 #[track_caller]
 pub(crate) fn has_state(router: &Process, member: &str, states: &[&str]) {
     eventually(PATIENCE, &format!("{member} is {states:?}"), || {
-        let (members, told) = told(router);
+        let (members, actual) = members_of(router);
         let found = members.iter().find(|known| known["address"] == member);
         match found.and_then(|known| known["state"].as_str()) {
             Some(state) if states.contains(&state) => Ok(()),
-            _ => Err(told),
+            _ => Err(actual),
         }
     });
 }
 
 #[test]
 fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
-    let first = node(NOBODY, &[]);
+    let first = node(UNUSED_SEED, &[]);
     let second = node(&seed(&first), &[]);
     let mut third = node(&seed(&first), &[]);
     let router = router(&seed(&second), &[]);
@@ -102,7 +102,7 @@ fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
 
 #[test]
 fn a_dead_member_is_reported_gone_but_stays_in_the_pool() {
-    let first = node(NOBODY, &[]);
+    let first = node(UNUSED_SEED, &[]);
     let mut second = node(&seed(&first), &[]);
     let router = router(&seed(&first), &[]);
     has_servers(&router, names(&[&first, &second]));
@@ -127,7 +127,7 @@ fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
         path.to_str().expect("a plain path").to_owned()
     };
     let (ours, theirs) = (secret("ours"), secret("theirs"));
-    let first = node(NOBODY, &["--cluster-key", &ours]);
+    let first = node(UNUSED_SEED, &["--cluster-key", &ours]);
     let second = node(&seed(&first), &["--cluster-key", &ours]);
     let router = router(&seed(&first), &["--cluster-key", &ours]);
     let members = names(&[&first, &second]);
@@ -172,9 +172,9 @@ fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
         (stranger, garbage) if stranger > 0.0 && garbage > 0.0 => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    let (_, told) = scrape::get(router.admin(), "/members");
+    let (_, output) = scrape::get(router.admin(), "/members");
     for stranger in strangers.iter().chain([&third]) {
-        assert!(!told.contains(&seed(stranger)), "{told}");
+        assert!(!output.contains(&seed(stranger)), "{output}");
     }
     has_servers(&router, members);
     eventually(PATIENCE, "who hears of nobody says so", || {
@@ -205,7 +205,7 @@ fn a_stock_memcached_is_announced_as_long_as_it_answers() {
     if let Err(reason) = Program::Memcached.locate() {
         return crate::skipped("announcing memcached", &reason);
     }
-    let first = node(NOBODY, &[]);
+    let first = node(UNUSED_SEED, &[]);
     let mut memcached = Process::start(Program::Memcached, &[]);
     let (at, seed) = (seed(&memcached), seed(&first));
     let args = ["--announce", &at, "--gossip-seed", &seed];

@@ -11,7 +11,7 @@ use tests::{
 };
 
 use crate::dns::has_servers;
-use crate::gossip_membership::{has_state, told};
+use crate::gossip_membership::{has_state, members_of};
 
 /// The test timeout. It is shorter than the time for which a member's network coordinates are remembered.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -63,14 +63,14 @@ fn replicas_nearby_are_read() {
         let names = addresses.map(|address| address.to_string());
         has_servers(&router, names.to_vec());
         eventually(PATIENCE, "the router knows how far they are", || {
-            let (members, told) = told(&router);
+            let (members, actual) = members_of(&router);
             let micros = names.each_ref().map(|name| {
                 let member = members.iter().find(|member| member["address"] == **name);
                 member.and_then(|member| member["round_trip_us"].as_u64())
             });
             match micros {
                 [Some(..=20_000), Some(..=20_000), Some(40_000..=100_000)] => Ok(()),
-                _ => Err(told),
+                _ => Err(actual),
             }
         });
 

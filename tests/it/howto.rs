@@ -65,7 +65,7 @@ fn run(page: &Path) -> usize {
         .spawn()
         .expect("unshare starts");
     let mut commands = shell.stdin.take().expect("a pipe");
-    let mut told = BufReader::new(shell.stdout.take().expect("a pipe"));
+    let mut output = BufReader::new(shell.stdout.take().expect("a pipe"));
     writeln!(commands, "exec 2>&1; ip link set lo up").expect("written");
     // Count the servers started in the background, and wait for the `ready` line of each before running the
     // next block.
@@ -77,7 +77,7 @@ fn run(page: &Path) -> usize {
         let (mut answer, mut done) = (String::new(), false);
         while !done || starting > 0 {
             let mut line = String::new();
-            let length = told.read_line(&mut line).expect("readable");
+            let length = output.read_line(&mut line).expect("readable");
             assert!(length > 0, "{}: failed:\n{block}{answer}", page.display());
             done |= line.trim() == DONE;
             starting -= usize::from(line.starts_with("ready "));

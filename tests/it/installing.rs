@@ -32,8 +32,11 @@ fn install(programs: &[(&str, &str)]) -> (Option<i32>, String) {
         .env_remove("HEARTH_TOOLS_DIR")
         .output()
         .expect("bash starts");
-    let told = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&told).into_owned())
+    let actual = [output.stdout, output.stderr].concat();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&actual).into_owned(),
+    )
 }
 
 const NO_PACKAGES: (&str, &str) = ("dpkg-query", "exit 1");
@@ -71,10 +74,10 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
         (&[], &["this is not Debian"]),
     ];
     for (programs, expected) in cases {
-        let (code, told) = install(programs);
-        assert_eq!(code, Some(3), "{told}");
+        let (code, output) = install(programs);
+        assert_eq!(code, Some(3), "{output}");
         for words in expected {
-            assert!(told.contains(words), "not said: {words}\n{told}");
+            assert!(output.contains(words), "not said: {words}\n{output}");
         }
     }
 }
@@ -82,6 +85,6 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
 #[test]
 fn a_complete_machine_needs_nothing() {
     let installed = ("dpkg-query", "echo install ok installed");
-    let (code, told) = install(&[installed, ("helm", ""), ("sccache", "")]);
-    assert_eq!((code, told.as_str()), (Some(0), ""));
+    let (code, output) = install(&[installed, ("helm", ""), ("sccache", "")]);
+    assert_eq!((code, output.as_str()), (Some(0), ""));
 }

@@ -10,10 +10,10 @@ fn check(name: &str, command: &mut Command) {
         Ok(output) => output,
         Err(error) => return crate::skipped(name, &error.to_string()),
     };
-    let told = String::from_utf8_lossy(&output.stdout);
+    let found = String::from_utf8_lossy(&output.stdout);
     let complaint = String::from_utf8_lossy(&output.stderr);
-    let as_expected = output.status.success() && !told.contains("NOT AS EXPECTED");
-    assert!(as_expected, "{name}: {told}{complaint}");
+    let as_expected = output.status.success() && !found.contains("NOT AS EXPECTED");
+    assert!(as_expected, "{name}: {found}{complaint}");
 }
 
 #[test]

@@ -31,16 +31,16 @@ fn router(args: &[&str]) -> Process {
 }
 
 fn change(router: &Process) -> Value {
-    let (_, told) = scrape::get(router.admin(), "/change");
-    serde_json::from_str(&told).expect("an answer in JSON")
+    let (_, body) = scrape::get(router.admin(), "/change");
+    serde_json::from_str(&body).expect("an answer in JSON")
 }
 
 /// Waits until the response of `GET /change` contains `what`.
 #[track_caller]
 fn says(router: &Process, what: &str) {
     eventually(PATIENCE, what, || match change(router).to_string() {
-        told if told.contains(what) => Ok(()),
-        told => Err(told),
+        found if found.contains(what) => Ok(()),
+        found => Err(found),
     });
 }
 
@@ -192,13 +192,13 @@ fn a_cluster_survives_an_etcd_that_lost_everything() {
     etcd.restart_empty();
     for router in &routers {
         eventually(PATIENCE, "both routers are back", || match change(router) {
-            told if told["cluster"]["routers"]
+            text if text["cluster"]["routers"]
                 .as_array()
                 .is_some_and(|routers| routers.len() == 2) =>
             {
                 Ok(())
             }
-            told => Err(told.to_string()),
+            text => Err(text.to_string()),
         });
         // The routers keep the current three servers and do not fall back to the two on their command lines.
         uses(router, &["n0", "n1", "n2"]);

@@ -20,11 +20,11 @@ fn pages_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn packages_install_every_page_that_a_help_text_or_an_alert_names() {
-    let mut told = fs::read_to_string(ops().join("prometheus/rules/alerts.yml")).expect("the alerts");
+    let mut text = fs::read_to_string(ops().join("prometheus/rules/alerts.yml")).expect("the alerts");
     for program in [Program::CacheNode, Program::Router, Program::Loadtest] {
-        told += &run_to_end(program, &["--help"]).1;
+        text += &run_to_end(program, &["--help"]).1;
     }
-    let pages = pages_in(&told);
+    let pages = pages_in(&text);
     assert!(pages.len() > 10, "{pages:?}");
     let contents = fs::read_to_string(ops().join("package/nfpm.yaml")).expect("the packages' contents");
     for page in pages {

@@ -116,9 +116,9 @@ fn a_dead_server_is_failed_over_and_gutter_items_get_a_short_ttl() {
         "updates do not fail over"
     );
     assert_eq!(client.ask("set gutter 0 0 1\r\nx"), "STORED");
-    let told = house.node(1).ask("mg gutter t");
-    let ttl: i64 = told.trim_start_matches("HD t").parse().expect("a TTL");
-    assert!((25..=30).contains(&ttl), "{told}");
+    let received = house.node(1).ask("mg gutter t");
+    let ttl: i64 = received.trim_start_matches("HD t").parse().expect("a TTL");
+    assert!((25..=30).contains(&ttl), "{received}");
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn a_cold_pool_is_filled_with_flags_and_ttl() {
             format!("VALUE {key} 77 5\r\nvalue\r\nEND\r\n"),
         );
         eventually_holds(&mut filled, key, Some(b"value"));
-        let told = filled.ask(&format!("mg {key} f t"));
-        let ttl: i64 = told
+        let text = filled.ask(&format!("mg {key} f t"));
+        let ttl: i64 = text
             .trim_start_matches("HD f77 t")
             .parse()
             .expect("flags and a TTL");
-        assert!((least..=most).contains(&ttl), "{key}: {told}");
+        assert!((least..=most).contains(&ttl), "{key}: {text}");
     }
     // The cas unique that `gets` returns must be valid in the cold pool.
     source.set("w2", "old");
@@ -311,8 +311,11 @@ fn the_near_cache_absorbs_nine_tenths_of_a_hot_key_and_reports_it() {
         asked * 10 <= would_be,
         "its server was asked {asked} times instead of {would_be}"
     );
-    let told = client.stats("hotkeys");
-    assert!(told.keys().next().is_some_and(|key| key == "hot"), "{told:?}");
+    let figures = client.stats("hotkeys");
+    assert!(
+        figures.keys().next().is_some_and(|key| key == "hot"),
+        "{figures:?}"
+    );
     // A client that writes the hot key always reads its own write, despite the near cache.
     for round in 0..200 {
         client.set("hot", format!("{round}"));

@@ -284,11 +284,11 @@ fn pools_have_authorities_and_certificates_of_their_own() {
     });
     // The two failing pools are probed repeatedly, so their handshake error appears in `/config`.
     eventually(PATIENCE, "the reason is told", || {
-        let (_, told) = scrape::get(router.admin(), "/config");
-        if told.contains("\"tls_last_handshake_error\": \"127.0.0.1: ") {
+        let (_, body) = scrape::get(router.admin(), "/config");
+        if body.contains("\"tls_last_handshake_error\": \"127.0.0.1: ") {
             Ok(())
         } else {
-            Err(told)
+            Err(body)
         }
     });
     let ends = scrape::sum(

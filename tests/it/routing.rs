@@ -65,15 +65,15 @@ fn the_reported_route_is_the_server_that_holds_the_key() {
         let [holder] = holders(&mut servers, &key(index))[..] else {
             panic!("{} is not on one server", key(index))
         };
-        let told = client
+        let text = client
             .get(&format!("__mcrouter__.route(get,{})", key(index)))
             .expect("an answer");
-        let told = String::from_utf8(told).expect("text");
+        let text = String::from_utf8(text).expect("text");
         let addr = cluster.servers[holder].addr().to_string();
-        let named = told.contains(&addr) || told.contains(&format!("n{holder}"));
+        let named = text.contains(&addr) || text.contains(&format!("n{holder}"));
         assert!(
             named,
-            "{} is on n{holder}={addr}, the router tells {told:?}",
+            "{} is on n{holder}={addr}, the router tells {text:?}",
             key(index)
         );
     }

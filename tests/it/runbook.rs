@@ -104,10 +104,10 @@ fn metrics_in(text: &str) -> Vec<String> {
 fn pages_and_alerts_name_metrics_as_they_are_called_today() {
     let node = Process::start(Program::CacheNode, &[]);
     let router = Process::start(Program::Router, &["--embedded", "1"]);
-    let told = [node.admin(), router.admin()]
+    let body = [node.admin(), router.admin()]
         .map(|admin| scrape::get(admin, "/metrics").1)
         .concat();
-    let renamed: Vec<&str> = told
+    let renamed: Vec<&str> = body
         .lines()
         .filter_map(|line| line.strip_prefix("# HELP ")?.split_once(" Renamed to "))
         .map(|(old, _)| old)
@@ -165,15 +165,15 @@ fn every_command_runs() {
                 .env("NODES", list.join(","))
                 .output()
                 .expect("bash starts");
-            let told = [output.stdout, output.stderr].concat();
-            let told = String::from_utf8_lossy(&told);
+            let found = [output.stdout, output.stderr].concat();
+            let found = String::from_utf8_lossy(&found);
             assert!(
                 output.status.success(),
-                "{page}:\n{block}{}\n{told}",
+                "{page}:\n{block}{}\n{found}",
                 output.status
             );
             assert!(
-                !told.trim().is_empty() || block.contains('!'),
+                !found.trim().is_empty() || block.contains('!'),
                 "{page}: says nothing:\n{block}"
             );
             ran += 1;

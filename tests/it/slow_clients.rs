@@ -73,13 +73,13 @@ fn clients_that_do_not_finish_share_a_bounded_memory_and_others_are_served() {
             client
         })
         .collect();
-    let told = scrape::metrics(router.admin());
-    let held = told["router_client_memory_bytes"];
+    let scraped = scrape::metrics(router.admin());
+    let held = scraped["router_client_memory_bytes"];
     assert!(
-        held > 0.0 && held <= told["router_client_memory_limit_bytes"],
+        held > 0.0 && held <= scraped["router_client_memory_limit_bytes"],
         "{held}"
     );
-    assert!(told["router_client_connections_over_memory_total"] >= 50.0);
+    assert!(scraped["router_client_connections_over_memory_total"] >= 50.0);
     let grown = router.rss().saturating_sub(before) / MIB as u64;
     assert!(grown < 64, "{grown} MiB");
     drop(unfinished);
@@ -167,13 +167,13 @@ fn clients_that_stop_halfway_or_do_not_read_share_a_bounded_memory_of_a_node() {
             client
         })
         .collect();
-    let told = scrape::metrics(node.admin());
-    let held = told["cache_node_connection_memory_bytes"];
+    let scraped = scrape::metrics(node.admin());
+    let held = scraped["cache_node_connection_memory_bytes"];
     assert!(
-        held > 0.0 && held <= told["cache_node_connection_memory_limit_bytes"],
+        held > 0.0 && held <= scraped["cache_node_connection_memory_limit_bytes"],
         "{held}"
     );
-    assert!(told["cache_node_connections_over_memory_total"] >= 50.0);
+    assert!(scraped["cache_node_connections_over_memory_total"] >= 50.0);
     let grown = node.rss().saturating_sub(before) / MIB as u64;
     assert!(grown < 48, "{grown} MiB");
     drop(greedy);

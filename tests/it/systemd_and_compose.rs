@@ -40,8 +40,11 @@ fn systemd_accepts_the_units() {
         let Ok(output) = verify else {
             return crate::skipped("the units", "no systemd-analyze on PATH");
         };
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && !told.contains(unit), "{unit}: {told}");
+        let found = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && !found.contains(unit),
+            "{unit}: {found}"
+        );
     }
 }
 

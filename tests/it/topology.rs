@@ -130,20 +130,20 @@ fn modulo_reshuffles_as_arithmetic_says() {
 #[test]
 fn the_reported_topology_matches_the_configuration() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &["--hash", "ketama"]);
-    let told = topology(cluster.router());
-    let pool = told
+    let found = topology(cluster.router());
+    let pool = found
         .pointer("/pools/0")
-        .unwrap_or_else(|| panic!("no pool in {told}"));
+        .unwrap_or_else(|| panic!("no pool in {found}"));
     assert_eq!(pool.pointer("/name").and_then(Value::as_str), Some("main"));
     assert_eq!(pool.pointer("/hash").and_then(Value::as_str), Some("ketama"));
     assert!(
-        told.get("checksum").is_some_and(|checksum| !checksum.is_null()),
-        "{told}"
+        found.get("checksum").is_some_and(|checksum| !checksum.is_null()),
+        "{found}"
     );
     for (index, server) in cluster.servers.iter().enumerate() {
         let entry = pool
             .pointer(&format!("/servers/{index}"))
-            .unwrap_or_else(|| panic!("server {index} of {told}"));
+            .unwrap_or_else(|| panic!("server {index} of {found}"));
         assert_eq!(
             entry.get("name").and_then(Value::as_str),
             Some(format!("n{index}").as_str())
@@ -169,9 +169,9 @@ fn servers_may_be_posted_as_strings_and_with_another_hash() {
     );
     let (status, answer) = scrape::post(cluster.router().admin(), "/topology", &body);
     assert_eq!(status, 200, "{answer}");
-    let told = topology(cluster.router());
+    let found = topology(cluster.router());
     assert_eq!(
-        told.pointer("/pools/0/hash").and_then(Value::as_str),
+        found.pointer("/pools/0/hash").and_then(Value::as_str),
         Some("jump")
     );
     cluster.client().set("k", "v");

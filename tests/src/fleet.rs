@@ -262,7 +262,7 @@ impl Fleet {
     /// The router's `GET /change` response, which describes the resize in progress.
     #[track_caller]
     pub fn change(router: &Process) -> Value {
-        let (_, told) = scrape::get(router.admin(), "/change");
-        serde_json::from_str(&told).expect("an answer in JSON")
+        let (_, body) = scrape::get(router.admin(), "/change");
+        serde_json::from_str(&body).expect("an answer in JSON")
     }
 }

@@ -67,8 +67,8 @@ impl Network {
 
     #[track_caller]
     fn plug(&mut self, machine: &Machine, cable: &str) {
-        let told = self.switch.tell(&format!("port{} {cable}", machine.number));
-        told.expect("the switch runs");
+        let text = self.switch.tell(&format!("port{} {cable}", machine.number));
+        text.expect("the switch runs");
     }
 }
 

@@ -52,8 +52,8 @@ impl Prometheus {
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
             let labels = serde_json::json!({"cluster": "main", "namespace": "cache"});
             // Write the targets file as JSON, which is valid YAML.
-            let told = serde_json::json!([{"targets": addresses, "labels": labels}]).to_string();
-            fs::write(folder.join(format!("{job}.yml")), told).map_err(|error| error.to_string())?;
+            let document = serde_json::json!([{"targets": addresses, "labels": labels}]).to_string();
+            fs::write(folder.join(format!("{job}.yml")), document).map_err(|error| error.to_string())?;
         }
         let address = crate::ports::unused_address();
         let log = File::create(scratch.path().join("log")).map_err(|error| error.to_string())?;

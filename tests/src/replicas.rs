@@ -147,12 +147,12 @@ impl Replicas {
     #[track_caller]
     pub fn await_paid(&self, router: usize, replica: usize) {
         eventually(PAID_WITHIN, "the replica is paid and read again", || {
-            let owed = self.metric(router, "router_invalidations_pending", replica);
+            let pending = self.metric(router, "router_invalidations_pending", replica);
             let readable = self.metric(router, "router_replica_readable", replica);
-            if owed == 0.0 && readable == 1.0 {
+            if pending == 0.0 && readable == 1.0 {
                 return Ok(());
             }
-            Err(format!("owed {owed}, readable {readable}"))
+            Err(format!("owed {pending}, readable {readable}"))
         });
     }
 }

@@ -43,17 +43,21 @@ pub(crate) fn compare(workload: &str, budgets: &[&str]) {
                 growth_bytes,
             }
         });
-        print!("{workload} {budget}  {}", told(our_limit, &ours));
+        print!("{workload} {budget}  {}", described(our_limit, &ours));
         if Command::new(memcached_program()).arg("-V").output().is_ok() {
             let (limit, theirs) = calibrate_memcached(bytes, |limit| memcached(workload, &all, limit));
             let fewer = 1.0 - (1.0 - ours.hit_rate) / (1.0 - theirs.hit_rate);
-            print!("  {}  {:.1} % fewer misses", told(limit, &theirs), fewer * 100.0);
+            print!(
+                "  {}  {:.1} % fewer misses",
+                described(limit, &theirs),
+                fewer * 100.0
+            );
         }
         println!();
     }
 }
 
-fn told(limit: u64, outcome: &Outcome) -> String {
+fn described(limit: u64, outcome: &Outcome) -> String {
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let (limit, growth) = (megabytes(limit), megabytes(outcome.growth_bytes));
     format!("{:.4} ({limit:.2}, {growth:.2})", outcome.hit_rate)

@@ -119,7 +119,7 @@ pub(super) fn resolve(what: &str, host: &str, port: u16) -> Result<Vec<SocketAdd
 mod tests {
     use super::listen_addresses;
 
-    fn told(listen: &[&str], port: Option<i64>) -> String {
+    fn listeners(listen: &[&str], port: Option<i64>) -> String {
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let listen = (!listen.is_empty()).then_some(&listen[..]);
         match listen_addresses(listen, port, false, None) {
@@ -156,14 +156,14 @@ mod tests {
             ),
             (&["tag_abc_:[::1]:6"], None, "[::1]:6"),
         ] {
-            assert_eq!(told(listen, port), expected, "{listen:?} {port:?}");
+            assert_eq!(listeners(listen, port), expected, "{listen:?} {port:?}");
         }
         for (listen, word) in [
             (&["proto[proxy]:127.0.0.1"][..], "proto[proxy]"),
             (&["127.0.0.1:x"], "127.0.0.1:x"),
             (&[":11211"], "missing"),
         ] {
-            assert!(told(listen, None).contains(word), "{listen:?}");
+            assert!(listeners(listen, None).contains(word), "{listen:?}");
         }
     }
 

@@ -442,7 +442,7 @@ impl Settings {
                 ("announce", self.announce.is_some()),
                 ("leave-timeout", self.leave_timeout.is_some()),
             ];
-            return match needs_it.into_iter().find(|(_, is_said)| *is_said) {
+            return match needs_it.into_iter().find(|(_, is_given)| *is_given) {
                 Some((what, _)) => Err(bad(
                     what,
                     "needs --gossip-seed; add --gossip-seed HOST with another member of the cluster",

@@ -30,8 +30,8 @@ fn spawn() -> io::Result<Child> {
 
 fn until_ready(mut child: Child) -> io::Result<ExitCode> {
     let mut line = String::new();
-    if let Some(told) = child.stdout.take() {
-        BufReader::new(told).read_line(&mut line)?;
+    if let Some(stdout) = child.stdout.take() {
+        BufReader::new(stdout).read_line(&mut line)?;
     }
     if line.starts_with("ready") {
         let _nobody_reads = service::print(&line);

@@ -16,7 +16,7 @@ pub(crate) struct Arith<'a> {
     /// The value and exptime with which a missing item is created. The delta is not applied to it.
     pub(crate) initial: Option<(u64, Exptime)>,
     /// Whether the reply includes the cas unique.
-    pub(crate) tells_cas: bool,
+    pub(crate) returns_cas: bool,
     /// A new expiry for an existing item.
     pub(crate) touch: Option<Exptime>,
     /// The cas unique that the client wants to assign to the item (meta flag `E`).
@@ -33,7 +33,7 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
     let initial = request
         .initial
         .map(|(number, exptime)| (number, cx.expires(exptime)));
-    let read = if request.tells_cas {
+    let read = if request.returns_cas {
         Read::WithCas
     } else {
         Read::Plain

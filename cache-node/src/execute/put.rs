@@ -19,7 +19,7 @@ pub(crate) struct Put<'a> {
     /// If set, store only if the item has this cas unique. `Add` ignores it.
     pub(crate) compare: Option<u64>,
     /// Whether the reply includes the new cas unique.
-    pub(crate) tells_cas: bool,
+    pub(crate) returns_cas: bool,
     /// The cas unique that the client wants to assign to the item (meta flag `E`).
     pub(crate) assign: Option<u64>,
     /// If set, `Append` and `Prepend` create a missing item with this exptime (meta flag `N`).
@@ -54,7 +54,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         cx.expires(request.vivify.unwrap_or(request.exptime))
     };
     // An `add` that finds an existing item must not count as a read of that item.
-    let read = match (request.mode, request.tells_cas) {
+    let read = match (request.mode, request.returns_cas) {
         (SetMode::Add, false) => Read::Peek,
         (SetMode::Add, true) => Read::PeekWithCas,
         (_, false) => Read::Plain,

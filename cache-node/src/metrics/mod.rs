@@ -113,7 +113,7 @@ mod tests {
             "# TYPE cache_node_memory_bytes gauge",
         ] {
             assert!(
-                text.lines().any(|told| told == line),
+                text.lines().any(|written| written == line),
                 "{line} is missing in\n{text}"
             );
         }

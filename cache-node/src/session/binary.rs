@@ -164,7 +164,7 @@ impl BinarySession {
                     delta: request.delta,
                     compare: cas,
                     initial: request.initial,
-                    tells_cas: !tag.is_quiet(),
+                    returns_cas: !tag.is_quiet(),
                     touch: None,
                     assign: None,
                 };
@@ -205,8 +205,8 @@ impl BinarySession {
         let accepts_any = cx.node.config.accept_any_login;
         if cx.node.users.is_none() && !accepts_any {
             // Log only once, because the fix is the same for every client.
-            static TOLD: Once = Once::new();
-            TOLD.call_once(|| warn!(client = ?cx.node.peer(cx.client), "{}", login::UNEXPECTED));
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| warn!(client = ?cx.node.peer(cx.client), "{}", login::UNEXPECTED));
             return encode::error(out, tag, Reply::UnknownCommand);
         }
         let verdict = Exchange::step_in(&mut self.0, command, cx.node.users.as_ref());
@@ -260,7 +260,7 @@ fn read(cx: &Context<'_>, tag: Tag, key: Key<'_>, touch: Option<Exptime>, out: &
 }
 
 #[inline(always)]
-fn put_of<'a>(store: &Store<'a>, compare: Option<u64>, tells_cas: bool) -> Put<'a> {
+fn put_of<'a>(store: &Store<'a>, compare: Option<u64>, returns_cas: bool) -> Put<'a> {
     Put {
         key: store.key.as_bytes(),
         mode: match store.mode {
@@ -271,7 +271,7 @@ fn put_of<'a>(store: &Store<'a>, compare: Option<u64>, tells_cas: bool) -> Put<'
         exptime: store.exptime,
         data: store.data,
         compare,
-        tells_cas,
+        returns_cas,
         ..Put::default()
     }
 }

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_that_does_not_read_loses_lines_and_is_told_how_many() {
+    fn a_watcher_that_does_not_read_gets_the_number_of_lost_lines() {
         let watchers = watchers(100);
         let slow = watchers.subscribe(EventKinds::DELETIONS).unwrap();
         for _ in 0..4 {

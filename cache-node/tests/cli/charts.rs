@@ -10,14 +10,14 @@ fn settings(args: &[&str]) -> String {
     let running = Running::start(args);
     let mut client = running.connect();
     client.write_all(b"stats settings\r\nquit\r\n").unwrap();
-    let mut told = String::new();
-    client.read_to_string(&mut told).unwrap();
-    told
+    let mut received = String::new();
+    client.read_to_string(&mut received).unwrap();
+    received
 }
 
 #[test]
 fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
-    for (args, told) in [
+    for (args, found) in [
         // The memcached arguments of the Loki, Mimir and Tempo Helm charts.
         (
             &[
@@ -55,7 +55,7 @@ fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
         (&["-c\r", "13\r"], &["maxconns 13"]),
     ] {
         let said = settings(&[&LOOPBACK[..], args].concat());
-        for line in told {
+        for line in found {
             assert!(
                 said.contains(&format!("STAT {line}\r\n")),
                 "{args:?}: no {line} in\n{said}"

@@ -212,8 +212,11 @@ fn habits_of_getopt_are_honoured() {
         let running = Running::start(&[&LOOPBACK[..], habit].concat());
         let mut client = running.connect();
         client.write_all(b"stats settings\r\nquit\r\n").unwrap();
-        let mut told = String::new();
-        client.read_to_string(&mut told).unwrap();
-        assert!(told.contains(asked), "{habit:?}: {asked} is missing in\n{told}");
+        let mut received = String::new();
+        client.read_to_string(&mut received).unwrap();
+        assert!(
+            received.contains(asked),
+            "{habit:?}: {asked} is missing in\n{received}"
+        );
     }
 }

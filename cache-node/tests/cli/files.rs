@@ -65,7 +65,7 @@ fn arguments_copied_from_manifests_and_web_pages_are_accepted() {
 }
 
 #[test]
-fn a_mistake_in_a_file_is_told_with_its_line_and_without_the_names_of_types() {
+fn a_mistake_in_a_file_is_reported_with_its_line_and_without_the_names_of_types() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("node.conf");
     let large = [b"# ".as_slice(), &vec![b'x'; 2 << 20]].concat();

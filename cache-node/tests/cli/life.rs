@@ -80,15 +80,15 @@ fn a_unix_socket_serves_alone_and_replaces_only_a_dead_one() {
 }
 
 #[test]
-fn a_client_over_the_limit_is_told_and_the_place_is_free_again_afterwards() {
+fn a_client_over_the_limit_gets_an_error_and_the_place_is_free_again_afterwards() {
     let running = Running::start(&[&LOOPBACK[..], &["-c", "2", "-t", "2"]].concat());
     let mut clients = [running.connect(), running.connect()];
     clients
         .iter_mut()
         .for_each(|client| ask(client, b"mn\r\n", b"MN\r\n"));
-    let mut told = Vec::new();
-    running.connect().read_to_end(&mut told).unwrap();
-    assert_eq!(told, b"ERROR Too many open connections\r\n");
+    let mut received = Vec::new();
+    running.connect().read_to_end(&mut received).unwrap();
+    assert_eq!(received, b"ERROR Too many open connections\r\n");
     let [first, mut second] = clients;
     drop(first);
     // The node notices the first client's disconnect asynchronously and rejects new clients until then, so

@@ -41,9 +41,9 @@ fn log(flags: &[&str], visit: impl Fn(&str)) -> String {
 fn say(address: &str, request: &[u8]) -> Vec<u8> {
     let mut client = TcpStream::connect(address).unwrap();
     client.write_all(request).unwrap();
-    let mut told = Vec::new();
-    client.read_to_end(&mut told).unwrap();
-    told
+    let mut received = Vec::new();
+    client.read_to_end(&mut received).unwrap();
+    received
 }
 
 #[test]

@@ -69,11 +69,11 @@ fn a_value_of_128_mib_is_kept_and_one_over_the_limit_is_not() {
     ask(&mut client, b"\r\n", b"STORED\r\n");
     let head = format!("VALUE k 0 {len}\r\n");
     ask(&mut client, b"get k\r\n", head.as_bytes());
-    let mut told = vec![0; len];
-    client.read_exact(&mut told).unwrap();
-    assert!(told == value);
+    let mut found = vec![0; len];
+    client.read_exact(&mut found).unwrap();
+    assert!(found == value);
     ask(&mut client, b"", b"\r\nEND\r\n");
-    drop(told);
+    drop(found);
     let head = format!("set k 0 0 {}\r\n", LIMIT + 1);
     client.write_all(head.as_bytes()).unwrap();
     client.write_all(&value).unwrap();
@@ -160,10 +160,10 @@ fn with_text_only_a_binary_client_gets_an_error_and_is_disconnected() {
     client
         .write_all(b"\x80\x0a\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0")
         .unwrap();
-    let mut told = String::new();
-    let _reset = client.read_to_string(&mut told);
+    let mut received = String::new();
+    let _reset = client.read_to_string(&mut received);
     assert_eq!(
-        told,
+        received,
         "CLIENT_ERROR this server accepts only the text protocol\r\n"
     );
 }

@@ -25,12 +25,14 @@ fn stat<S: Read + Write>(stream: &mut S, name: &str) -> String {
     let mut reader = BufReader::new(stream);
     let mut found = None;
     loop {
-        let told = line(&mut reader);
-        if told == "END" {
+        let received = line(&mut reader);
+        if received == "END" {
             return found.unwrap_or_else(|| panic!("stats has no {name}"));
         }
-        let value = told.strip_prefix("STAT ").and_then(|told| told.split_once(' '));
-        if let Some((_, value)) = value.filter(|(told, _)| *told == name) {
+        let value = received
+            .strip_prefix("STAT ")
+            .and_then(|received| received.split_once(' '));
+        if let Some((_, value)) = value.filter(|(received, _)| *received == name) {
             found = Some(value.to_owned());
         }
     }

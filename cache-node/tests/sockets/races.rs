@@ -293,11 +293,11 @@ fn touch_and_gat_move_the_expiry_while_others_read() {
     client.get_mut().write_all(b"stats\r\n").unwrap();
     let mut now = 0_u64;
     loop {
-        let told = line(&mut client);
-        if let Some(time) = told.strip_prefix("STAT time ") {
+        let received = line(&mut client);
+        if let Some(time) = received.strip_prefix("STAT time ") {
             now = time.parse().unwrap();
         }
-        if told == "END" {
+        if received == "END" {
             break;
         }
     }

@@ -106,9 +106,9 @@ fn a_client_of_tls_is_served_and_one_without_is_not() {
     }
     let mut plain = node.connect();
     plain.write_all(b"version\r\n").unwrap();
-    let mut told = Vec::new();
-    let _alert = plain.read_to_end(&mut told);
-    assert!(!told.starts_with(b"VERSION"), "{}", told.escape_ascii());
+    let mut received = Vec::new();
+    let _alert = plain.read_to_end(&mut received);
+    assert!(!received.starts_with(b"VERSION"), "{}", received.escape_ascii());
     let mut stream = connect(&node, &anonymous());
     eventually("the failed handshake is counted", || {
         stat(&mut stream, "ssl_handshake_errors") == "1"
@@ -151,10 +151,10 @@ fn large_values_cross_whole_also_to_a_client_that_reads_late() {
         b"\r\nEND\r\n",
     ]
     .concat();
-    let mut told = vec![0; reply.len()];
+    let mut found = vec![0; reply.len()];
     for _ in 0..8 {
-        stream.read_exact(&mut told).unwrap();
-        assert!(told == reply);
+        stream.read_exact(&mut found).unwrap();
+        assert!(found == reply);
     }
     ask(&mut stream, b"mn\r\n", b"MN\r\n");
 }

@@ -31,11 +31,11 @@ fn number_of(client: &mut TcpStream) -> String {
     let mut reader = BufReader::new(client);
     let mut number = String::new();
     loop {
-        let told = line(&mut reader);
-        if told == "END" {
+        let received = line(&mut reader);
+        if received == "END" {
             return number;
         }
-        if let Some(found) = told.strip_suffix(":state conn_parse_cmd") {
+        if let Some(found) = received.strip_suffix(":state conn_parse_cmd") {
             number = found.trim_start_matches("STAT ").to_owned();
         }
     }
@@ -122,10 +122,10 @@ fn a_slow_watcher_loses_lines_and_blocks_no_client() {
     }
     assert!(skipped > 0, "the kernel holds more than any watcher reads");
     // Once the watcher reads, it gets the count of skipped lines, followed by events.
-    let mut told = String::new();
-    while !told.starts_with("skipped=") {
+    let mut received = String::new();
+    while !received.starts_with("skipped=") {
         ask(&mut client, b"get k\r\n", b"END\r\n");
-        told = line(&mut watcher);
+        received = line(&mut watcher);
     }
     assert!(line(&mut watcher).contains(" type=item_get "));
     drop(watcher);
@@ -175,11 +175,11 @@ fn a_dump_of_many_keys_is_whole_and_others_are_served_meanwhile() {
     let mut reader = BufReader::new(dump);
     let mut keys = std::collections::BTreeSet::new();
     loop {
-        let told = line(&mut reader);
-        if told == "END" {
+        let received = line(&mut reader);
+        if received == "END" {
             break;
         }
-        let key = told.split(' ').next().unwrap().strip_prefix("key=").unwrap();
+        let key = received.split(' ').next().unwrap().strip_prefix("key=").unwrap();
         assert!(keys.insert(key.to_owned()), "{key} twice");
     }
     assert_eq!(keys.len(), KEYS);

@@ -79,7 +79,7 @@ impl Drop for Running {
 
 pub(crate) fn ask(stream: &mut (impl Read + Write), request: &[u8], reply: &[u8]) {
     stream.write_all(request).unwrap();
-    let mut told = vec![0; reply.len()];
-    stream.read_exact(&mut told).unwrap();
-    assert_eq!(told.escape_ascii().to_string(), reply.escape_ascii().to_string());
+    let mut found = vec![0; reply.len()];
+    stream.read_exact(&mut found).unwrap();
+    assert_eq!(found.escape_ascii().to_string(), reply.escape_ascii().to_string());
 }

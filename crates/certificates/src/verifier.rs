@@ -62,7 +62,7 @@ impl Authorities {
 /// certificate's private key. The connection is encrypted, but the server is not authenticated.
 #[must_use]
 pub fn anybody() -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Servers::Anybody)
+    Arc::new(Servers::Unverified)
 }
 
 /// Which server certificates are accepted.
@@ -72,7 +72,7 @@ enum Servers {
     Named(Authorities),
     /// The certificate must be signed by these CAs. The name is not checked.
     Signed(Authorities),
-    Anybody,
+    Unverified,
 }
 
 impl ServerCertVerifier for Servers {

@@ -166,7 +166,7 @@ mod tests {
     use crate::row::{Change, Value};
 
     /// Parses a message and formats its table, old columns and new columns for comparison.
-    fn told(text: &str) -> String {
+    fn described(text: &str) -> String {
         let row = |row: &Option<crate::Row>| match row {
             None => "-".to_owned(),
             Some(row) => {
@@ -234,7 +234,7 @@ mod tests {
             ("table public.users: INSERT: id[integer]", "None"),
             ("message: transactional: 1", "None"),
         ] {
-            assert_eq!(told(text), expected, "{text}");
+            assert_eq!(described(text), expected, "{text}");
         }
     }
 

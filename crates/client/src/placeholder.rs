@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn a_placeholder_reads_as_a_miss() {
         assert_eq!(PLACEHOLDER_FLAGS.to_string().as_bytes(), WRITTEN_FLAGS);
-        for (expect, told, shown) in [
+        for (expect, found, shown) in [
             (ReplyFormat::Retrieval, "VALUE k 1213355080 0~~END~", "END~"),
             (ReplyFormat::Retrieval, "VALUE k 1213355080 0 92~~END~", "END~"),
             (
@@ -97,12 +97,12 @@ mod tests {
             (ReplyFormat::MetaGet, "VA 0 f0~~", "VA 0 f0~~"),
             (ReplyFormat::MetaPeek, "HD f1213355080~", "HD f1213355080~"),
         ] {
-            let body = told.replace('~', "\r\n");
+            let body = found.replace('~', "\r\n");
             let (_, reply) = without_placeholders(body.as_bytes(), expect);
             assert_eq!(
                 String::from_utf8_lossy(&reply).replace("\r\n", "~"),
                 shown,
-                "{told}"
+                "{found}"
             );
         }
     }

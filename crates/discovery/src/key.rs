@@ -71,14 +71,14 @@ mod tests {
 
     #[test]
     fn a_list_is_written_as_in_a_configuration() {
-        let told = |text| members(text).map(|found| found.describe().join(" "));
-        assert_eq!(told(r#"["n1=h1:1", "h2:2"]"#).as_deref(), Ok("h1:1 h2:2"));
+        let described = |text| members(text).map(|found| found.describe().join(" "));
+        assert_eq!(described(r#"["n1=h1:1", "h2:2"]"#).as_deref(), Ok("h1:1 h2:2"));
         for (text, complaint) in [
             ("h1:1", "JSON"),
             (r#"["h1"]"#, "HOST:PORT"),
             (r#"["unix:/run/m"]"#, "HOST:PORT"),
         ] {
-            let why = told(text).unwrap_err();
+            let why = described(text).unwrap_err();
             assert!(why.contains(complaint), "{text}: {why}");
         }
     }

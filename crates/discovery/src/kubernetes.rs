@@ -336,13 +336,13 @@ mod tests {
             ],
         });
         let list = serde_json::from_value(list).unwrap();
-        let told = |port| match members(&list, port) {
+        let described = |port| match members(&list, port) {
             Answer::Members(members) => {
-                let told = members.into_iter().map(|member| {
+                let described = members.into_iter().map(|member| {
                     let leaves = if member.is_leaving { " leaves" } else { "" };
                     format!("{}={}{leaves}", member.name, member.address)
                 });
-                told.collect::<Vec<_>>()
+                described.collect::<Vec<_>>()
             }
             Answer::Addresses(_) => Vec::new(),
         };
@@ -351,9 +351,9 @@ mod tests {
             "cache-0=10.0.0.1:11211",
             "cache-1=10.0.0.2:11211 leaves",
         ];
-        assert_eq!(told("memcached"), expected);
-        assert_eq!(told("7")[0], "other=10.0.0.4:7");
-        assert_eq!(told("nobody"), [""; 0]);
+        assert_eq!(described("memcached"), expected);
+        assert_eq!(described("7")[0], "other=10.0.0.4:7");
+        assert_eq!(described("nobody"), [""; 0]);
     }
 
     #[test]
@@ -366,32 +366,35 @@ mod tests {
             let endpoints: Vec<_> = endpoints.iter().map(endpoint).collect();
             json!({"addressType": kind, "ports": [{"name": "memcached", "port": 1}], "endpoints": endpoints})
         };
-        let told = |slices: &[serde_json::Value]| {
+        let described = |slices: &[serde_json::Value]| {
             let list = json!({"metadata": {"resourceVersion": "1"}, "items": slices});
             let Answer::Members(members) = members(&serde_json::from_value(list).unwrap(), "memcached")
             else {
                 return String::new();
             };
-            let told = members
+            let described = members
                 .iter()
                 .map(|member| format!("{}={}", member.name, member.address));
-            told.collect::<Vec<_>>().join(" ")
+            described.collect::<Vec<_>>().join(" ")
         };
         let (four, six) = (
             slice("IPv4", &[("pod-a", "10.0.0.1"), ("pod-b", "10.0.0.2")]),
             slice("IPv6", &[("pod-a", "fd00::1"), ("pod-b", "fd00::2")]),
         );
-        assert_eq!(told(&[six, four]), "pod-a=10.0.0.1:1 pod-b=10.0.0.2:1");
+        assert_eq!(described(&[six, four]), "pod-a=10.0.0.1:1 pod-b=10.0.0.2:1");
         let (four, six) = (
             slice("IPv4", &[("pod-a", "10.0.0.1")]),
             slice("IPv6", &[("pod-a", "fd00::1")]),
         );
         assert_eq!(
-            told(&[six, four]),
+            described(&[six, four]),
             "cache=10.0.0.1:1",
             "one pod of two address families"
         );
         let nameless = slice("IPv4", &[("", "10.0.0.1"), ("", "10.0.0.2")]);
-        assert_eq!(told(&[nameless]), "10.0.0.1:1=10.0.0.1:1 10.0.0.2:1=10.0.0.2:1");
+        assert_eq!(
+            described(&[nameless]),
+            "10.0.0.1:1=10.0.0.1:1 10.0.0.2:1=10.0.0.2:1"
+        );
     }
 }

@@ -76,14 +76,14 @@ pub struct LookupState {
     ask_again: bool,
     failures: u32,
     /// The latest server list, and since when it has been unchanged.
-    heard: Option<(Vec<DiscoveredServer>, Instant)>,
+    latest: Option<(Vec<DiscoveredServer>, Instant)>,
     settling: MembershipDamping,
 }
 
 impl LookupState {
     /// The addresses in the latest server list, whether in use or not. `None` for a host lookup.
-    pub fn heard(&self) -> Option<Vec<String>> {
-        let (members, _) = self.heard.as_ref()?;
+    pub fn latest_addresses(&self) -> Option<Vec<String>> {
+        let (members, _) = self.latest.as_ref()?;
         Some(members.iter().map(|member| member.address.clone()).collect())
     }
 }
@@ -252,7 +252,7 @@ impl Resolver {
         let before = self.table();
         let mut next_lists = Vec::new();
         for (query, state) in standings.iter_mut() {
-            if let (Some(Answer::Members(used)), Some((found, since))) = (before.get(query), &state.heard) {
+            if let (Some(Answer::Members(used)), Some((found, since))) = (before.get(query), &state.latest) {
                 let next = state
                     .settling
                     .next(used, (found, *since), &standing, replace_after, now);
@@ -482,21 +482,21 @@ impl Inner {
                 let is_news = match &found {
                     Answer::Addresses(_) => known.get(query) != Some(&found),
                     Answer::Members(members) => {
-                        let heard = standing.heard.as_ref();
-                        heard.is_none_or(|(heard, _)| heard != members)
+                        let latest = standing.latest.as_ref();
+                        latest.is_none_or(|(latest, _)| latest != members)
                     }
                 };
                 if is_known && !is_news {
                     return;
                 }
                 if let Answer::Members(members) = &found {
-                    standing.heard = Some((members.clone(), now));
+                    standing.latest = Some((members.clone(), now));
                 }
                 let answer = found.describe().join(" ");
                 info!(
                     name = query.name(),
                     kind = query.kind(),
-                    told = answer,
+                    actual = answer,
                     "name resolved"
                 );
                 // Addresses and the first server list apply at once. Later lists must settle first.

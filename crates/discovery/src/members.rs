@@ -8,6 +8,7 @@ use gossip::{GossipConfig, GossipPeer, Membership, Role, Standing, join};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::error::LookupError;
 use super::round_trips::RoundTrips;
 use super::table::{Answer, DiscoveredServer};
 
@@ -31,7 +32,7 @@ pub struct Gossip {
 struct Joined {
     membership: Membership,
     /// The last server list that was returned.
-    told: Option<Answer>,
+    returned: Option<Answer>,
 }
 
 /// The clusters that this router is a member of, by name.
@@ -48,25 +49,27 @@ impl Clusters {
 
     /// The servers of a cluster, which is joined on first use. After the first call, blocks until they
     /// change.
-    pub(super) async fn members(&self, cluster: &str) -> Result<Answer, String> {
+    pub(super) async fn members(&self, cluster: &str) -> Result<Answer, LookupError> {
         if self.gossip.seeds.is_empty() {
-            return Err("gossip+NAME needs --gossip-seed HOST:PORT, with the address of a member".to_owned());
+            return Err(LookupError::NotConfigured(
+                "gossip+NAME needs --gossip-seed HOST:PORT, with the address of a member".to_owned(),
+            ));
         }
-        let (mut changes, told) = {
+        let (mut changes, returned) = {
             let mut joined = self.joined.lock();
             let joined = joined
                 .entry(cluster.to_owned())
                 .or_insert_with(|| self.join(cluster));
-            (joined.membership.changes(), joined.told.clone())
+            (joined.membership.changes(), joined.returned.clone())
         };
         let ended = |_| format!("the cluster {cluster:?} is no longer asked for");
         let found = loop {
             let is_news = |members: &Arc<Vec<GossipPeer>>| {
                 let found = servers(members);
-                !found.is_empty() && told.as_ref() != Some(&found)
+                !found.is_empty() && returned.as_ref() != Some(&found)
             };
             let found = servers(&changes.wait_for(is_news).await.map_err(ended)?);
-            if told.is_some() {
+            if returned.is_some() {
                 break found;
             }
             tokio::time::sleep(QUIET).await;
@@ -75,7 +78,7 @@ impl Clusters {
             }
         };
         if let Some(joined) = self.joined.lock().get_mut(cluster) {
-            joined.told = Some(found.clone());
+            joined.returned = Some(found.clone());
         }
         Ok(found)
     }
@@ -99,7 +102,7 @@ impl Clusters {
         tokio::spawn(estimate(membership.changes(), round_trips));
         Joined {
             membership,
-            told: None,
+            returned: None,
         }
     }
 
@@ -122,9 +125,9 @@ impl Clusters {
 async fn estimate(mut changes: watch::Receiver<Arc<Vec<GossipPeer>>>, round_trips: RoundTrips) {
     while changes.changed().await.is_ok() {
         let members = changes.borrow_and_update().clone();
-        let told = members.iter();
-        let told = told.filter_map(|member| Some((member.server?.to_string(), member.round_trip)));
-        round_trips.learn(told);
+        let members = members.iter();
+        let measured = members.filter_map(|member| Some((member.server?.to_string(), member.round_trip)));
+        round_trips.learn(measured);
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) const SETTLE: Duration = Duration::from_secs(10);
 pub enum Standing {
     Answers,
     Silent,
-    /// The server was told to leave.
+    /// The operator has asked for this server to leave.
     Leaves,
 }
 

@@ -37,10 +37,10 @@ impl RoundTrips {
     }
 
     /// Stores new estimates, and drops entries without subscribers.
-    pub fn learn(&self, told: impl Iterator<Item = (String, Option<Duration>)>) {
+    pub fn learn(&self, measured: impl Iterator<Item = (String, Option<Duration>)>) {
         let mut known = self.0.lock();
         known.retain(|_, round_trip| Arc::strong_count(&round_trip.0) > 1);
-        for (address, time) in told {
+        for (address, time) in measured {
             if let Some(round_trip) = known.get(&address) {
                 round_trip.set(time);
             }
@@ -60,8 +60,8 @@ mod tests {
         let near = known.to("a:1");
         drop(known.to("b:1"));
         assert_eq!(near.micros(), None);
-        let told = |address: &str, micros| (address.to_owned(), Some(Duration::from_micros(micros)));
-        known.learn([told("a:1", 300), told("b:1", 500), told("c:1", 700)].into_iter());
+        let measured = |address: &str, micros| (address.to_owned(), Some(Duration::from_micros(micros)));
+        known.learn([measured("a:1", 300), measured("b:1", 500), measured("c:1", 700)].into_iter());
         assert_eq!(near.micros(), Some(300));
         assert_eq!(known.0.lock().len(), 1);
     }

@@ -54,7 +54,7 @@ pub(crate) enum Refused {
     Replayed,
     /// The packet's source address is not the address that its sender claims.
     #[error("its sender says that it is at another address")]
-    Stranger,
+    WrongSource,
     /// The cluster already has the maximum number of members.
     #[error("there are too many members")]
     Full,
@@ -81,7 +81,7 @@ impl Refused {
             Self::OtherKey => 2,
             Self::OtherTime(_) => 3,
             Self::Replayed => 4,
-            Self::Stranger => 5,
+            Self::WrongSource => 5,
             Self::Full => 6,
         }
     }
@@ -133,11 +133,11 @@ pub(crate) struct Envelope {
     keyed: Hmac<Sha256>,
     last_sent: Stamp,
     /// Replay state per sender, kept as long as its packets could be replayed.
-    heard: HashMap<SocketAddr, Heard>,
+    senders: HashMap<SocketAddr, Sender>,
 }
 
 /// A sender's latest packet timestamps and its network coordinate.
-struct Heard {
+struct Sender {
     stamps: [Stamp; OVERTAKEN_MAX],
     coordinate: Coordinate,
 }
@@ -149,7 +149,7 @@ impl Envelope {
             cluster: cluster.to_owned(),
             keyed: Hmac::new_from_slice(key).expect("HMAC takes a key of any length"),
             last_sent: 0,
-            heard: HashMap::new(),
+            senders: HashMap::new(),
         }
     }
 
@@ -223,32 +223,32 @@ impl Envelope {
 
     /// Records a packet from the member at `from`, and rejects replays.
     pub(crate) fn record_packet(&mut self, from: SocketAddr, opened: &Opened<'_>) -> Result<(), Refused> {
-        if self.heard.len() >= MEMBERS_MAX && !self.heard.contains_key(&from) {
+        if self.senders.len() >= MEMBERS_MAX && !self.senders.contains_key(&from) {
             return Err(Refused::Full);
         }
-        let heard = self.heard.entry(from).or_insert(Heard {
+        let sender = self.senders.entry(from).or_insert(Sender {
             stamps: [0; OVERTAKEN_MAX],
             coordinate: opened.coordinate,
         });
-        let is_new = !heard.stamps.contains(&opened.sent);
-        match heard.stamps.iter_mut().min() {
+        let is_new = !sender.stamps.contains(&opened.sent);
+        match sender.stamps.iter_mut().min() {
             Some(oldest) if is_new && *oldest < opened.sent => *oldest = opened.sent,
             _ => return Err(Refused::Replayed),
         }
-        heard.coordinate = opened.coordinate;
+        sender.coordinate = opened.coordinate;
         Ok(())
     }
 
     /// The network coordinate of a member that sent a packet recently.
     pub(crate) fn coordinate(&self, address: SocketAddr) -> Option<&Coordinate> {
-        self.heard.get(&address).map(|heard| &heard.coordinate)
+        self.senders.get(&address).map(|sender| &sender.coordinate)
     }
 
     /// Drops the replay state of senders whose packets would now be rejected as too old.
     pub(crate) fn forget(&mut self, unix: Duration) {
         let oldest = stamp(unix.saturating_sub(2 * CLOCKS_APART_MAX));
-        let is_young = |heard: &Heard| heard.stamps.iter().any(|stamp| *stamp >= oldest);
-        self.heard.retain(|_, heard| is_young(heard));
+        let is_young = |sender: &Sender| sender.stamps.iter().any(|stamp| *stamp >= oldest);
+        self.senders.retain(|_, sender| is_young(sender));
     }
 }
 
@@ -310,8 +310,8 @@ mod tests {
             "late is as good as lost"
         );
         here.forget(NOW + Duration::from_secs(60));
-        assert_eq!(here.heard.len(), 1, "they could still come again");
+        assert_eq!(here.senders.len(), 1, "they could still come again");
         here.forget(NOW + Duration::from_secs(180));
-        assert!(here.heard.is_empty());
+        assert!(here.senders.is_empty());
     }
 }

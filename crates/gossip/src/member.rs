@@ -35,8 +35,8 @@ pub(crate) const SUSPICION: Duration = Duration::from_millis(1500);
 /// How many times a suspected member is pinged during `SUSPICION`.
 const APPEALS: u32 = 8;
 /// Interval between announcements to absent members and seeds: for a member that is alone, and otherwise.
-const LOOK_ALONE: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_secs(10);
+const ANNOUNCE_ALONE: Duration = Duration::from_secs(1);
+const ANNOUNCE: Duration = Duration::from_secs(10);
 /// How many absent members and seeds are contacted per round: when alone, and otherwise.
 const LOOKED_FOR_ALONE: usize = 16;
 const LOOKED_FOR: usize = 3;
@@ -81,7 +81,7 @@ enum Event {
         left: u32,
     },
     /// Contact absent seeds and lost members.
-    Look,
+    ContactAbsent,
 }
 
 /// The gossip protocol state of one cluster member.
@@ -192,7 +192,7 @@ impl Gossip {
             timers: BTreeMap::new(),
             timers_set: 0,
         };
-        outside.set_timer(Event::Look, Duration::ZERO);
+        outside.set_timer(Event::ContactAbsent, Duration::ZERO);
         Self {
             swim,
             outside,
@@ -264,7 +264,7 @@ impl Gossip {
             .decode_header(&mut message)
             .map_err(|_unreadable| Refused::Garbage)?;
         if header.src.address() != from {
-            return Err(Refused::Stranger);
+            return Err(Refused::WrongSource);
         }
         self.outside.envelope.record_packet(from, &opened)?;
         if header.dst != *self.me() {
@@ -318,7 +318,7 @@ impl Gossip {
                     incarnation,
                     left,
                 } => self.appeal(to, incarnation, left),
-                Event::Look => self.announce_to_absent(),
+                Event::ContactAbsent => self.announce_to_absent(),
             }
         }
     }
@@ -345,8 +345,8 @@ impl Gossip {
     fn names_others(&self, header: &Header<Node>, mut rest: &[u8]) -> bool {
         let known: HashSet<SocketAddr> = self.others().map(|member| member.id().address()).collect();
         let count = rest.try_get_u16().unwrap_or(0);
-        let told = (0..count).map_while(|_| Codec.decode_member(&mut rest).ok());
-        let mut named = told.map(|member| *member.id()).chain([header.src]);
+        let listed = (0..count).map_while(|_| Codec.decode_member(&mut rest).ok());
+        let mut named = listed.map(|member| *member.id()).chain([header.src]);
         named.any(|node| !known.contains(&node.address()))
     }
 
@@ -408,8 +408,8 @@ impl Gossip {
         self.outside.envelope.forget(self.outside.unix);
         let is_alone = self.swim.num_members() == 0;
         let (pause, most) = match is_alone {
-            true => (LOOK_ALONE, LOOKED_FOR_ALONE),
-            false => (LOOK, LOOKED_FOR),
+            true => (ANNOUNCE_ALONE, LOOKED_FOR_ALONE),
+            false => (ANNOUNCE, LOOKED_FOR),
         };
         let me = self.me().address();
         let is_there = |address: &SocketAddr| {
@@ -423,8 +423,10 @@ impl Gossip {
         let chosen: Vec<SocketAddr> = absent.sample(&mut self.rng, most).copied().collect();
         chosen.into_iter().for_each(|address| self.look_at(address));
         // Jitter, so that members do not all announce at once.
-        self.outside
-            .set_timer(Event::Look, pause.mul_f32(self.rng.random_range(0.8..1.2)));
+        self.outside.set_timer(
+            Event::ContactAbsent,
+            pause.mul_f32(self.rng.random_range(0.8..1.2)),
+        );
     }
 
     /// Sends a join request to `address`.

@@ -80,15 +80,15 @@ impl Roster {
                 continue;
             }
             has_changed = true;
-            let told = told_by.unwrap_or_else(|| gossip.me().address());
+            let source = told_by.unwrap_or_else(|| gossip.me().address());
             let was = known.map(|known| known.standing);
             match (was, standing, server) {
                 (None, Standing::Gone, _) => {}
                 (Some(Standing::Leaving), Standing::Gone, Some(server)) => info!(%server, "member left"),
-                (_, Standing::Gone, Some(server)) => warn!(%server, told_by = %told, "member gone"),
+                (_, Standing::Gone, Some(server)) => warn!(%server, told_by = %source, "member gone"),
                 (_, Standing::Leaving, Some(server)) => info!(%server, "member leaves"),
                 (None | Some(Standing::Gone), _, Some(server)) => {
-                    info!(%server, told_by = %told, "member there");
+                    info!(%server, told_by = %source, "member there");
                 }
                 _ => {}
             }

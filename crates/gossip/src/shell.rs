@@ -22,16 +22,16 @@ use crate::roster::{GossipPeer, Roster};
 /// The default port of a gossip seed, which is memcached's port.
 const DEFAULT_PORT: u16 = 11211;
 /// How often the host names of seeds are resolved, and how soon to retry when none resolves.
-const LOOK_UP: Duration = Duration::from_secs(30);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
 /// Maximum number of addresses used for one seed's host name.
 const SEED_ADDRESSES_MAX: usize = 16;
 /// Maximum packets read before timers get to run.
 const PACKETS_A_TURN: usize = 256;
 /// How often new round-trip estimates are published when membership has not changed.
-const TELL: Duration = Duration::from_secs(5);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a member checks whether its address changed or its clock jumped. If so, it rejoins.
-const LOOK_AROUND: Duration = Duration::from_secs(5);
+const ADDRESS_CHECK: Duration = Duration::from_secs(5);
 /// A member that has found no other member for this long logs a warning.
 const ALONE: Duration = Duration::from_secs(15);
 /// Minimum interval between warnings about refused packets, per reason.
@@ -108,10 +108,10 @@ impl Membership {
 
 /// Joins a cluster. The returned future drives the membership and completes when it ends.
 pub fn join(config: GossipConfig) -> (Membership, impl Future<Output = ()> + Send + 'static) {
-    let (tell, members) = watch::channel(Arc::default());
+    let (publisher, members) = watch::channel(Arc::default());
     let (orders, ordered) = mpsc::channel(4);
     let traffic = Arc::<Traffic>::default();
-    let part = take_part(config, tell, ordered, Arc::clone(&traffic));
+    let part = take_part(config, publisher, ordered, Arc::clone(&traffic));
     (
         Membership {
             members,
@@ -124,7 +124,7 @@ pub fn join(config: GossipConfig) -> (Membership, impl Future<Output = ()> + Sen
 
 async fn take_part(
     config: GossipConfig,
-    tell: watch::Sender<Arc<Vec<GossipPeer>>>,
+    publisher: watch::Sender<Arc<Vec<GossipPeer>>>,
     mut orders: mpsc::Receiver<Order>,
     traffic: Arc<Traffic>,
 ) {
@@ -151,8 +151,8 @@ async fn take_part(
             clock,
             socket,
             traffic: Arc::clone(&traffic),
-            tell: tell.clone(),
-            told: Duration::ZERO,
+            publisher: publisher.clone(),
+            published_at: Duration::ZERO,
         };
         match part.run(config.role, begun, &mut orders, &mut seeds).await {
             Outcome::Ended => return,
@@ -177,8 +177,8 @@ struct Part {
     clock: Clock,
     socket: UdpSocket,
     traffic: Arc<Traffic>,
-    tell: watch::Sender<Arc<Vec<GossipPeer>>>,
-    told: Duration,
+    publisher: watch::Sender<Arc<Vec<GossipPeer>>>,
+    published_at: Duration,
 }
 
 impl Part {
@@ -192,7 +192,7 @@ impl Part {
     ) -> Outcome {
         let clock = self.clock;
         let address = self.gossip.me().address();
-        let mut look_around = interval(LOOK_AROUND);
+        let mut check_address = interval(ADDRESS_CHECK);
         let mut has_complained = false;
         let mut is_leaving = false;
         loop {
@@ -211,13 +211,13 @@ impl Part {
                 },
                 Ok(()) = seeds.changed() => self.gossip.seeded(seeds.borrow_and_update().clone()),
                 // A leaving member does not rejoin.
-                _ = look_around.tick(), if !is_leaving => {
+                _ = check_address.tick(), if !is_leaving => {
                     let is_elsewhere = has_moved(role, address.ip(), &seeds.borrow());
                     if is_elsewhere || clock.now().was_set_since(begun) {
                         return Outcome::Rejoin;
                     }
                     let others = seeds.borrow().iter().any(|seed| *seed != address);
-                    let is_alone = others && self.tell.borrow().is_empty();
+                    let is_alone = others && self.publisher.borrow().is_empty();
                     if is_alone && !has_complained && clock.now().monotonic > begun.monotonic + ALONE {
                         has_complained = true;
                         warn!(seeds = ?*seeds.borrow(), "nobody answers gossip: are they there, and does UDP pass both ways?");
@@ -267,9 +267,10 @@ impl Part {
     fn publish_members(&mut self, told_by: Option<SocketAddr>) {
         let now = self.clock.now();
         let has_changed = self.gossip.has_news() && self.roster.update(&self.gossip, told_by, now.unix);
-        if has_changed || now.monotonic >= self.told + TELL {
-            self.told = now.monotonic;
-            self.tell.send_replace(Arc::new(self.roster.peers(&self.gossip)));
+        if has_changed || now.monotonic >= self.published_at + PUBLISH_INTERVAL {
+            self.published_at = now.monotonic;
+            self.publisher
+                .send_replace(Arc::new(self.roster.peers(&self.gossip)));
         }
     }
 
@@ -306,7 +307,11 @@ async fn look_up(seeds: Vec<String>, found: watch::Sender<Vec<SocketAddr>>) {
         for address in &mut addresses {
             address.set_port(gossip_port(address.port()));
         }
-        let pause = if addresses.is_empty() { RETRY } else { LOOK_UP };
+        let pause = if addresses.is_empty() {
+            RETRY
+        } else {
+            RESOLVE_INTERVAL
+        };
         // Keep the previous addresses if the lookup finds none.
         found.send_if_modified(|known| {
             let is_news = !addresses.is_empty() && *known != addresses;

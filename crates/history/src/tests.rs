@@ -85,13 +85,13 @@ fn an_event_that_occurs_again_and_again_is_counted() {
         history.mark(START + at, Tone::Bad, "cache2 does not answer");
         history.mark(START + at, Tone::Good, "cache2 answers again");
     }
-    let told: Vec<(u64, u32)> = history
+    let found: Vec<(u64, u32)> = history
         .marks()
         .iter()
         .map(|mark| (mark.at - START, mark.times))
         .collect();
-    assert_eq!(told[..6], [(0, 1), (0, 1), (5, 1), (5, 1), (30, 3), (30, 3)]);
-    assert_eq!(told[6..], [(2000, 1), (2000, 1)]);
+    assert_eq!(found[..6], [(0, 1), (0, 1), (5, 1), (5, 1), (30, 3), (30, 3)]);
+    assert_eq!(found[6..], [(2000, 1), (2000, 1)]);
 }
 
 #[test]

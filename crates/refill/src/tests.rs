@@ -223,7 +223,7 @@ fn every_waiting_client_gets_one_decision_in_time() {
             waiting_max: 20,
         };
         let mut gate: Gate<(usize, Micros)> = Gate::new(settings);
-        let (mut now, mut waits, mut told) = (START, 0, vec![0; 4000]);
+        let (mut now, mut waits, mut found) = (START, 0, vec![0; 4000]);
         for step in 0..4000 {
             now += random.next() % (2 * MS);
             let keys: Vec<u64> = (0..=random.next() % 3).map(|_| random.next() % 50).collect();
@@ -240,7 +240,7 @@ fn every_waiting_client_gets_one_decision_in_time() {
             // A real caller calls `on_time` at the gate's wakeup times.
             gate.on_time(now);
             for ((number, since), _) in gate.decided() {
-                told[number] += 1;
+                found[number] += 1;
                 assert!(now <= since + settings.wait_us + 2 * MS, "seed {seed}");
             }
             let figures = gate.figures();
@@ -251,9 +251,9 @@ fn every_waiting_client_gets_one_decision_in_time() {
             assert!(figures.in_flight <= 50, "seed {seed}: {figures:?}");
         }
         gate.on_time(now + settings.wait_us);
-        gate.decided().for_each(|((number, _), _)| told[number] += 1);
-        assert!(told.iter().all(|times| *times <= 1), "seed {seed}");
-        assert_eq!(told.iter().sum::<usize>(), waits, "seed {seed}");
+        gate.decided().for_each(|((number, _), _)| found[number] += 1);
+        assert!(found.iter().all(|times| *times <= 1), "seed {seed}");
+        assert_eq!(found.iter().sum::<usize>(), waits, "seed {seed}");
     }
 }
 

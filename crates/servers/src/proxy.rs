@@ -66,8 +66,8 @@ async fn probe_kind(server: &Server, tls: &Tls) -> io::Result<Seen> {
     }
     if &line[..] != b"END" {
         // For example, the server may be at its connection limit.
-        let said = String::from_utf8_lossy(&line).into_owned();
-        return Err(io::Error::other(said));
+        let text = String::from_utf8_lossy(&line).into_owned();
+        return Err(io::Error::other(text));
     }
     connection.ask_for_lines(b"stats\r\n").await?;
     match connection.line().await {

@@ -265,7 +265,7 @@ mod tests {
             "t_old{pool=\"a b\"} 3",
         ] {
             assert_eq!(
-                text.lines().filter(|told| *told == line).count(),
+                text.lines().filter(|written| *written == line).count(),
                 1,
                 "{line} in {text}"
             );
@@ -325,7 +325,7 @@ t_seconds_count{pool="a\"\\\n"} 4
             r#"t_total{part="a"} 1"#,
             r#"t_total{part="b"} 2"#,
         ] {
-            assert!(text.lines().any(|told| told == line), "{line}: {text}");
+            assert!(text.lines().any(|written| written == line), "{line}: {text}");
         }
     }
 }

@@ -33,11 +33,11 @@ pub fn mistake(error: &Error) -> String {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let wanted = lines.take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"));
     let words: Vec<&str> = wanted.collect();
-    let mut told = words.join("; ").split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut message = words.join("; ").split_whitespace().collect::<Vec<_>>().join(" ");
     for (parser, meaning) in PARSERS {
-        told = told.replace(parser, meaning);
+        message = message.replace(parser, meaning);
     }
-    told.trim_start_matches("error: ").to_owned()
+    message.trim_start_matches("error: ").to_owned()
 }
 
 /// Returns the unexpected positional argument, if that is what caused the error.
@@ -65,9 +65,15 @@ mod tests {
 
     #[test]
     fn an_error_is_reported_in_one_plain_line() {
-        let told = super::mistake(&error(&["program", "--port", "x"]));
-        assert!(told.contains("'x'") && told.contains("whole number"), "{told}");
-        assert!(!told.contains('\n') && !told.contains("--help"), "{told}");
+        let message = super::mistake(&error(&["program", "--port", "x"]));
+        assert!(
+            message.contains("'x'") && message.contains("whole number"),
+            "{message}"
+        );
+        assert!(
+            !message.contains('\n') && !message.contains("--help"),
+            "{message}"
+        );
     }
 
     #[test]

@@ -72,11 +72,11 @@ fn plain(complaint: &str) -> String {
     let Some((path, (found, expected))) = turned else {
         return complaint.to_owned();
     };
-    let mut told = format!("{path}expected {expected}, found {found}");
+    let mut message = format!("{path}expected {expected}, found {found}");
     for (serdes, plain) in WORDS {
-        told = told.replace(serdes, plain);
+        message = message.replace(serdes, plain);
     }
-    told
+    message
 }
 
 impl Posted {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_plain_words() {
+    fn an_invalid_body_gets_a_plain_message() {
         let change = |body: &str| {
             let posted = Posted(Bytes::copy_from_slice(body.as_bytes()));
             posted

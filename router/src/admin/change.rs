@@ -55,7 +55,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
             "waiting_for": if pull { "copies" } else { "requests under way" },
         })
     });
-    let mut told = change.unwrap_or_else(|| {
+    let mut last = change.unwrap_or_else(|| {
         let phase = admin.shared.change.phase.lock().name();
         json!({"phase": if cleaning.is_empty() { phase } else { "cleaning" }})
     });
@@ -70,10 +70,10 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         "notes": old_values.notes(),
         "differing_lists": admin.shared.server_lists.differing(&admin.shared.config.load()),
     });
-    if let (Some(told), Value::Object(more)) = (told.as_object_mut(), more) {
-        told.extend(more);
+    if let (Some(last), Value::Object(more)) = (last.as_object_mut(), more) {
+        last.extend(more);
     }
-    told
+    last
 }
 
 /// Aborts the change of servers that is in progress, and returns to the previous server list.
@@ -160,7 +160,7 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
 }
 
 /// Poll interval while waiting for a server to leave.
-const LEAVE_LOOK: Duration = Duration::from_millis(100);
+const LEAVE_POLL: Duration = Duration::from_millis(100);
 
 /// Removes a server from its pools, and replies once its items have moved. Call it before stopping the
 /// server.
@@ -176,7 +176,7 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         blocking(move || control.leave(&server)).await??;
     }
     while is_used() || *admin.shared.change.phase.lock() != Phase::Steady {
-        tokio::time::sleep(LEAVE_LOOK).await;
+        tokio::time::sleep(LEAVE_POLL).await;
     }
     Ok(answer(StatusCode::OK, &json!({"left": server})))
 }
@@ -280,11 +280,11 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         warn!(note, "change of servers");
         notes.insert(note);
     }
-    let mut told = describe(&admin.shared);
-    told["epoch"] = json!(epoch);
-    told["changed"] = json!(reach.name());
-    told["notes"] = json!(notes);
-    Ok(answer(StatusCode::OK, &told))
+    let mut document = describe(&admin.shared);
+    document["epoch"] = json!(epoch);
+    document["changed"] = json!(reach.name());
+    document["notes"] = json!(notes);
+    Ok(answer(StatusCode::OK, &document))
 }
 
 #[cfg(test)]
@@ -300,10 +300,10 @@ mod tests {
             (None, true, Reach::OnlyThisOfSeveral),
             (None, false, Reach::OnlyThis),
         ] {
-            let told = Reach::of(agreed, is_replicated);
-            assert_eq!(told, reach, "{agreed:?}, {is_replicated}");
-            let is_told = told.note("main").is_some_and(|note| note.contains("main"));
-            assert_eq!(is_told, reach == Reach::OnlyThisOfSeveral, "{told:?}");
+            let found = Reach::of(agreed, is_replicated);
+            assert_eq!(found, reach, "{agreed:?}, {is_replicated}");
+            let has_note = found.note("main").is_some_and(|note| note.contains("main"));
+            assert_eq!(has_note, reach == Reach::OnlyThisOfSeveral, "{found:?}");
         }
     }
 }

@@ -11,16 +11,16 @@ use super::{Admin, Answer, answer, discard_pending, pending};
 /// Renamed fields of a server's pending deletes, as (former name, current name).
 const SERVER_FIELDS: [(&str, &str); 2] = [("owed", "pending"), ("paid_total", "replayed_total")];
 
-/// Adds the former field names to the response `told`.
-fn with_former_names(mut told: Value) -> Value {
-    let servers = told["servers"].as_array_mut();
+/// Adds the former field names to the response `document`.
+fn with_former_names(mut document: Value) -> Value {
+    let servers = document["servers"].as_array_mut();
     for server in servers.into_iter().flatten() {
         for (former, now) in SERVER_FIELDS {
             server[former] = server[now].clone();
         }
     }
-    told["replicas"] = told["servers"].clone();
-    told
+    document["replicas"] = document["servers"].clone();
+    document
 }
 
 /// Handles `GET /spool`, the former name of `GET /invalidations`.
@@ -31,8 +31,8 @@ pub(super) async fn spool(State(admin): State<Admin>) -> Response {
 /// Handles `POST /spool/forgive`, the former name of `POST /invalidations/discard`.
 pub(super) async fn forgive(State(admin): State<Admin>, body: Posted) -> Answer {
     let discarded = discard_pending(&admin, &body)?;
-    let told = json!({"discarded": discarded, "forgiven": discarded});
-    Ok(answer(StatusCode::OK, &told))
+    let document = json!({"discarded": discarded, "forgiven": discarded});
+    Ok(answer(StatusCode::OK, &document))
 }
 
 #[cfg(test)]

@@ -227,10 +227,10 @@ fn config_json(shared: &Shared) -> Value {
 async fn reload(State(admin): State<Admin>) -> Answer {
     let control = Arc::clone(&admin.control);
     blocking(move || control.reread(ReloadMode::Always)).await?;
-    let told = config_json(&admin.shared);
-    match told["last_error"].as_str() {
+    let document = config_json(&admin.shared);
+    match document["last_error"].as_str() {
         Some(why) => Err(bad(why)),
-        None => Ok(answer(StatusCode::OK, &told)),
+        None => Ok(answer(StatusCode::OK, &document)),
     }
 }
 
@@ -254,9 +254,9 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
     let op = named.ok_or_else(|| bad(unknown("operation", &op, &Op::ALL.map(Op::name))))?;
     let (control, wanted) = (Arc::clone(&admin.control), key.clone().into_bytes());
     let servers = blocking(move || control.workers.route(op, wanted)).await?;
-    let nobody = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
-    let told = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(nobody)?});
-    Ok(answer(StatusCode::OK, &told))
+    let no_worker = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
+    let document = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(no_worker)?});
+    Ok(answer(StatusCode::OK, &document))
 }
 
 /// Lists every server with its state and request counters.
@@ -305,7 +305,7 @@ async fn names(State(admin): State<Admin>) -> Response {
                 "name": question.name(),
                 "kind": question.kind(),
                 "found": found.map(|found| found.describe()),
-                "heard": standing.heard(),
+                "heard": standing.latest_addresses(),
                 "last_error": standing.last_error,
             })
         })

@@ -82,13 +82,13 @@ mod tests {
 
     #[test]
     fn what_systemd_passes_to_another_process_is_not_taken() {
-        let said = |name: &str| match name {
+        let variable = |name: &str| match name {
             "LISTEN_PID" => Some("7".to_owned()),
             "LISTEN_FDS" => Some("2".to_owned()),
             _ => None,
         };
-        assert_eq!(systemds(7, said), [3, 4]);
-        assert!(systemds(8, said).is_empty());
+        assert_eq!(systemds(7, variable), [3, 4]);
+        assert!(systemds(8, variable).is_empty());
         assert!(systemds(7, |_| None).is_empty());
     }
 
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_connect_to_is_refused() {
+    fn a_socket_that_accepts_no_connections_is_refused() {
         let file = tempfile::tempfile().expect("a file").into_raw_fd();
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");

@@ -136,9 +136,9 @@ mod tests {
 
     use super::TimerThread;
 
-    struct Tell(u32, Sender<(u32, Instant)>);
+    struct NamedWaker(u32, Sender<(u32, Instant)>);
 
-    impl Wake for Tell {
+    impl Wake for NamedWaker {
         fn wake(self: Arc<Self>) {
             self.1.send((self.0, clock::now())).unwrap();
         }
@@ -148,7 +148,7 @@ mod tests {
     fn timers_fire_in_order_and_never_early() {
         let thread = TimerThread::start().unwrap();
         let (sender, receiver) = channel();
-        let timer = |name| thread.timer(Waker::from(Arc::new(Tell(name, sender.clone()))));
+        let timer = |name| thread.timer(Waker::from(Arc::new(NamedWaker(name, sender.clone()))));
         let (late, moved, soon) = (timer(1), timer(2), timer(3));
         let now = clock::now();
         let after = |millis| now + Duration::from_millis(millis);
@@ -156,8 +156,8 @@ mod tests {
         moved.ring_at(after(5));
         moved.ring_at(after(30));
         soon.ring_at(after(10));
-        let heard: Vec<(u32, Instant)> = receiver.iter().take(3).collect();
-        for ((name, at), (expected, millis)) in heard.into_iter().zip([(3, 10), (2, 30), (1, 60)]) {
+        let woken: Vec<(u32, Instant)> = receiver.iter().take(3).collect();
+        for ((name, at), (expected, millis)) in woken.into_iter().zip([(3, 10), (2, 30), (1, 60)]) {
             assert_eq!(name, expected);
             assert!(at >= after(millis), "timer {name} fired early");
         }

@@ -87,23 +87,23 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     for kind in Kind::ALL {
         stats.push((format!("result_{}_count", kind.name()), replies(kind).to_string()));
     }
-    let said = [Kind::UnknownCommand, Kind::ClientError, Kind::ServerError].map(replies);
+    let refusals = [Kind::UnknownCommand, Kind::ClientError, Kind::ServerError].map(replies);
     let failed = shared.registry.since_reset(|worker| worker.failures.total());
-    tell! { stats; "result_error_count" = said.iter().sum::<u64>() + failed; }
+    tell! { stats; "result_error_count" = refusals.iter().sum::<u64>() + failed; }
     stats.extend(errors(shared));
     stats
 }
 
 /// Builds the reply to `stats cmd-error`: the number of failed requests for each kind of error.
 pub(crate) fn errors(shared: &Shared) -> Stats {
-    let told = UpstreamError::ALL.map(|error| {
+    let found = UpstreamError::ALL.map(|error| {
         let failures = shared.registry.since_reset(|worker| worker.failures.get(error));
         (
             format!("result_{}_error_count", error.name()),
             failures.to_string(),
         )
     });
-    told.into()
+    found.into()
 }
 
 /// Adds memcached's counters that sum several commands, such as `cmd_get` and `cmd_set`.
@@ -211,7 +211,7 @@ pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
         let counted: Vec<&ConnectionCounters> = counted.iter().collect();
         let latencies = totals(&counted);
         let inflight: u64 = counted.iter().map(|counted| counted.counters.inflight()).sum();
-        let mut told = format!(
+        let mut text = format!(
             "{}avg_latency_us:{}.000 pending_reqs:0 inflight_reqs:{inflight} p99_latency_us:{} {}",
             if which == ServerFilter::Suspect {
                 "status:tko "
@@ -225,8 +225,8 @@ pub(crate) fn servers(shared: &Shared, which: ServerFilter) -> Stats {
         let sum = |of: &dyn Fn(&ServerCounters) -> u64| counted.iter().map(|c| of(&c.counters)).sum::<u64>();
         let replies = Kind::ALL.map(|kind| (result_of_reply(kind), sum(&|c| c.replies.get(kind))));
         let errors = UpstreamError::ALL.map(|error| (result_of_error(error), sum(&|c| c.errors.get(error))));
-        told.push_str(&results(replies.into_iter().chain(errors)));
-        stats.push((name, told));
+        text.push_str(&results(replies.into_iter().chain(errors)));
+        stats.push((name, text));
     }
     stats
 }
@@ -268,22 +268,22 @@ fn results(counted: impl Iterator<Item = (&'static str, u64)>) -> String {
             None => sums.push((result, count)),
         }
     }
-    let told: Vec<String> = sums
+    let text: Vec<String> = sums
         .iter()
         .map(|(result, count)| format!("{result}:{count}"))
         .collect();
-    match told.is_empty() {
+    match text.is_empty() {
         true => String::new(),
-        false => format!("; {}", told.join(" ")),
+        false => format!("; {}", text.join(" ")),
     }
 }
 
 /// Number of hot keys reported.
-pub(crate) const HOT_KEYS_TOLD: usize = 20;
+pub(crate) const HOT_KEYS_SHOWN: usize = 20;
 
 /// `stats hotkeys`: a line per key, with its share of the requests in percent.
 pub(crate) fn hot_keys(shared: &Shared) -> Stats {
-    let hottest = shared.registry.hot_keys(HOT_KEYS_TOLD);
+    let hottest = shared.registry.hot_keys(HOT_KEYS_SHOWN);
     hottest
         .into_iter()
         .map(|hot| {
@@ -330,7 +330,7 @@ mod tests {
         let counted = Kind::ALL.map(|kind| (result_of_reply(kind), 1));
         let failed = UpstreamError::ALL.map(|error| (result_of_error(error), 1));
         let line = results(counted.into_iter().chain(failed));
-        let told: Vec<&str> = line
+        let found: Vec<&str> = line
             .trim_start_matches("; ")
             .split(' ')
             .map(|part| part.split_once(':').expect("a number").0)
@@ -340,7 +340,7 @@ mod tests {
                 .split(' ')
         {
             assert_eq!(
-                told.iter().filter(|result| **result == word).count(),
+                found.iter().filter(|result| **result == word).count(),
                 1,
                 "{word} in {line}"
             );

@@ -12,29 +12,29 @@ const KEYS: usize = 100_000;
 
 /// Returns a table of the keys that move when `new` replaces `old`.
 pub(crate) fn compare(old: &Config, new: &Config) -> String {
-    let mut told = String::new();
+    let mut output = String::new();
     for before in &old.pools {
         match new.pools.iter().find(|view| view.pool.name == before.pool.name) {
-            Some(after) => pool(&mut told, before, after),
-            None => line(&mut told, &before.pool.name, "is gone"),
+            Some(after) => pool(&mut output, before, after),
+            None => line(&mut output, &before.pool.name, "is gone"),
         }
     }
     for after in &new.pools {
         if !old.pools.iter().any(|view| view.pool.name == after.pool.name) {
-            line(&mut told, &after.pool.name, "is new");
+            line(&mut output, &after.pool.name, "is new");
         }
     }
-    if told.is_empty() {
-        told.push_str("no pools\n");
+    if output.is_empty() {
+        output.push_str("no pools\n");
     }
-    told
+    output
 }
 
-fn line(told: &mut String, pool: &str, what: &str) {
-    let _ = writeln!(told, "pool {pool} {what}");
+fn line(output: &mut String, pool: &str, what: &str) {
+    let _ = writeln!(output, "pool {pool} {what}");
 }
 
-fn pool(told: &mut String, before: &PoolView, after: &PoolView) {
+fn pool(output: &mut String, before: &PoolView, after: &PoolView) {
     let name = &before.pool.name;
     let (Some(old), Some(new)) = (&before.topology, &after.topology) else {
         let what = match (&before.topology, &after.topology) {
@@ -42,25 +42,25 @@ fn pool(told: &mut String, before: &PoolView, after: &PoolView) {
             (None, Some(_)) => "is hashed now: keys that were on every server have one",
             _ => "is not hashed any more: each key is on every server",
         };
-        return line(told, name, what);
+        return line(output, name, what);
     };
     let (Some(placed), Some(placed_anew)) = (before.placing(), after.placing()) else {
-        return line(told, name, "has no servers on one side");
+        return line(output, name, "has no servers on one side");
     };
     let keys = (0..KEYS).map(|key| (format!("key:{key}"), 1));
     let moved = moved(&placed, &placed_anew, keys);
     let percent = |part: u64| share(part, moved.total);
     let _ = writeln!(
-        told,
+        output,
         "pool {name}: {:.1} % of the keys move",
         moved.key_fraction() * 100.0
     );
     if old.hash != new.hash {
-        let _ = writeln!(told, "  hash {} becomes {}", old.hash, new.hash);
+        let _ = writeln!(output, "  hash {} becomes {}", old.hash, new.hash);
     }
     if before.hashed.as_ref().map(HashSettings::checksum) != after.hashed.as_ref().map(HashSettings::checksum)
     {
-        told.push_str("  its salt, skipped prefix, buckets or fanout change\n");
+        output.push_str("  its salt, skipped prefix, buckets or fanout change\n");
     }
     for server in &moved.servers {
         let change = match (server.before, server.after) {
@@ -69,7 +69,7 @@ fn pool(told: &mut String, before: &PoolView, after: &PoolView) {
             _ => "",
         };
         let _ = writeln!(
-            told,
+            output,
             "  {}{change}: {:.1} % -> {:.1} %, gets {:.1} %, gives {:.1} %",
             server.name,
             percent(server.before),

@@ -140,7 +140,7 @@ mod tests {
                 .pointer(kind.trim_start_matches('#'))
                 .unwrap_or(&Value::Null);
             let settings = &kind["anyOf"][0];
-            let told = [
+            let description = [
                 &key["description"],
                 &kind["description"],
                 &settings["description"],
@@ -150,33 +150,35 @@ mod tests {
                 .into_iter()
                 .flat_map(|keys| keys.keys());
             let inside: Vec<String> = inside.map(|key| format!("`{key}`")).collect();
-            let told = told
+            let description = description
                 .map(text)
                 .into_iter()
-                .find(|told| !told.is_empty())
+                .find(|description| !description.is_empty())
                 .unwrap_or_default();
             match inside.as_slice() {
-                [] => told,
-                keys => format!("{told} ({})", keys.join(", ")).trim_start().to_owned(),
+                [] => description,
+                keys => format!("{description} ({})", keys.join(", "))
+                    .trim_start()
+                    .to_owned(),
             }
         };
-        let mut said = BTreeSet::new();
+        let mut described = BTreeSet::new();
         let mut row = |name: &str, of: &Value| {
-            let (mut plain, mut told) = (Vec::new(), String::new());
+            let (mut plain, mut description) = (Vec::new(), String::new());
             for (key, value) in of["properties"].as_object().expect("keys") {
                 match about(value) {
                     _ if ["type", "name"].contains(&key.as_str()) => {}
-                    about if about.is_empty() || !said.insert((key.clone(), about.clone())) => {
+                    about if about.is_empty() || !described.insert((key.clone(), about.clone())) => {
                         plain.push(format!("`{key}`"))
                     }
-                    about => told += &format!("<br>`{key}`: {about}"),
+                    about => description += &format!("<br>`{key}`: {about}"),
                 }
             }
             let plain = match plain.join(", ") {
                 none if none.is_empty() => none,
                 keys => format!(" [{keys}]"),
             };
-            format!("| {name} | {}{plain}{told} |\n", text(&of["description"]))
+            format!("| {name} | {}{plain}{description} |\n", text(&of["description"]))
         };
         let handles = schema["$defs"]["route"]["anyOf"][1]["anyOf"]
             .as_array()

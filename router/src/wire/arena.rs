@@ -19,7 +19,7 @@ impl<T> Id<T> {
 
 impl<T> Id<T> {
     /// An ID that refers to no value.
-    pub(crate) const fn nobody() -> Self {
+    pub(crate) const fn dangling() -> Self {
         Self {
             index: u32::MAX,
             generation: u32::MAX,

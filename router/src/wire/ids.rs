@@ -27,29 +27,18 @@ pub(crate) type ServerId = Id<ServerTag>;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReplyTo {
     /// A slot in a text protocol client's reply queue.
-    Client {
-        id: ClientId,
-        seq: u32,
-    },
+    Client { id: ClientId, seq: u32 },
     /// A reply slot of a binary protocol client.
     Frame(FrameId),
     /// The part of a multiget that was sent to one server as one line.
-    Line {
-        id: MultigetId,
-        part: u32,
-    },
+    Line { id: MultigetId, part: u32 },
     /// One key of a multiget.
-    Key {
-        id: MultigetId,
-        key: u32,
-    },
+    Key { id: MultigetId, key: u32 },
     /// A task's subrequest.
-    Task {
-        id: TaskId,
-        place: u32,
-    },
+    Task { id: TaskId, place: u32 },
     /// A suspended request, whose handles wait for the reply.
     Call(CallId),
+    /// The reply is discarded.
     Nobody,
     /// The health probe of a TKO server.
     Probe,
@@ -60,5 +49,8 @@ pub(crate) enum ReplyTo {
 pub(crate) struct Watcher(pub u8);
 
 impl Watcher {
-    pub(crate) const NOBODY: Self = Self(0);
+    /// No handle watches the request.
+    pub(crate) const NONE: Self = Self(0);
+    /// The name that `upstream` uses for [`Watcher::NONE`].
+    pub(crate) const NOBODY: Self = Self::NONE;
 }

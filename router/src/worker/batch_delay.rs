@@ -86,7 +86,7 @@ impl BatchDelay {
         ended: Option<Micros>,
     ) -> Option<Duration> {
         if let Some(ended) = ended {
-            self.judge(began, ended);
+            self.end_trial(began, ended);
         }
         if !self.pays || sockets == 0 || sockets >= PLENTY {
             return None;
@@ -99,7 +99,7 @@ impl BatchDelay {
         (self.round_trip / SMOOTHING / PART_OF_ROUND_TRIP).min(self.limit_us)
     }
 
-    fn judge(&mut self, began: Micros, ended: Micros) {
+    fn end_trial(&mut self, began: Micros, ended: Micros) {
         self.worked_us += TIMED * ended.0.saturating_sub(began.0);
         let window_us = ended.0.saturating_sub(self.window_began.0);
         if window_us < WINDOW_US {

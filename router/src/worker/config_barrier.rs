@@ -74,7 +74,7 @@ mod tests {
     use super::slots;
 
     #[test]
-    fn all_meet_or_nobody_does() {
+    fn all_workers_pass_the_barrier_or_none_does() {
         let together = slots(3)
             .into_iter()
             .map(|slot| std::thread::spawn(|| slot.meet()));

@@ -208,8 +208,8 @@ impl Core {
         if self.servers.get_mut(id).is_some_and(ServerConnection::retire)
             && let Some(upstream) = self.servers.remove(id)
         {
-            let whose = (self.number, upstream.lane);
-            self.shared.registry.forget(whose, &upstream.destination);
+            let connection = (self.number, upstream.lane);
+            self.shared.registry.forget(connection, &upstream.destination);
         }
     }
     /// Handles a ready socket. A panic closes only that client or server connection.

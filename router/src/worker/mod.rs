@@ -263,15 +263,15 @@ impl Worker {
     fn handle_control(&mut self) -> Poll<()> {
         while let Ok(control) = self.control.try_recv() {
             match control {
-                Control::Configure(config, slot, tell) => {
+                Control::Configure(config, slot, requester) => {
                     let have_met = slot.meet();
                     if have_met {
                         self.core.configure(config);
                     }
-                    let _ = tell.send(have_met);
+                    let _ = requester.send(have_met);
                 }
-                Control::OldRequestsEnded(tell) => {
-                    let _ = tell.send(self.core.retired_routes_are_idle());
+                Control::OldRequestsEnded(requester) => {
+                    let _ = requester.send(self.core.retired_routes_are_idle());
                 }
                 Control::Client(stream) if !self.draining => self.core.accept_own(stream),
                 Control::Client(_) => {}
@@ -285,10 +285,10 @@ impl Worker {
                     self.core.close_gently(&mut self.scratch);
                 }
                 Control::Server(name, order) => self.core.order(&name, order),
-                Control::Route(op, key, tell) => {
+                Control::Route(op, key, requester) => {
                     let found = admin_gets::destinations(&self.core, op, &key);
-                    // The requester may have timed out.
-                    let _ = tell.send(found.iter().map(|server| server.name.clone()).collect());
+                    // Sending fails only if the admin request has timed out meanwhile.
+                    let _ = requester.send(found.iter().map(|server| server.name.clone()).collect());
                 }
                 Control::Stop => return Poll::Ready(()),
             }

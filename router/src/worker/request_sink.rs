@@ -512,7 +512,7 @@ impl Core {
         let gets = server.get_errors;
         let mut failures = failures.iter();
         let at_hand = Cell::new(ReplyTo::Nobody);
-        let mut tell = |core: &mut Self| {
+        let mut notify = |core: &mut Self| {
             for (entry, error, note) in failures.by_ref() {
                 let to = entry.tag.to;
                 at_hand.set(to);
@@ -533,7 +533,7 @@ impl Core {
                 }
             }
         };
-        while self.contain(&mut tell).is_err() {
+        while self.contain(&mut notify).is_err() {
             self.close_for_bug(at_hand.get());
         }
     }
@@ -544,8 +544,8 @@ impl Core {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
-        let (op, nobody_else) = (retrieval.op, retrieval.misses_of(part) > 0);
-        if nobody_else {
+        let (op, has_plain_keys) = (retrieval.op, retrieval.misses_of(part) > 0);
+        if has_plain_keys {
             self.sessions.counters.failures.count(error);
             if gets == FailureReply::Error {
                 retrieval.fail(error);

@@ -46,7 +46,7 @@ mod tests {
     use crate::route::pool::null;
 
     #[test]
-    fn a_tree_is_left_when_nobody_waits_in_it_or_for_what_it_sent() {
+    fn a_tree_is_dropped_when_its_requests_have_ended() {
         let mut trees = RetiredRoutes::default();
         let (first, second) = (null::handle(), null::handle());
         trees.replaced([&first].into_iter());

@@ -167,13 +167,17 @@ fn a_file_swapped_by_its_link_is_taken_up_and_a_bad_one_is_not() {
     assert!((metric(admin, "router_config_rejected") - 1.0).abs() < 0.1);
     let mut client = Client::of(router.addr());
     client.send(b"stats\r\n");
-    let mut told = Vec::new();
-    while told.last().map(String::as_str) != Some("END") {
-        told.push(client.line());
+    let mut received = Vec::new();
+    while received.last().map(String::as_str) != Some("END") {
+        received.push(client.line());
     }
-    assert!(told.iter().any(|line| line.starts_with("STAT config_last_error ")
-        && line.contains("config.json:1: route: unknown pool")));
-    assert!(told.iter().any(|line| line == "STAT config_failures 1"));
+    assert!(
+        received
+            .iter()
+            .any(|line| line.starts_with("STAT config_last_error ")
+                && line.contains("config.json:1: route: unknown pool"))
+    );
+    assert!(received.iter().any(|line| line == "STAT config_failures 1"));
     assert_eq!(client.set("k", b"v"), "STORED");
     swap("v1");
     eventually("a good file mends it", || match servers() {
@@ -214,11 +218,11 @@ fn a_router_that_starts_with_a_bad_file_goes_by_the_last_good_one_if_it_has_kept
     let router = start(&["--state", &state]).expect("the last good one");
     assert_eq!(Client::of(router.addr()).set("k", b"v"), "STORED");
     let admin = router.admin_addr().expect("an admin side");
-    let told = || http(admin, "GET", "/config", "").1;
-    assert!(told().contains("unknown pool"), "{}", told());
+    let body = || http(admin, "GET", "/config", "").1;
+    assert!(body().contains("unknown pool"), "{}", body());
     write_config(&file, &nodes.list());
-    eventually("the mended file is in use", || match told() {
-        told if told.contains("unknown pool") => Err(told),
+    eventually("the mended file is in use", || match body() {
+        body if body.contains("unknown pool") => Err(body),
         _ => Ok(()),
     });
 }
@@ -244,7 +248,7 @@ fn with_only_gets_allowed_whatever_writes_does_nothing() {
 }
 
 #[test]
-fn a_get_that_no_server_answered_is_an_error_if_the_router_is_told_so() {
+fn a_get_that_no_server_answered_is_an_error_if_the_router_is_configured_so() {
     for (flags, reply) in [
         (&[][..], "END"),
         (&["--disable-miss-on-get-errors"], "SERVER_ERROR"),

@@ -164,7 +164,7 @@ fn a_server_that_dies_and_comes_back_under_load_costs_no_wrong_value_and_no_hang
 }
 
 #[test]
-fn a_server_nobody_listens_at_is_an_error_at_once() {
+fn a_server_that_refuses_connections_is_an_error_at_once() {
     let router = router(&["--sharded", "127.0.0.1:1"]);
     let mut client = Client::of(router.addr());
     let started = crate::support::now();

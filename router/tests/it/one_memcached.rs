@@ -17,18 +17,18 @@ fn statistics_and_limits_are_those_of_all_servers_together() {
     for key in 0..30 {
         assert_eq!(client.set(&format!("k{key}"), b"value"), "STORED");
     }
-    let told = list(&mut client, "stats", "END");
+    let received = list(&mut client, "stats", "END");
     let number = |name: &str| -> u64 {
-        let told = told
+        let received = received
             .iter()
             .find_map(|line| line.strip_prefix(&format!("STAT {name} ")));
-        told.expect(name).parse().expect("a number")
+        received.expect(name).parse().expect("a number")
     };
     assert_eq!(number("curr_items"), 30);
     assert!(number("bytes") > 30 * 5);
     let limit = |addr| {
-        let told = list(&mut Client::of(addr), "stats", "END");
-        let limit = told
+        let received = list(&mut Client::of(addr), "stats", "END");
+        let limit = received
             .iter()
             .find_map(|line| line.strip_prefix("STAT limit_maxbytes "));
         limit.expect("a limit").parse::<u64>().expect("a number") / 1024 / 1024

@@ -51,11 +51,11 @@ fn the_page_shows_servers_shares_health_and_the_last_error() {
     }
     let (status, _) = http(admin, "POST", "/topology", r#"{"servers": ["nowhere"]}"#);
     assert_eq!(status, 400);
-    let (status, told) = http(admin, "GET", "/status", "");
+    let (status, body) = http(admin, "GET", "/status", "");
     assert_eq!(status, 200);
     assert!(
-        told.contains("\"share\": 0.25") && told.contains("\"hot_keys\""),
-        "{told}"
+        body.contains("\"share\": 0.25") && body.contains("\"hot_keys\""),
+        "{body}"
     );
     if !Path::new(CHROMIUM).exists() {
         eprintln!("skipped: no {CHROMIUM}");

@@ -82,8 +82,8 @@ fn what_cannot_be_served_is_one_line_and_exit_code_2() {
         assert_eq!(code, Some(2), "{args:?}: {said}");
         assert!(said.contains(complaint), "{args:?}: {said}");
         // Ignore a possible warning about the open file limit.
-        let told = said.lines().filter(|line| !line.contains(" WARN "));
-        assert_eq!(told.count(), 1, "{args:?}: {said}");
+        let found = said.lines().filter(|line| !line.contains(" WARN "));
+        assert_eq!(found.count(), 1, "{args:?}: {said}");
     }
     assert_eq!(run(&["--sharded", "a:1", "--check-config"]).0, Some(0));
 }
@@ -160,7 +160,7 @@ fn clients_come_in_by_a_socket_that_was_open_before_the_program_began() {
 }
 
 #[test]
-fn it_says_when_it_is_ready_and_ends_with_its_last_reply_when_told_to() {
+fn it_says_when_it_is_ready_and_ends_with_its_last_reply_when_stopped() {
     let mut child = program()
         .args(["-p", "0", "--admin", "127.0.0.1:0", "--embedded", "2"])
         .stdout(Stdio::piped())
@@ -224,7 +224,7 @@ fn what_a_start_would_not_open_is_refused_by_the_check() {
 }
 
 #[test]
-fn a_level_of_the_log_that_nobody_knows_is_refused() {
+fn an_unknown_log_level_is_refused() {
     let output = program()
         .args(["--sharded", "127.0.0.1:1", "-p", "0"])
         .env("ROUTER_LOG", "wran")

@@ -34,14 +34,14 @@ fn each_key_is_on_the_server_that_placement_names_and_on_no_other() {
 }
 
 #[test]
-fn clients_that_look_for_servers_are_told_all_of_them_and_the_version_of_the_list() {
+fn auto_discovery_returns_all_servers_and_the_version_of_the_list() {
     let nodes = Nodes::start(3);
     let router = router(&["--sharded", &nodes.list()]);
     let admin = router.admin_addr().expect("an admin side");
     let mut client = Client::of(router.addr());
     // The reply has ElastiCache's format: a line with the version, a line with `HOST|IP|PORT` for each
     // server, and an empty line.
-    let mut told = || {
+    let mut received = || {
         let head = client.ask("config get cluster");
         let (version, servers) = (client.line(), client.line());
         let length = version.len() + servers.len() + 2;
@@ -54,14 +54,14 @@ fn clients_that_look_for_servers_are_told_all_of_them_and_the_version_of_the_lis
         let written: Vec<String> = ports.map(|port| format!("127.0.0.1|127.0.0.1|{port}")).collect();
         written.join(" ")
     };
-    let (before, servers) = told();
+    let (before, servers) = received();
     assert_eq!(servers, listed(&nodes.nodes));
     let fewer = format!(
         r#"{{"servers": ["n0={}"], "force": true}}"#,
         nodes.nodes[0].addr()
     );
     assert_eq!(crate::support::http(admin, "POST", "/topology", &fewer).0, 200);
-    let (after, servers) = told();
+    let (after, servers) = received();
     assert!(after > before, "{before} {after}");
     assert_eq!(servers, listed(&nodes.nodes[..1]));
     assert_eq!(client.ask("config get other"), "ERROR");

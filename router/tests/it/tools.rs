@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-fn told(args: &[&str]) -> String {
+fn output_of(args: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_router"))
         .args(args)
         .output()
@@ -32,22 +32,25 @@ fn file(folder: &TempDir, name: &str, servers: &[&str]) -> PathBuf {
 fn explain_prints_a_requests_route_with_reasons() {
     let folder = TempDir::new().expect("a folder");
     let path = file(&folder, "a.json", &["n1=h:1", "n2=h:2"]);
-    let told = told(&[
+    let output = output_of(&[
         "--explain",
         "get",
         "user:1|#|x",
         "-c",
         &path.display().to_string(),
     ]);
-    let lines: Vec<&str> = told.lines().map(str::trim).collect();
-    assert!(lines[0].starts_with("FailoverRoute: "), "{told}");
+    let lines: Vec<&str> = output.lines().map(str::trim).collect();
+    assert!(lines[0].starts_with("FailoverRoute: "), "{output}");
     assert!(
         lines[1].starts_with("PoolRoute A: rendezvous of \"user:1\" is "),
-        "{told}"
+        "{output}"
     );
-    assert!(lines[2].starts_with('n') && lines[2].contains(" at h:"), "{told}");
-    assert!(lines[3].starts_with("NullRoute"), "{told}");
-    assert_eq!(lines[4], format!("server: {}", &lines[2][..2]), "{told}");
+    assert!(
+        lines[2].starts_with('n') && lines[2].contains(" at h:"),
+        "{output}"
+    );
+    assert!(lines[3].starts_with("NullRoute"), "{output}");
+    assert_eq!(lines[4], format!("server: {}", &lines[2][..2]), "{output}");
 }
 
 #[test]
@@ -55,21 +58,21 @@ fn diff_prints_the_moved_keys_by_pool_and_server() {
     let folder = TempDir::new().expect("a folder");
     let old = file(&folder, "old.json", &["n1=h:1", "n2=h:2", "n3=h:3"]);
     let new = file(&folder, "new.json", &["n1=h:1", "n3=h:3"]);
-    let told = told(&["--diff", &old.display().to_string(), &new.display().to_string()]);
-    let share = told
+    let output = output_of(&["--diff", &old.display().to_string(), &new.display().to_string()]);
+    let share = output
         .strip_prefix("pool A: ")
         .and_then(|rest| rest.split(' ').next());
     let share: f64 = share.and_then(|share| share.parse().ok()).expect("a share");
-    assert!((32.0..35.0).contains(&share), "a third moves, no more: {told}");
+    assert!((32.0..35.0).contains(&share), "a third moves, no more: {output}");
     assert!(
-        told.contains("n2 (gone)") && told.contains("n1: ") && told.contains("gives 0.0 %"),
-        "{told}"
+        output.contains("n2 (gone)") && output.contains("n1: ") && output.contains("gives 0.0 %"),
+        "{output}"
     );
 }
 
 #[test]
 fn the_schema_is_json_and_knows_the_handles() {
-    let schema: serde_json::Value = serde_json::from_str(&told(&["--schema"])).expect("JSON");
+    let schema: serde_json::Value = serde_json::from_str(&output_of(&["--schema"])).expect("JSON");
     let text = schema.to_string();
     assert!(text.contains("NearCacheRoute") && text.contains("split_threshold"));
 }

@@ -61,8 +61,8 @@ fn run(program: &str, args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>
         command.uid(11211).gid(11211);
     }
     let output = command.output().expect("it starts");
-    let told = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&told).into_owned())
+    let found = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8_lossy(&found).into_owned())
 }
 
 #[test]
@@ -95,14 +95,14 @@ fn a_container_accepts_the_commands_of_other_memcached_images() {
         (&hearth, &["cache-node", "-m", "64", check]),
         (&memcached, &["-m", "64", check]),
     ] {
-        let (code, told) = run(program, args, &[("MEMCACHED_CACHE_SIZE", "128")]);
-        assert_eq!(code, Some(0), "{args:?}: {told}");
+        let (code, output) = run(program, args, &[("MEMCACHED_CACHE_SIZE", "128")]);
+        assert_eq!(code, Some(0), "{args:?}: {output}");
     }
     // Bitnami's environment variables are honoured: an invalid size is refused, and a password is never
     // silently ignored.
     for variable in [("MEMCACHED_CACHE_SIZE", "much"), ("MEMCACHED_PASSWORD", "secret")] {
-        let (code, told) = run(&hearth, &["memcached", check], &[variable]);
-        assert_eq!(code, Some(2), "{variable:?}: {told}");
+        let (code, output) = run(&hearth, &["memcached", check], &[variable]);
+        assert_eq!(code, Some(2), "{variable:?}: {output}");
     }
 }
 
@@ -123,9 +123,9 @@ fn a_router_says_what_to_do_with_the_volume_of_another_user() {
         "--state",
         volume.to_str().expect("a path"),
     ];
-    let (code, told) = run(&router, &args, &[]);
-    assert_eq!(code, Some(2), "{told}");
-    assert!(told.contains("--user 999:999"), "{told}");
+    let (code, output) = run(&router, &args, &[]);
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("--user 999:999"), "{output}");
 }
 
 #[test]

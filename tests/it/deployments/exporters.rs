@@ -41,12 +41,12 @@ fn exporters_of_memcached_and_mcrouter_read_a_router() {
     // Each line of `stats servers` has the form `SERVER NAME:VALUE …; RESULT:COUNT …`.
     let servers = client.stats("servers");
     assert_eq!(servers.len(), 2, "{servers:?}");
-    for (server, told) in &servers {
-        let states = told.split(';').next().unwrap_or_default();
+    for (server, found) in &servers {
+        let states = found.split(';').next().unwrap_or_default();
         for name in ["avg_latency_us", "pending_reqs", "inflight_reqs"] {
             assert!(
                 states.contains(&format!("{name}:")),
-                "{server}: no {name} in {told}"
+                "{server}: no {name} in {found}"
             );
         }
     }

@@ -157,8 +157,8 @@ impl File {
             return error;
         };
         let name = plain(what.split(' ').next().unwrap_or_default());
-        let mut said = command_line.ids().filter(|id| plain(id.as_str()) == name);
-        if said.any(|id| command_line.value_source(id.as_str()) == Some(ValueSource::CommandLine)) {
+        let mut given = command_line.ids().filter(|id| plain(id.as_str()) == name);
+        if given.any(|id| command_line.value_source(id.as_str()) == Some(ValueSource::CommandLine)) {
             return error;
         }
         let names = [name, plain(what)];

@@ -55,7 +55,7 @@ impl Dump {
     pub(super) fn go_on(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> StreamProgress {
         let epoch = node.store.unix_seconds(Seconds(0)).0;
         let style = self.style;
-        let tell = |out: &mut BytesMut, key: &[u8], item: Item<'_>| {
+        let write_line = |out: &mut BytesMut, key: &[u8], item: Item<'_>| {
             let unix = |at: Seconds| epoch + u64::from(at.0);
             style.write(out, || Line {
                 key,
@@ -67,7 +67,10 @@ impl Dump {
                 flags: item.flags,
             });
         };
-        if self.walk.go_on(node, out, tell, |out| out.len() >= PIECE_BYTES) {
+        if self
+            .walk
+            .go_on(node, out, write_line, |out| out.len() >= PIECE_BYTES)
+        {
             return StreamProgress::More;
         }
         if !self.has_begun_flash {

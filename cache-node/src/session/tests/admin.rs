@@ -17,7 +17,7 @@ fn stats(talk: &mut Talk, args: &str) -> Vec<(String, String)> {
 fn value(stats: &[(String, String)], name: &str) -> String {
     stats
         .iter()
-        .find(|(told, _)| told == name)
+        .find(|(found, _)| found == name)
         .unwrap_or_else(|| panic!("no {name}"))
         .1
         .clone()
@@ -27,7 +27,7 @@ fn value(stats: &[(String, String)], name: &str) -> String {
 fn stats_have_every_name_the_exporter_reads_and_each_is_a_number() {
     let mut talk = Talk::new();
     talk.send(b"set a 0 0 1\r\nx\r\nget a b\r\n");
-    let told = stats(&mut talk, "");
+    let figures = stats(&mut talk, "");
     for name in [
         "uptime",
         "time",
@@ -80,16 +80,16 @@ fn stats_have_every_name_the_exporter_reads_and_each_is_a_number() {
         "pid",
         "pointer_size",
     ] {
-        let number = value(&told, name);
+        let number = value(&figures, name);
         assert!(number.parse::<f64>().is_ok(), "{name} = {number}");
     }
-    assert_eq!(value(&told, "version"), "1.6.40");
+    assert_eq!(value(&figures, "version"), "1.6.40");
     assert_eq!(
-        (value(&told, "get_hits"), value(&told, "get_misses")),
+        (value(&figures, "get_hits"), value(&figures, "get_misses")),
         ("1".to_owned(), "1".to_owned())
     );
-    assert_eq!(value(&told, "curr_items"), "1");
-    assert_eq!(value(&told, "rusage_user").matches('.').count(), 1);
+    assert_eq!(value(&figures, "curr_items"), "1");
+    assert_eq!(value(&figures, "rusage_user").matches('.').count(), 1);
 }
 
 /// The field names come from prometheus/memcached_exporter, `pkg/exporter/exporter.go`.
@@ -97,8 +97,8 @@ fn stats_have_every_name_the_exporter_reads_and_each_is_a_number() {
 fn the_exporter_finds_its_fields_in_every_group_and_no_counter_below_zero() {
     let mut talk = Talk::new();
     talk.send(b"set a 0 0 1\r\nx\r\ncas a 0 0 1 99999\r\ny\r\ncas none 0 0 1 5\r\ny\r\n");
-    let told = stats(&mut talk, "");
-    let number = |name: &str| value(&told, name).parse::<i64>().unwrap();
+    let figures = stats(&mut talk, "");
+    let number = |name: &str| value(&figures, name).parse::<i64>().unwrap();
     let cas = number("cas_hits") + number("cas_misses") + number("cas_badval");
     assert_eq!((number("cmd_set"), cas), (3, 2), "what it shows as plain sets");
     for (group, prefix, names) in [
@@ -121,9 +121,9 @@ fn the_exporter_finds_its_fields_in_every_group_and_no_counter_below_zero() {
             "maxconns lru_crawler_sleep lru_crawler_tocrawl hot_lru_pct warm_lru_pct hot_max_factor warm_max_factor",
         ),
     ] {
-        let told = stats(&mut talk, group);
+        let figures = stats(&mut talk, group);
         for name in names.split_whitespace() {
-            let number = value(&told, &format!("{prefix}{name}"));
+            let number = value(&figures, &format!("{prefix}{name}"));
             assert!(number.parse::<f64>().is_ok(), "{group} {name} = {number}");
         }
     }
@@ -138,9 +138,9 @@ fn each_statistic_is_reported_once() {
     let mut talk = Talk::new();
     talk.send(b"set a 0 0 1\r\nx\r\n");
     for group in ["", " settings", " items", " slabs", " sizes"] {
-        let told = stats(&mut talk, group);
-        let names: std::collections::BTreeSet<_> = told.iter().map(|(name, _)| name).collect();
-        assert_eq!(names.len(), told.len(), "stats{group}");
+        let figures = stats(&mut talk, group);
+        let names: std::collections::BTreeSet<_> = figures.iter().map(|(name, _)| name).collect();
+        assert_eq!(names.len(), figures.len(), "stats{group}");
     }
 }
 
@@ -192,9 +192,9 @@ fn a_reset_zeroes_counters_and_leaves_gauges_and_metrics() {
     let mut talk = Talk::new();
     talk.send(b"set a 0 0 1\r\nx\r\nget a\r\n");
     talk.play("> stats reset\n < RESET");
-    let told = stats(&mut talk, "");
+    let figures = stats(&mut talk, "");
     assert_eq!(
-        (value(&told, "cmd_get"), value(&told, "curr_items")),
+        (value(&figures, "cmd_get"), value(&figures, "curr_items")),
         ("0".to_owned(), "1".to_owned())
     );
     assert_eq!(talk.node.totals().cmd_get, 1);
@@ -296,23 +296,23 @@ fn keys_are_dumped_in_both_styles_and_binary_ones_so_that_they_can_be_sent_back(
     let mut talk = Talk::new();
     let start = super::START.0;
     talk.send(b"set k 5 100 3\r\nabc\r\nms AAEK 1 b\r\nx\r\n");
-    let (told, _) = talk.send(b"lru_crawler metadump all\r\n");
-    let told = String::from_utf8(told).unwrap();
-    let mut lines: Vec<&str> = told.lines().collect();
+    let (received, _) = talk.send(b"lru_crawler metadump all\r\n");
+    let received = String::from_utf8(received).unwrap();
+    let mut lines: Vec<&str> = received.lines().collect();
     assert_eq!(lines.pop(), Some("END"));
     lines.sort_unstable();
     assert!(
         lines[0].starts_with(&format!("key=%00%01%0A exp=-1 la={start} cas=")),
-        "{told}"
+        "{received}"
     );
     let exp = start + 100;
     assert!(
         lines[1].starts_with(&format!("key=k exp={exp} la={start} cas=")) && lines[1].ends_with(" flags=5 "),
-        "{told}"
+        "{received}"
     );
-    let (told, _) = talk.send(b"lru_crawler mgdump hash\r\n");
-    let told = String::from_utf8(told).unwrap();
-    let mut lines: Vec<&str> = told.lines().collect();
+    let (received, _) = talk.send(b"lru_crawler mgdump hash\r\n");
+    let received = String::from_utf8(received).unwrap();
+    let mut lines: Vec<&str> = received.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["EN", "mg AAEK b", "mg k"]);
 }
@@ -320,12 +320,12 @@ fn keys_are_dumped_in_both_styles_and_binary_ones_so_that_they_can_be_sent_back(
 #[test]
 fn clients_of_elasticache_find_the_node_that_they_ask() {
     let mut talk = Talk::new();
-    let (told, _) = talk.send(b"config get cluster\r\n");
-    let told = String::from_utf8(told).unwrap();
+    let (received, _) = talk.send(b"config get cluster\r\n");
+    let received = String::from_utf8(received).unwrap();
     let start = super::START.0;
     assert!(
-        told.contains(&format!("\r\n{start}\n127.0.0.1|127.0.0.1|0\n\r\nEND\r\n")),
-        "{told}"
+        received.contains(&format!("\r\n{start}\n127.0.0.1|127.0.0.1|0\n\r\nEND\r\n")),
+        "{received}"
     );
     talk.play("> config set cluster 0 0 1\n < ERROR\n > config get other\n < ERROR");
 }

@@ -39,10 +39,10 @@ fn a_refused_frame_is_passed_over_once() {
     let mut talk = Talk::new();
     let verbosity = frame(0x1b, &[0, 0, 0, 1], b"", b"");
     let stat = frame(0x10, b"", b"reset", b"value");
-    let (told, _) = talk.send(&[verbosity, stat, frame(NOOP, b"", b"", b"")].concat());
+    let (received, _) = talk.send(&[verbosity, stat, frame(NOOP, b"", b"", b"")].concat());
     let expected = [(0x1b, 0x81, "Unknown command"), (0x10, 0, ""), (NOOP, 0, "")];
     assert_eq!(
-        replies(&told),
+        replies(&received),
         expected.map(|(opcode, status, body)| (opcode, status, body.to_owned()))
     );
 }
@@ -65,14 +65,14 @@ fn however_the_frames_are_cut_the_replies_are_the_same() {
     let expected = expected.map(|(opcode, status, body)| (opcode, status, body.to_owned()));
     for cut in 0..whole.len() {
         let mut talk = Talk::new();
-        let (mut told, mut input) = (Vec::new(), Vec::new());
+        let (mut received, mut input) = (Vec::new(), Vec::new());
         for piece in [&whole[..cut], &whole[cut..]] {
             input.extend_from_slice(piece);
             let (served, reply) = talk.serve(&input, usize::MAX);
-            told.extend_from_slice(&reply);
+            received.extend_from_slice(&reply);
             input.drain(..served.consumed);
         }
-        assert_eq!(replies(&told), expected, "cut at {cut}");
+        assert_eq!(replies(&received), expected, "cut at {cut}");
     }
 }
 
@@ -82,23 +82,23 @@ fn a_value_from_an_unauthenticated_client_is_refused_before_it_arrives() {
     std::fs::write(file.path(), "me:secret\n").unwrap();
     let mut talk = Talk::with(|config| config.auth_file = Some(file.path().to_owned()));
     let set = frame(0x01, &[0; 8], b"k", &[b'x'; 1000]);
-    let (told, next) = talk.send(&set[..40]);
+    let (received, next) = talk.send(&set[..40]);
     assert_eq!(next, Next::HangUp);
-    assert_eq!(replies(&told), [(0x01, 0x20, "Auth failure.".to_owned())]);
+    assert_eq!(replies(&received), [(0x01, 0x20, "Auth failure.".to_owned())]);
 }
 
 #[test]
 fn accept_any_login_admits_anyone_and_a_failed_second_login_keeps_the_session() {
     let login = frame(0x21, b"", b"PLAIN", b"\0who\0ever");
-    let (told, _) = Talk::new().send(&login);
+    let (received, _) = Talk::new().send(&login);
     assert_eq!(
-        replies(&told)[0].1,
+        replies(&received)[0].1,
         0x81,
         "logins are unknown where none is required"
     );
     let mut talk = Talk::with(|config| config.accept_any_login = true);
     let unknown = frame(0x21, b"", b"GSSAPI", b"");
-    let (told, _) = talk.send(
+    let (received, _) = talk.send(
         &[
             login,
             unknown,
@@ -107,7 +107,7 @@ fn accept_any_login_admits_anyone_and_a_failed_second_login_keeps_the_session() 
         ]
         .concat(),
     );
-    let statuses: Vec<u16> = replies(&told).iter().map(|(_, status, _)| *status).collect();
+    let statuses: Vec<u16> = replies(&received).iter().map(|(_, status, _)| *status).collect();
     assert_eq!(statuses, [0, 0x20, 0, 0]);
 }
 
@@ -121,7 +121,7 @@ fn binary_requests_are_counted_by_prefix_like_others() {
         frame(0x14, b"", b"a:1", b""),
     ];
     talk.send(&requests.concat());
-    let mut told = BytesMut::new();
-    talk.node.prefixes.dump(&mut told);
-    assert_eq!(&told[..], b"PREFIX a get 2 hit 1 set 1 del 1\r\n");
+    let mut received = BytesMut::new();
+    talk.node.prefixes.dump(&mut received);
+    assert_eq!(&received[..], b"PREFIX a get 2 hit 1 set 1 del 1\r\n");
 }

@@ -98,19 +98,19 @@ impl Talk {
 
     /// Sends `input` to the session at once. Returns the replies and the connection's next action.
     pub(super) fn send(&mut self, mut input: &[u8]) -> (Vec<u8>, Next) {
-        let mut told = Vec::new();
+        let mut received = Vec::new();
         if self.spills {
             self.node.store.spill(self.node.store.seconds(self.node.now()));
         }
         loop {
             let (served, replies) = self.serve(input, usize::MAX);
             self.fetch(served.next);
-            told.extend_from_slice(&replies);
+            received.extend_from_slice(&replies);
             input = &input[served.consumed..];
             if let Next::ReplyStream(order) = served.next {
-                told.extend_from_slice(&self.feed(order));
+                received.extend_from_slice(&self.feed(order));
                 if input.is_empty() {
-                    return (told, Next::Read { additional: 1 });
+                    return (received, Next::Read { additional: 1 });
                 }
                 continue;
             }
@@ -118,7 +118,7 @@ impl Talk {
                 if matches!(served.next, Next::Read { .. }) {
                     assert_eq!(input.escape_ascii().to_string(), "", "left over");
                 }
-                return (told, served.next);
+                return (received, served.next);
             }
         }
     }
@@ -175,19 +175,20 @@ impl Talk {
                 continue;
             }
             // A request that got no reply and expects none needs no check before the next request.
-            if mark == ">" && expected.is_empty() && reply.as_ref().is_some_and(|(_, told)| told.is_empty()) {
+            if mark == ">" && expected.is_empty() && reply.as_ref().is_some_and(|(_, found)| found.is_empty())
+            {
                 reply = None;
             }
-            if let Some((sent, told)) = reply.take() {
-                compare(&sent, &told, &expected, &mut names);
+            if let Some((sent, found)) = reply.take() {
+                compare(&sent, &found, &expected, &mut names);
                 expected.clear();
             }
             match mark {
                 ">" => {
                     let sent = fill(rest, &names);
                     let bytes = [unescape(&sent), b"\r\n".to_vec()].concat();
-                    let (told, _next) = self.send(&bytes);
-                    reply = Some((sent, String::from_utf8(told).unwrap()));
+                    let (found, _next) = self.send(&bytes);
+                    reply = Some((sent, String::from_utf8(found).unwrap()));
                 }
                 "~" => self.node.advance_clock(rest.parse().unwrap()),
                 other => panic!("no such mark: {other}"),
@@ -196,8 +197,8 @@ impl Talk {
     }
 }
 
-fn compare(sent: &str, told: &str, expected: &[String], names: &mut Vec<(String, String)>) {
-    let told_lines: Vec<&str> = told.split_terminator("\r\n").collect();
+fn compare(sent: &str, found: &str, expected: &[String], names: &mut Vec<(String, String)>) {
+    let told_lines: Vec<&str> = found.split_terminator("\r\n").collect();
     let mut filled = Vec::new();
     for (index, line) in expected.iter().enumerate() {
         let mut line = fill(line, names);

@@ -25,16 +25,16 @@ fn half_a_request_waits_for_its_other_half() {
     let whole = b"set a 0 0 5\r\nhello\r\nget a b\r\nmg a v k\r\n";
     let (expected, _) = talk.send(whole);
     for cut in 1..whole.len() {
-        let mut told = Vec::new();
+        let mut received = Vec::new();
         let mut input = Vec::new();
         for piece in [&whole[..cut], &whole[cut..]] {
             input.extend_from_slice(piece);
             let (served, reply) = talk.serve(&input, usize::MAX);
-            told.extend_from_slice(&reply);
+            received.extend_from_slice(&reply);
             input.drain(..served.consumed);
         }
         assert_eq!(
-            told.escape_ascii().to_string(),
+            received.escape_ascii().to_string(),
             expected.escape_ascii().to_string(),
             "cut at {cut}"
         );
@@ -62,7 +62,7 @@ fn replies_beyond_the_high_mark_wait_and_none_is_lost_or_repeated() {
     }
     input.extend_from_slice(b"version\r\nget k");
     expected.extend_from_slice(b"VERSION 1.6.40\r\n");
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     let mut rounds = 0;
     loop {
         let (served, replies) = talk.serve(&input, usize::MAX);
@@ -71,7 +71,7 @@ fn replies_beyond_the_high_mark_wait_and_none_is_lost_or_repeated() {
             "{} bytes gathered",
             replies.len()
         );
-        told.extend_from_slice(&replies);
+        received.extend_from_slice(&replies);
         input.drain(..served.consumed);
         rounds += 1;
         if served.next != Next::Again {
@@ -80,8 +80,8 @@ fn replies_beyond_the_high_mark_wait_and_none_is_lost_or_repeated() {
     }
     assert_eq!(input, b"get k");
     assert!(rounds > 10, "{rounds} rounds");
-    assert_eq!(told.len(), expected.len());
-    assert!(told == expected);
+    assert_eq!(received.len(), expected.len());
+    assert!(received == expected);
     assert_eq!(talk.node.totals().cmd_get, 120);
 }
 
@@ -95,16 +95,16 @@ fn gat_over_the_high_mark_goes_on_where_it_stopped() {
         line.push_str(&format!(" k{n}"));
     }
     let mut input = format!("{line}\r\nmn\r\n").into_bytes();
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     loop {
         let (served, replies) = talk.serve(&input, usize::MAX);
-        told.extend_from_slice(&replies);
+        received.extend_from_slice(&replies);
         input.drain(..served.consumed);
         if served.next != Next::Again {
             break;
         }
     }
-    let text = String::from_utf8(told).unwrap();
+    let text = String::from_utf8(received).unwrap();
     assert_eq!(text.matches("VALUE ").count(), 10);
     assert!(text.ends_with("\r\nEND\r\nMN\r\n"));
     assert_eq!(talk.node.totals().touch_hits, 10);

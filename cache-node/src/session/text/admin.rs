@@ -125,18 +125,18 @@ fn cachedump(cx: &Context<'_>, class: Option<&[u8]>, limit: Option<&[u8]>, out: 
         let limit = if limit == 0 { u64::MAX } else { limit };
         let (start, at) = (out.len(), cx.at);
         let epoch = cx.store().unix_seconds(Seconds(0)).0;
-        let mut told = 0;
+        let mut listed = 0;
         let mut cursor = Some(ScanCursor::default());
         for _step in 0..DUMP_STEPS {
-            let Some(here) = cursor.filter(|_| told < limit && out.len() - start < DUMP_BYTES) else {
+            let Some(here) = cursor.filter(|_| listed < limit && out.len() - start < DUMP_BYTES) else {
                 break;
             };
             cursor = cx.store().scan(here, at, &mut |key, item| {
                 let is_text = key.iter().all(|byte| (0x21..0x7f).contains(byte));
-                if !is_text || told >= limit || out.len() - start >= DUMP_BYTES {
+                if !is_text || listed >= limit || out.len() - start >= DUMP_BYTES {
                     return;
                 }
-                told += 1;
+                listed += 1;
                 out.extend_from_slice(b"ITEM ");
                 out.extend_from_slice(key);
                 out.extend_from_slice(b" [");

@@ -15,10 +15,10 @@ use crate::store::{Item, Read, Seconds};
 /// Executes the meta get command `mg`.
 pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
-    let tells_cas = request.flags.has(b'c') || request.cas_compare.is_some();
+    let returns_cas = request.flags.has(b'c') || request.cas_compare.is_some();
     let lease = Lease {
         key: request.key.decode(&mut scratch).as_bytes(),
-        read: match (request.flags.has(b'u'), tells_cas) {
+        read: match (request.flags.has(b'u'), returns_cas) {
             (false, false) => Read::Plain,
             (false, true) => Read::WithCas,
             (true, false) => Read::Peek,
@@ -146,7 +146,7 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
         exptime: request.exptime,
         data: request.data,
         compare: request.cas_compare,
-        tells_cas: request.flags.has(b'c'),
+        returns_cas: request.flags.has(b'c'),
         assign: request.cas_override,
         vivify: request.vivify.filter(|_| extends),
         invalidate: request.invalidate,
@@ -223,7 +223,7 @@ pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut 
         delta: request.delta,
         compare: request.cas_compare,
         initial,
-        tells_cas: request.flags.has(b'c'),
+        returns_cas: request.flags.has(b'c'),
         touch: request.exptime,
         assign: request.cas_override,
     };
@@ -290,15 +290,15 @@ fn idle(item: &Item<'_>, at: Seconds) -> u64 {
     u64::from(at.0.saturating_sub(item.last_access.0))
 }
 
-/// Writes the reply to a meta write command. `tell` appends the command-specific flags.
+/// Writes the reply to a meta write command. `add_flag` appends the command-specific flags.
 fn answer(
     out: &mut BytesMut,
     outcome: &Outcome,
     key: MetaKey<'_>,
     flags: Flags<'_>,
-    tell: impl FnMut(&mut BytesMut, u8),
+    add_flag: impl FnMut(&mut BytesMut, u8),
 ) {
-    answer_with(out, outcome, key, flags, None, tell);
+    answer_with(out, outcome, key, flags, None, add_flag);
 }
 
 /// Like `answer`, but includes `value` on success.
@@ -308,7 +308,7 @@ fn answer_with(
     key: MetaKey<'_>,
     flags: Flags<'_>,
     value: Option<&[u8]>,
-    mut tell: impl FnMut(&mut BytesMut, u8),
+    mut add_flag: impl FnMut(&mut BytesMut, u8),
 ) {
     let code = match outcome.status {
         Status::Done if flags.quiet() => return,
@@ -327,7 +327,7 @@ fn answer_with(
         match flag.letter {
             b'O' => encode::flag_bytes(out, b'O', flag.arg),
             b'k' => encode::flag_key(out, key),
-            letter => tell(out, letter),
+            letter => add_flag(out, letter),
         }
     }
     match value {

@@ -327,7 +327,7 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
                 delta: request.delta,
                 compare: None,
                 initial: None,
-                tells_cas: false,
+                returns_cas: false,
                 touch: None,
                 assign: None,
             };

@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_are_told_apart() {
+    fn statements_are_classified() {
         for (text, expected) in [
             ("BEGIN", "Begin"),
             ("COMMIT", "Commit"),

@@ -198,9 +198,9 @@ fn a_lost_connection_reports_each_live_request_once() {
         flight.push(Numbered(number, ReplyFormat::Retrieval), number as u64);
     }
     flight.give_up(0);
-    let mut told = Vec::new();
-    flight.abandon(|entry, note| told.push((entry.tag.0, note.to_vec())));
-    assert_eq!(told, [(1, b"bb".to_vec()), (2, b"ccc".to_vec())]);
+    let mut received = Vec::new();
+    flight.abandon(|entry, note| received.push((entry.tag.0, note.to_vec())));
+    assert_eq!(received, [(1, b"bb".to_vec()), (2, b"ccc".to_vec())]);
     assert!(flight.is_empty());
     assert!(matches!(flight.next(b"END\r\n"), ParsedReply::Broken(_)));
 }

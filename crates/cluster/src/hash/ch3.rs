@@ -43,7 +43,7 @@ impl Bits {
             self.words[self.ready] = rehash(self.words[self.ready - 1], SEED);
             self.ready += 1;
         }
-        // Words beyond the cache are needed once in millions of keys, so they are recomputed each time.
+        // Only one key in millions needs more hash words than are stored, so those are computed each time.
         (keep..wanted).fold(self.words[keep], |word, _| rehash(word, SEED))
     }
 }

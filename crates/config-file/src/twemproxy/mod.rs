@@ -165,7 +165,7 @@ impl Pool<'_> {
         {
             pool.insert("connections_per_server".to_owned(), json!(connections.min(64)));
         }
-        self.tell_the_rest()?;
+        self.note_flags()?;
         Ok(Converted {
             config: json!({"pools": {name: pool}, "route": route}),
             notes: self.notes,
@@ -173,7 +173,7 @@ impl Pool<'_> {
     }
 
     /// Adds notes for settings that are command-line flags here, and rejects unknown settings.
-    fn tell_the_rest(&mut self) -> Result<(), String> {
+    fn note_flags(&mut self) -> Result<(), String> {
         const READ: [&str; 16] = [
             "auto_eject_hosts",
             "backlog",

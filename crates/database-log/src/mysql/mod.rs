@@ -39,7 +39,7 @@ use unread::Unread;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// How often the size of the unread log is queried.
-const LOOK_TICK: Duration = Duration::from_secs(10);
+const BACKLOG_CHECK: Duration = Duration::from_secs(10);
 /// The file in the state folder that holds the saved binlog position.
 const POSITION_FILE: &str = "database-position.json";
 /// Maximum number of tables whose column definitions are cached.
@@ -237,7 +237,7 @@ impl Follower {
     ) -> io::Result<()> {
         let mut decoder = Decoder::default();
         let mut file = finished.borrow().file.clone();
-        let mut tick = interval(LOOK_TICK);
+        let mut tick = interval(BACKLOG_CHECK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut begun = Transaction::default();
         loop {

@@ -51,7 +51,7 @@ const CONFIRM_TICK: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often the tables are checked against the invalidation rules, and the size of the replication backlog
 /// is read.
-const LOOK_TICK: Duration = Duration::from_secs(10);
+const BACKLOG_CHECK: Duration = Duration::from_secs(10);
 /// How often the router checks for new partitions and child tables.
 const PARTS_TICK: Duration = Duration::from_secs(1);
 /// Maximum number of log messages queued for processing.
@@ -224,7 +224,7 @@ impl Follower {
             {
                 positions.finish(Position::Offset(finished.0));
             }
-            if looked.elapsed() > LOOK_TICK {
+            if looked.elapsed() > BACKLOG_CHECK {
                 looked = clock::now();
                 check_tables_and_backlog(&*self.database, &mut self.parts, slot, queries).await?;
             }
@@ -303,17 +303,17 @@ async fn keep_reading(
     let mut tick = interval(CONFIRM_TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut permit = None;
-    let mut heard = clock::now();
+    let mut received_at = clock::now();
     loop {
         let must_confirm = tokio::select! {
             room = entries.reserve(), if permit.is_none() => {
                 permit = Some(room.map_err(|_closed| stopping())?);
-                heard = clock::now();
+                received_at = clock::now();
                 false
             }
             frame = log.frame(), if permit.is_some() => {
                 let frame = frame?;
-                heard = clock::now();
+                received_at = clock::now();
                 let (entry, must_confirm) = entry(frame.tag, frame.body)?;
                 if let Some(entry) = entry {
                     let (Entry::Data(lsn, _) | Entry::UpTo(lsn)) = &entry;
@@ -325,7 +325,7 @@ async fn keep_reading(
                 must_confirm
             }
             _ = tick.tick() => {
-                if permit.is_some() && heard.elapsed() > SILENCE_MAX {
+                if permit.is_some() && received_at.elapsed() > SILENCE_MAX {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the database does not answer"));
                 }
                 true
@@ -380,7 +380,7 @@ async fn carry_out(
     let (tracker, tracked) = tracker::<Lsn>();
     let positions = database.positions();
     let work = async {
-        let mut tick = interval(LOOK_TICK);
+        let mut tick = interval(BACKLOG_CHECK);
         let mut parts_tick = interval(PARTS_TICK);
         parts_tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = None;

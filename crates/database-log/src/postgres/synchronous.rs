@@ -90,7 +90,8 @@ impl<'a> Confirmer<'a> {
         Ok(is_matched)
     }
 
-    /// Sends a status update. The setting is read after `progress`, so it is newer than every confirmed commit.
+    /// Reports the router's progress to PostgreSQL. It first reads `synchronous_standby_names`, so that it
+    /// knows a setting that is newer than every commit that it confirms.
     pub(super) async fn confirm(
         &mut self,
         log: &mut Connection,

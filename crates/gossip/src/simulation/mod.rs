@@ -393,7 +393,7 @@ fn packets_from_wrong_addresses_do_not_fill_the_member_table() {
     let (_, packet) = &packets[0];
     for port in 1..=u16::try_from(MEMBERS_MAX).unwrap() {
         let stranger = SocketAddr::from(([10, 9, 9, 9], port));
-        assert_eq!(seed.on_packet(packet, stranger, BEGIN), Err(Refused::Stranger));
+        assert_eq!(seed.on_packet(packet, stranger, BEGIN), Err(Refused::WrongSource));
     }
     assert_eq!(seed.on_packet(packet, address(1), BEGIN), Ok(()));
 }
@@ -411,7 +411,7 @@ fn false_deaths_an_hour(count: usize, faults: Faults, time: Duration) -> f64 {
 }
 
 /// Prints the figures in `docs/how-it-works/discovery.md` for a cluster of `count` members.
-fn tell(count: usize) {
+fn print_row(count: usize) {
     // Use fewer rounds for large clusters.
     let (rounds, deaths) = match count {
         10 => (10, 3),
@@ -470,23 +470,23 @@ fn tell(count: usize) {
 #[test]
 #[ignore = "for the table, in seconds"]
 fn table_of_10() {
-    tell(10);
+    print_row(10);
 }
 
 #[test]
 #[ignore = "for the table, in a minute"]
 fn table_of_100() {
-    tell(100);
+    print_row(100);
 }
 
 #[test]
 #[ignore = "for the table, in minutes"]
 fn table_of_1000() {
-    tell(1000);
+    print_row(1000);
 }
 
 #[test]
 #[ignore = "for the table, in an hour"]
 fn table_of_5000() {
-    tell(5000);
+    print_row(5000);
 }

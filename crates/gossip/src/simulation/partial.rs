@@ -49,7 +49,7 @@ impl Member {
     }
 
     /// Records a death and forwards it to the neighbours. Replaces the dead member if it was a neighbour.
-    fn hear_of_death(&mut self, dead: SocketAddr) {
+    fn learn_of_death(&mut self, dead: SocketAddr) {
         if dead == self.address || !self.dead.insert(dead) {
             return;
         }
@@ -76,7 +76,7 @@ impl Machine for Member {
         match packet[0] {
             PING => self.send(from, PONG, from),
             PONG => self.asked.take_if(|(asked, _)| *asked == from).map_or((), drop),
-            DEAD => self.hear_of_death(about),
+            DEAD => self.learn_of_death(about),
             _ => drop(self.active.insert(from)),
         }
     }
@@ -86,7 +86,7 @@ impl Machine for Member {
         match self.asked {
             Some((dead, since)) if now >= since + PROBE_PERIOD + SUSPICION => {
                 self.asked = None;
-                self.hear_of_death(dead);
+                self.learn_of_death(dead);
             }
             Some((silent, _)) => self.send(silent, PING, silent),
             None => {
@@ -145,7 +145,7 @@ fn cluster(count: usize, faults: Faults, seed: u64) -> Simulation<Member> {
 }
 
 #[test]
-fn a_partial_view_hears_of_deaths_too() {
+fn a_partial_view_learns_of_dead_members_too() {
     let mut cluster = cluster(100, Faults::default(), 1);
     cluster.run_until(seconds(5));
     let [first, .., all] = cluster.kill(3);

@@ -32,7 +32,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Returns these statistics, changed so that the server qualifies for ejection.
+    /// Adds enough failures to these counts, and a TKO, to get the server ejected from its ring.
     pub fn failing(self, terms: Ejecting) -> Self {
         Self {
             failures: self.failures.saturating_add(terms.failure_limit),

@@ -74,7 +74,7 @@ struct Inner {
     made: ArcSwap<SessionConfigs>,
     /// The files' contents when last read. This lock also serialises changes to `made`.
     seen: Mutex<PemFiles>,
-    told: ReloadOutcome,
+    reload: ReloadOutcome,
     handshakes: Arc<Handshakes>,
 }
 
@@ -182,7 +182,7 @@ impl Tls {
     /// On an error, nothing changes and the reason is logged and returned.
     pub fn reread(&self, force: ReloadMode) -> Result<(), String> {
         let inner = &*self.0;
-        let told = &inner.told;
+        let reload = &inner.reload;
         let mut seen = inner.seen.lock();
         let known: Vec<ServerFiles> = inner.made.load().towards.keys().cloned().collect();
         let texts = texts(&inner.clients, &known);
@@ -193,14 +193,14 @@ impl Tls {
         match SessionConfigs::of(&inner.clients, &known) {
             Ok(fresh) => {
                 inner.made.store(Arc::new(fresh));
-                told.reloads.fetch_add(1, Ordering::Relaxed);
-                *told.last_error.lock() = None;
+                reload.reloads.fetch_add(1, Ordering::Relaxed);
+                *reload.last_error.lock() = None;
                 info!("new certificates loaded");
                 Ok(())
             }
             Err(why) => {
-                told.failures.fetch_add(1, Ordering::Relaxed);
-                *told.last_error.lock() = Some(why.to_string());
+                reload.failures.fetch_add(1, Ordering::Relaxed);
+                *reload.last_error.lock() = Some(why.to_string());
                 error!(%why, "the new certificates have an error: the router keeps using the old ones");
                 Err(why.to_string())
             }
@@ -214,7 +214,7 @@ impl Tls {
 
     /// Results of certificate reloads.
     pub fn last_reload(&self) -> &ReloadOutcome {
-        &self.0.told
+        &self.0.reload
     }
 
     /// TLS handshake statistics.
@@ -235,21 +235,21 @@ impl Tls {
         stream: TcpStream,
     ) -> io::Result<TlsStream<TcpStream>> {
         let handshakes = &self.0.handshakes;
-        let shaken = self.shake(how, host, stream).await;
-        handshakes.servers.of(&shaken);
-        let why = shaken
+        let outcome = self.handshake(how, host, stream).await;
+        handshakes.servers.of(&outcome);
+        let why = outcome
             .as_ref()
             .err()
             .map(|error| (host.to_owned(), error.to_string()));
         let mut last = handshakes.last_error.lock();
         if why.is_some() && *last != why {
-            warn!(server = host, why = ?shaken.as_ref().err(), "TLS handshake with a server failed");
+            warn!(server = host, why = ?outcome.as_ref().err(), "TLS handshake with a server failed");
         }
         *last = why;
-        shaken.map(TlsStream::Client)
+        outcome.map(TlsStream::Client)
     }
 
-    async fn shake(
+    async fn handshake(
         &self,
         how: &ServerTls,
         host: &str,

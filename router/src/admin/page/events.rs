@@ -12,7 +12,7 @@ pub(super) struct Snapshot {
     pub(super) epoch: u64,
     /// Addresses of servers by pool and name.
     pub(super) pools: Arc<BTreeMap<String, BTreeMap<String, String>>>,
-    pub(super) servers: BTreeMap<String, ServerLook>,
+    pub(super) servers: BTreeMap<String, ServerSnapshot>,
     /// A hash of the configuration without the servers of its pools.
     pub(super) config: u64,
     pub(super) refused_configs: u64,
@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
-pub(super) struct ServerLook {
+pub(super) struct ServerSnapshot {
     pub(super) is_down: bool,
     /// How often the server was marked TKO.
     pub(super) failures: u64,
@@ -139,15 +139,15 @@ fn servers_changed(before: &Snapshot, now: &Snapshot, events: &mut Vec<(Tone, St
 mod tests {
     use std::sync::Arc;
 
-    use super::{ServerLook, Snapshot, between};
+    use super::{ServerSnapshot, Snapshot, between};
 
-    fn look(servers: &[&str]) -> Snapshot {
+    fn snapshot(servers: &[&str]) -> Snapshot {
         let named = servers.iter().map(|server| server.split_once('=').unwrap());
         let named = named.map(|(name, address)| (name.to_owned(), address.to_owned()));
         Snapshot {
             servers: named
                 .clone()
-                .map(|(name, _)| (name, ServerLook::default()))
+                .map(|(name, _)| (name, ServerSnapshot::default()))
                 .collect(),
             pools: Arc::new([("main".to_owned(), named.collect())].into()),
             ..Snapshot::default()
@@ -156,23 +156,23 @@ mod tests {
 
     #[track_caller]
     fn check(before: &Snapshot, now: &Snapshot, expected: &[&str]) {
-        let told: Vec<String> = between(before, now).into_iter().map(|(_, text)| text).collect();
-        assert_eq!(told, expected);
+        let texts: Vec<String> = between(before, now).into_iter().map(|(_, text)| text).collect();
+        assert_eq!(texts, expected);
     }
 
     #[test]
     fn servers_that_join_leave_or_are_replaced_are_named() {
-        let before = look(&["a=1", "b=2"]);
+        let before = snapshot(&["a=1", "b=2"]);
         check(&before, &before, &[]);
-        check(&before, &look(&["a=1", "b=3"]), &["b was replaced by 3"]);
+        check(&before, &snapshot(&["a=1", "b=3"]), &["b was replaced by 3"]);
         check(
             &before,
-            &look(&["b=2", "c=4", "d=5"]),
+            &snapshot(&["b=2", "c=4", "d=5"]),
             &["c and d joined", "a left"],
         );
         check(
             &before,
-            &look(&["a=1", "b=2", "c=1", "d=1", "e=1", "f=1"]),
+            &snapshot(&["a=1", "b=2", "c=1", "d=1", "e=1", "f=1"]),
             &["4 servers joined"],
         );
         let mut several = before.clone();
@@ -183,25 +183,25 @@ mod tests {
 
     #[test]
     fn a_server_that_fails_even_for_a_moment_is_named() {
-        let before = look(&["a=1"]);
+        let before = snapshot(&["a=1"]);
         let with = |server| Snapshot {
             servers: [("a".to_owned(), server)].into(),
             ..before.clone()
         };
-        let down = with(ServerLook {
+        let down = with(ServerSnapshot {
             is_down: true,
             failures: 1,
             started: Some(100),
         });
-        let up = with(ServerLook {
+        let up = with(ServerSnapshot {
             failures: 1,
             started: Some(103),
-            ..ServerLook::default()
+            ..ServerSnapshot::default()
         });
-        let restarted = with(ServerLook {
+        let restarted = with(ServerSnapshot {
             failures: 1,
             started: Some(200),
-            ..ServerLook::default()
+            ..ServerSnapshot::default()
         });
         check(&before, &down, &["a does not answer"]);
         check(&down, &up, &["a answers again"]);
@@ -210,8 +210,8 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_configurations_are_told_once() {
-        let before = look(&["a=1"]);
+    fn changes_and_configurations_are_reported_once() {
+        let before = snapshot(&["a=1"]);
         let changing = Snapshot {
             is_changing: true,
             config: 1,

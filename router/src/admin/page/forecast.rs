@@ -163,13 +163,16 @@ mod tests {
     fn a_pool_has_the_misses_of_its_servers_together() {
         const GIB: u64 = 1 << 30;
         let servers = [(2 * GIB, estimate("20", "5")), (2 * GIB, estimate("30", "5"))];
-        let told = of_pool(&servers, Keys::Divided);
-        assert_eq!(told["limits_bytes"], json!([3 * GIB, 4 * GIB, 5 * GIB, 8 * GIB]));
+        let forecast = of_pool(&servers, Keys::Divided);
+        assert_eq!(
+            forecast["limits_bytes"],
+            json!([3 * GIB, 4 * GIB, 5 * GIB, 8 * GIB])
+        );
         // The servers miss 20 and 30 times per second with half their memory, and 10 each with all of it.
         // With three quarters, that gives 10 + 5 and 10 + 10.
-        assert_eq!(told["misses_per_second"], json!([35.0, 20.0, 17.5, 10.0]));
-        assert_eq!(told["hit_rates"][1], json!(0.9));
-        assert_eq!(told["prefixes"][0]["prefix"], "user:1:");
+        assert_eq!(forecast["misses_per_second"], json!([35.0, 20.0, 17.5, 10.0]));
+        assert_eq!(forecast["hit_rates"][1], json!(0.9));
+        assert_eq!(forecast["prefixes"][0]["prefix"], "user:1:");
         let copied = of_pool(&servers, Keys::Copied);
         assert_eq!(copied["limits_bytes"], json!([GIB, 2 * GIB, 3 * GIB, 4 * GIB]));
         assert_eq!(copied["misses_per_second"], json!([50.0, 20.0, 15.0, 10.0]));
@@ -178,10 +181,10 @@ mod tests {
     #[test]
     fn nothing_is_estimated_for_servers_that_do_not_know() {
         let known = (1 << 30, estimate("20", "5"));
-        let told = of_pool(&[known.clone(), (1 << 30, answer(&[]))], Keys::Divided);
-        assert_eq!(told, json!({"missing": "not_yet"}));
-        let told = of_pool(&[known, (1 << 30, Answer::Unknown)], Keys::Divided);
-        assert_eq!(told, json!({"missing": "unknown"}));
+        let forecast = of_pool(&[known.clone(), (1 << 30, answer(&[]))], Keys::Divided);
+        assert_eq!(forecast, json!({"missing": "not_yet"}));
+        let forecast = of_pool(&[known, (1 << 30, Answer::Unknown)], Keys::Divided);
+        assert_eq!(forecast, json!({"missing": "unknown"}));
         assert_eq!(of_pool(&[], Keys::Divided), json!({"missing": "not_yet"}));
     }
 }

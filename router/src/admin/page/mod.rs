@@ -55,11 +55,11 @@ pub(crate) async fn status(
     Extension(recorder): Extension<Arc<Recorder>>,
 ) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
-    let mut told = describe(&admin.shared, &recorder);
-    told["change"] = super::change::to_json(&admin);
-    told["members"] = super::members(&admin.shared);
-    told["database"] = super::changes::to_json(&admin);
-    (kind, format!("{told:#}\n")).into_response()
+    let mut document = describe(&admin.shared, &recorder);
+    document["change"] = super::change::to_json(&admin);
+    document["members"] = super::members(&admin.shared);
+    document["database"] = super::changes::to_json(&admin);
+    (kind, format!("{document:#}\n")).into_response()
 }
 
 fn describe(shared: &Shared, recorder: &Recorder) -> Value {
@@ -72,7 +72,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
         .sum();
     let hot: Vec<Value> = shared
         .registry
-        .hot_keys(stats::HOT_KEYS_TOLD)
+        .hot_keys(stats::HOT_KEYS_SHOWN)
         .into_iter()
         .map(|hot| json!({"key": hot.key.escape_ascii().to_string(), "share": hot.share}))
         .collect();

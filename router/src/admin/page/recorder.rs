@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 
-use super::events::{ServerLook, Snapshot, between};
+use super::events::{ServerSnapshot, Snapshot, between};
 use super::forecast;
 use crate::counters::ConnectionCounters;
 use crate::route::tree::Config;
@@ -142,13 +142,13 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
     let SavedAtEnd(recorder) = &recorder;
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut look, mut before) = (None, Before::default());
+    let (mut snapshot, mut before) = (None, Before::default());
     let mut saved_at = clock::unix().as_secs();
     loop {
         tick.tick().await;
         let now = clock::unix().as_secs();
-        let new = recorder.look(&shared, look.as_ref());
-        if let Some(old) = look.replace(new.clone()) {
+        let new = recorder.snapshot(&shared, snapshot.as_ref());
+        if let Some(old) = snapshot.replace(new.clone()) {
             let mut history = recorder.history.lock();
             between(&old, &new)
                 .into_iter()
@@ -188,11 +188,11 @@ fn addresses(config: &Config) -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 impl Recorder {
-    fn look(&self, shared: &Shared, before: Option<&Snapshot>) -> Snapshot {
+    fn snapshot(&self, shared: &Shared, before: Option<&Snapshot>) -> Snapshot {
         let config = shared.config.load();
         let status = shared.status.lock().clone();
         let memory = self.memory.lock();
-        let server = |name: &str| ServerLook {
+        let server = |name: &str| ServerSnapshot {
             is_down: matches!(
                 shared.registry.state(name),
                 ServerState::SoftTko | ServerState::HardTko
@@ -209,7 +209,7 @@ impl Recorder {
                 fingerprint(&config.definition.to_json()),
             ),
         };
-        let mut servers: BTreeMap<String, ServerLook> = pools
+        let mut servers: BTreeMap<String, ServerSnapshot> = pools
             .values()
             .flat_map(BTreeMap::keys)
             .map(|name| (name.clone(), server(name)))
@@ -372,7 +372,9 @@ async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
             }
             while let Some(answer) = asked.join_next().await {
                 match answer {
-                    Ok((name, Answer::Memory(memory, estimate))) => recorder.heard(name, memory, estimate),
+                    Ok((name, Answer::Memory(memory, estimate))) => {
+                        recorder.record_memory(name, memory, estimate)
+                    }
                     Ok((name, Answer::Unknown)) => drop(silent_until.insert(name, now + ASK_AGAIN_SECONDS)),
                     Ok((_, Answer::Nothing)) | Err(_) => {}
                 }
@@ -419,7 +421,7 @@ async fn ask(server: &Server, shared: &Shared) -> Answer {
 }
 
 impl Recorder {
-    fn heard(&self, name: String, mut new: ServerMemory, estimate: forecast::Answer) {
+    fn record_memory(&self, name: String, mut new: ServerMemory, estimate: forecast::Answer) {
         self.estimates.lock().insert(name.clone(), estimate);
         let mut known = self.memory.lock();
         if let Some(old) = known.get(&name) {

@@ -248,7 +248,7 @@ mod tests {
     use super::options::OPTIONS;
     use super::translate;
 
-    fn said(line: &str) -> Result<String, String> {
+    fn translated(line: &str) -> Result<String, String> {
         let words = line.split_whitespace().map(str::to_owned);
         translate(words).map(|translated| translated.args.join(" "))
     }
@@ -298,7 +298,7 @@ mod tests {
             ("--sharded a:1 --no-such-thing", "--sharded a:1 --no-such-thing"),
             ("-- --num-proxies", "-- --num-proxies"),
         ] {
-            assert_eq!(said(theirs).as_deref(), Ok(ours), "{theirs}");
+            assert_eq!(translated(theirs).as_deref(), Ok(ours), "{theirs}");
         }
     }
 
@@ -320,9 +320,12 @@ mod tests {
 
     #[test]
     fn certificates_for_servers_are_others_only_if_those_for_clients_are_named() {
-        assert_eq!(said("--pem-cert-path a").as_deref(), Ok("--pem-cert-path a"));
         assert_eq!(
-            said("--pem-cert-path=a --pem-key-path b --server-pem-cert-path c --server-pem-key-path d")
+            translated("--pem-cert-path a").as_deref(),
+            Ok("--pem-cert-path a")
+        );
+        assert_eq!(
+            translated("--pem-cert-path=a --pem-key-path b --server-pem-cert-path c --server-pem-key-path d")
                 .as_deref(),
             Ok("--tls-upstream-cert=a --tls-upstream-key b --tls-cert c --tls-key d")
         );
@@ -343,7 +346,7 @@ mod tests {
             ("-p /run/nutcracker.pid", "is not a port"),
             ("--upgrading-l1-exptime 5", "upgradingL1Exptime"),
         ] {
-            let error = said(line).expect_err(line);
+            let error = translated(line).expect_err(line);
             assert!(error.contains(complaint), "{line}: {error}");
         }
     }

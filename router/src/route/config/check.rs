@@ -428,8 +428,8 @@ impl Context for Checker<'_> {
             return Ok(());
         }
         if WITHOUT_EFFECT.contains(&name) {
-            let told = self.error_in(name, "this setting of mcrouter has no effect here");
-            self.ignored.push(told.to_string());
+            let warning = self.error_in(name, "this setting of mcrouter has no effect here");
+            self.ignored.push(warning.to_string());
             return Ok(());
         }
         let known: Vec<&str> = known.iter().copied().filter(|known| *known != "...").collect();

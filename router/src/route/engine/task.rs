@@ -189,14 +189,14 @@ impl WorkerContext {
         self.began_unix_us.get() + self.now.get().0
     }
 
-    /// Registers a handle to be notified of misses. Returns `Watcher::NOBODY` if all watcher slots are in
+    /// Registers a handle to be notified of misses. Returns `Watcher::NONE` if all watcher slots are in
     /// use.
     pub(crate) fn watch(&self, handle: &Handle) -> Watcher {
         let mut watchers = self.watchers.borrow_mut();
         let free = watchers.iter().position(|watcher| watcher.strong_count() == 0);
         let place = free.unwrap_or(watchers.len());
         let Ok(number) = u8::try_from(place + 1) else {
-            return Watcher::NOBODY;
+            return Watcher::NONE;
         };
         match watchers.get_mut(place) {
             Some(watcher) => *watcher = Rc::downgrade(handle),
@@ -442,7 +442,7 @@ pub(crate) async fn join_all<F: Future + Unpin>(mut asked: Vec<F>) -> Vec<F::Out
         for (subrequest, reply) in asked.iter_mut().zip(&mut replies) {
             if reply.is_none() {
                 match Pin::new(subrequest).poll(cx) {
-                    Poll::Ready(said) => *reply = Some(said),
+                    Poll::Ready(answer) => *reply = Some(answer),
                     Poll::Pending => waiting = true,
                 }
             }
@@ -465,8 +465,8 @@ pub(crate) async fn first(
         for (subrequest, reply) in asked.iter_mut().zip(&mut replies) {
             if reply.is_none() {
                 match Pin::new(subrequest).poll(cx) {
-                    Poll::Ready(said) if wanted(&said) => return Poll::Ready(Some(said)),
-                    Poll::Ready(said) => *reply = Some(said),
+                    Poll::Ready(answer) if wanted(&answer) => return Poll::Ready(Some(answer)),
+                    Poll::Ready(answer) => *reply = Some(answer),
                     Poll::Pending => waiting = true,
                 }
             }

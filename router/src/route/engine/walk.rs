@@ -363,7 +363,7 @@ pub(crate) fn begin<C: RequestSink>(
             Some((_, watcher)) => {
                 calls.worker.watcher.set(watcher);
                 let sent = sink.send(server, request, to, quiet);
-                sink.calls().worker.watcher.set(Watcher::NOBODY);
+                sink.calls().worker.watcher.set(Watcher::NONE);
                 sent
             }
         };

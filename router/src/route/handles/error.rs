@@ -56,8 +56,8 @@ mod tests {
             (r#""result": "mc_res_busy""#, "307 busy"),
             (r#""enable_logging": false"#, "local error"),
         ] {
-            let told = tree(&format!(r#"{{"type": "ErrorRoute", {settings}}}"#)).play("get k~", &[]);
-            assert_eq!(told, format!("=> SERVER_ERROR {text}~"));
+            let story = tree(&format!(r#"{{"type": "ErrorRoute", {settings}}}"#)).play("get k~", &[]);
+            assert_eq!(story, format!("=> SERVER_ERROR {text}~"));
         }
     }
 }

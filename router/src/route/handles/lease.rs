@@ -53,7 +53,7 @@ const LOOK: Duration = Duration::from_millis(4);
 const LEASES_MAX: usize = 65_536;
 /// Maximum number of timer wakeups during one client's wait. Each sleep lasts at least the wait limit divided
 /// by this number.
-const WAIT_LOOKS: u32 = 8;
+const WAIT_POLLS: u32 = 8;
 /// The memo value that marks a store which other clients are waiting for.
 const AWAITED: u64 = 1;
 /// The error text for a client that is rejected because the database is overloaded.
@@ -147,7 +147,7 @@ struct LeaseRoute {
     /// Hands a wait from `missed` to the task that starts immediately afterwards.
     waits: Cell<Option<Arc<Wait>>>,
     worker: Rc<WorkerContext>,
-    /// This handle's watcher id. It is `NOBODY` unless plain gets need attention only when they miss.
+    /// This handle's watcher id. It is set if the handle needs to see plain gets only when they miss.
     watcher: Cell<Watcher>,
 }
 
@@ -251,7 +251,7 @@ impl LeaseRoute {
         loop {
             let left = Duration::from_micros(deadline.0.saturating_sub(cx.now().0));
             let nap = next.map_or(left, |next| {
-                Duration::from_micros(next).max(longest / WAIT_LOOKS).min(left)
+                Duration::from_micros(next).max(longest / WAIT_POLLS).min(left)
             });
             let mut nap = cx.sleep(nap);
             let decided = std::future::poll_fn(|context| match wait.outcome(|| cx.remote_waker()) {
@@ -490,7 +490,7 @@ impl Route for LeaseRoute {
         match self.watcher.get() {
             // Fast path for most requests: a plain get needs no further work unless it misses.
             watcher
-                if watcher != Watcher::NOBODY
+                if watcher != Watcher::NONE
                     && cx.last.is_none()
                     && is_plain(cx.request.op, cx.request.expect) =>
             {
@@ -511,9 +511,9 @@ impl Route for LeaseRoute {
 
     fn missed(&self, keys: &[&[u8]], client: Option<ClientId>) -> bool {
         let wait = self.missing(keys, client);
-        let is_told = wait.is_none();
+        let goes_on = wait.is_none();
         self.waits.set(wait);
-        is_told
+        goes_on
     }
 
     fn holds_back(&self) -> bool {

@@ -78,11 +78,11 @@ impl MissFailoverRoute {
         }
         let failed = replies.iter().position(Reply::failed);
         let last = replies.len() - 1;
-        let told = match replies[last].is_hit() {
+        let chosen = match replies[last].is_hit() {
             true => last,
             false => failed.unwrap_or(last),
         };
-        replies.swap_remove(told)
+        replies.swap_remove(chosen)
     }
 }
 
@@ -104,7 +104,7 @@ impl Route for MissFailoverRoute {
         }
     }
 
-    /// Continues after the first child has replied.
+    /// Sends the request to the other children, after the first child has replied.
     fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let first = tried.last.unwrap_or_else(|| Reply::nothing(&request));
         match request.op {

@@ -113,9 +113,9 @@ mod tests {
 
     fn asked(settings: &str, line: &str) -> String {
         let route = format!(r#"{{"type": "ModifyExptimeRoute", "target": "PoolRoute|A", {settings}}}"#);
-        let said = if line.starts_with("ms") { "HD~" } else { "STORED~" };
-        let told = tree(&route).play(line, &[("a", &[said])]);
-        told.lines().next().expect("asked").to_owned()
+        let reply = if line.starts_with("ms") { "HD~" } else { "STORED~" };
+        let story = tree(&route).play(line, &[("a", &[reply])]);
+        story.lines().next().expect("asked").to_owned()
     }
 
     #[test]

@@ -165,8 +165,8 @@ mod tests {
     fn asked(settings: &str, line: &str) -> String {
         let route = format!(r#"{{"type": "ModifyKeyRoute", "target": "PoolRoute|A", {settings}}}"#);
         let tree = tree(&route);
-        let told = tree.play(line, &[("a", &["VALUE other 0 1~x~END~"])]);
-        told.lines().next().expect("asked").to_owned()
+        let story = tree.play(line, &[("a", &["VALUE other 0 1~x~END~"])]);
+        story.lines().next().expect("asked").to_owned()
     }
 
     #[test]

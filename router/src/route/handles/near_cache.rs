@@ -208,14 +208,14 @@ mod tests {
             assert_eq!(tree.goes("get k~"), ONE);
             assert_eq!(tree.goes("gets k~"), "a", "a cas unique has to be the server's");
             assert_eq!(tree.goes(write), "a?");
-            let said = match write.split(' ').next() {
+            let reply = match write.split(' ').next() {
                 Some("set") => "STORED~",
                 Some("ms") => "HD~",
                 Some("incr") => "2~",
                 Some("touch") => "TOUCHED~",
                 _ => "DELETED~",
             };
-            tree.play(write, &[("a", &[said])]);
+            tree.play(write, &[("a", &[reply])]);
             assert_eq!(tree.goes("get k~"), "a?", "{write}");
         }
         let tree = near();
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hot_keys_are_kept_unless_told_otherwise() {
+    fn only_hot_keys_are_kept_by_default() {
         let tree = tree(r#"{"type": "NearCacheRoute", "target": "PoolRoute|A"}"#);
         assert_eq!(
             tree.goes("get k~"),

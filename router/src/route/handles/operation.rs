@@ -152,10 +152,10 @@ mod tests {
         assert_eq!(tree(&with_default).goes("gets k~"), "SERVER_ERROR other~");
         let source = config_file::parse(&format!("{{{POOLS}, \"route\": {route}}}")).expect("JSON");
         let config = crate::route::tree::Config::for_tests(source);
-        let told = config.expect("a good configuration").ignored.join("\n");
+        let warnings = config.expect("a good configuration").ignored.join("\n");
         assert!(
-            told.contains("route.operation_policies: no route for cas"),
-            "{told}"
+            warnings.contains("route.operation_policies: no route for cas"),
+            "{warnings}"
         );
     }
 }

@@ -75,8 +75,8 @@ impl RandomPlacementRoute {
         }
         match self.enough(replied) {
             Ok(()) => {
-                let told = replies.into_iter().find(|reply| !reply.failed());
-                told.unwrap_or_else(|| Reply::nothing(request))
+                let found = replies.into_iter().find(|reply| !reply.failed());
+                found.unwrap_or_else(|| Reply::nothing(request))
             }
             Err(too_few) => too_few,
         }

@@ -118,7 +118,7 @@ mod tests {
         ] {
             assert_eq!(tree.goes(line), goes, "{line}");
         }
-        let told = tree.play("get k|after=0/100~", &[("a", &["VALUE k 0 1~x~END~"])]);
-        assert_eq!(told, "a: get k~\n=> VALUE k|after=0/100 0 1~x~END~");
+        let story = tree.play("get k|after=0/100~", &[("a", &["VALUE k 0 1~x~END~"])]);
+        assert_eq!(story, "a: get k~\n=> VALUE k|after=0/100 0 1~x~END~");
     }
 }

@@ -193,9 +193,9 @@ mod tests {
         ));
         let play = |line: &str| {
             let story = tree.play(line, &[("a", &["DELETED~"]), ("b", &["NOT_FOUND~"])]);
-            let mut told: Vec<String> = story.lines().map(str::to_owned).collect();
-            told.sort_unstable();
-            told
+            let mut lines: Vec<String> = story.lines().map(str::to_owned).collect();
+            lines.sort_unstable();
+            lines
         };
         assert_eq!(
             play("delete /*/*/k~"),

@@ -229,9 +229,9 @@ mod tests {
     #[test]
     fn a_shadow_is_asked_and_not_waited_for() {
         let story = tree(&route("")).play("set k 0 0 1~x~", &[("a", &["STORED~"]), ("b", &["timeout"])]);
-        let mut told: Vec<&str> = story.lines().collect();
-        told.sort_unstable();
-        assert_eq!(told, ["=> STORED~", "a: set k 0 0 1~x~", "b: set k 0 0 1~x~"]);
+        let mut lines: Vec<&str> = story.lines().collect();
+        lines.sort_unstable();
+        assert_eq!(lines, ["=> STORED~", "a: set k 0 0 1~x~", "b: set k 0 0 1~x~"]);
     }
 
     #[test]

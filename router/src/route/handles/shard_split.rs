@@ -193,8 +193,8 @@ impl Route for ShardSplitRoute {
         let spelled: Vec<_> = spelled.unwrap_or_else(|| vec![Rc::clone(&request)]);
         let asked = spelled.iter().map(|copy| cx.ask(&self.target, copy)).collect();
         Box::pin(async move {
-            let told = worst_failure_or_first(join_all(asked).await);
-            told.unwrap_or_else(|| Reply::nothing(&request)).naming(&request)
+            let reply = worst_failure_or_first(join_all(asked).await);
+            reply.unwrap_or_else(|| Reply::nothing(&request)).naming(&request)
         })
     }
 

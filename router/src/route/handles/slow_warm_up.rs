@@ -154,8 +154,8 @@ impl Route for Spared {
 mod tests {
     use crate::route::tree::testing::{Recording, tree};
 
-    fn asked_of_target(tree: &Recording, said: &'static str, gets: usize) -> usize {
-        let says: [(&str, &[&str]); 2] = [("a", &[said]), ("b", &["END~"])];
+    fn asked_of_target(tree: &Recording, reply: &'static str, gets: usize) -> usize {
+        let says: [(&str, &[&str]); 2] = [("a", &[reply]), ("b", &["END~"])];
         (0..gets)
             .filter(|_| tree.play("get k~", &says).starts_with("a: "))
             .count()

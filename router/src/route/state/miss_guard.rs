@@ -89,7 +89,7 @@ pub(crate) struct Guard {
     /// Whether any miss was returned yet, so that a store could be a fill.
     has_fills: AtomicBool,
     hasher: RandomState,
-    /// The stale values, created by the first configuration that sets `serve_stale`.
+    /// The last known value of each key. It exists once a configuration has set `serve_stale`.
     last_values: OnceLock<Arc<LastValues>>,
 }
 

@@ -16,20 +16,20 @@ pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, St
     let names = Op::ALL.map(Op::name);
     let op = Op::named(op).ok_or_else(|| config_file::error::unknown("operation", op, &names))?;
     let plan = plan(config, op, key);
-    let mut told = plan.text().to_owned();
+    let mut output = plan.text().to_owned();
     let servers: Vec<&str> = plan.servers().iter().map(|server| server.name.as_str()).collect();
-    told.push_str(&match servers.as_slice() {
+    output.push_str(&match servers.as_slice() {
         [] => "no server\n".to_owned(),
         [only] => format!("server: {only}\n"),
         several => format!("servers, first choice first: {}\n", several.join(", ")),
     });
-    Ok(told)
+    Ok(output)
 }
 
 /// Works out the route of a request under `config`.
 pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
     // Nothing is sent, so the handles are built without connections.
-    let mut connect = |_: &_, _: usize| Id::nobody();
+    let mut connect = |_: &_, _: usize| Id::dangling();
     let mut builder = Builder {
         connect: &mut connect,
         invalidations: Invalidations::in_memory(BacklogConfig {

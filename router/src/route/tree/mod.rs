@@ -338,11 +338,11 @@ fn read_routes(routes: &Value, checker: &mut Checker<'_>) -> Result<Routes, Conf
             prefixed.push((prefix, route.clone()));
         }
     }
-    let said = checker.defaults().route_prefix.as_deref();
-    let wanted = said.unwrap_or(DEFAULT_PREFIX).as_bytes();
+    let own_prefix = checker.defaults().route_prefix.as_deref();
+    let wanted = own_prefix.unwrap_or(DEFAULT_PREFIX).as_bytes();
     let found = prefixed.iter().find(|(prefix, _)| prefix == wanted);
-    if let (Some(said), None) = (said, found) {
-        let why = format!("has no route for the default prefix {said} (--route-prefix)");
+    if let (Some(own_prefix), None) = (own_prefix, found) {
+        let why = format!("has no route for the default prefix {own_prefix} (--route-prefix)");
         return Err(ConfigError::here(why));
     }
     let default = found

@@ -307,8 +307,8 @@ fn another_list_of_servers_changes_that_pool_and_nothing_else() {
 fn owners(text: &str) -> Vec<String> {
     let config = Config::for_tests(parse(text).expect("JSON")).expect("good");
     let owner = |key: usize| {
-        let told = super::explain::explain(&config, "get", &format!("key-{key}")).expect("told");
-        told.lines().last().unwrap_or_default().to_owned()
+        let explained = super::explain::explain(&config, "get", &format!("key-{key}")).expect("told");
+        explained.lines().last().unwrap_or_default().to_owned()
     };
     (0..300).map(owner).collect()
 }
@@ -334,9 +334,9 @@ fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
     // The expected servers come from `pymemcache-five` in `crates/cluster/src/hash/vectors/clients.jsonl`.
     for (key, server) in [("key:0", 3), ("key:4", 0), ("key:22", 2), ("key:28", 4)] {
         for key in [key.to_owned(), format!("app:{key}")] {
-            let told = super::explain::explain(&config, "get", &key).expect("told");
+            let explained = super::explain::explain(&config, "get", &key).expect("told");
             let owner = format!("server: {}\n", servers[server]);
-            assert!(told.ends_with(&owner), "{key}: {told}");
+            assert!(explained.ends_with(&owner), "{key}: {explained}");
         }
     }
     let other = config.definition.clone().with_hash("main", "dalli".to_owned());
@@ -444,8 +444,8 @@ fn lenient_mode_skips_what_mcrouter_ignores_and_rejects_the_rest() {
         "route.shadows[0].key_fraction_range",
         "route.shadows[2].target",
     ] {
-        let told = ignored.iter().filter(|told| told.starts_with(part)).count();
-        assert_eq!(told, 1, "{part}: {ignored:#?}");
+        let found = ignored.iter().filter(|found| found.starts_with(part)).count();
+        assert_eq!(found, 1, "{part}: {ignored:#?}");
     }
     assert_eq!(ignored.len(), 7, "{ignored:#?}");
     for wrong in [
@@ -468,11 +468,11 @@ fn a_route_among_the_servers_of_a_pool_has_a_servers_share() {
         )
     };
     let route = r#"{"type": "FailoverRoute", "children": ["PoolRoute|B", "NullRoute"]}"#;
-    let told = owners(&pools(route));
-    for (plain, told) in owners(&pools("\"h:3\"")).iter().zip(told) {
+    let explained = owners(&pools(route));
+    for (plain, explained) in owners(&pools("\"h:3\"")).iter().zip(explained) {
         assert!(
-            told.contains(plain.trim_start_matches("server: ")),
-            "{plain}: {told}"
+            explained.contains(plain.trim_start_matches("server: ")),
+            "{plain}: {explained}"
         );
     }
 }

@@ -43,13 +43,13 @@ impl Reply {
             2
         };
         let asked: Vec<&[u8]> = line.split(|byte| *byte == b' ').skip(before).collect();
-        let told = data.filter(|_| asked.contains(&&b"v"[..]));
+        let returned = data.filter(|_| asked.contains(&&b"v"[..]));
         let size = || match data {
             Some(data) => data.len(),
             None => original.value().map_or(0, |(_, _, data)| data.len()),
         };
         let mut out = BytesMut::new();
-        match told {
+        match returned {
             Some(data) => encode::begin_value(&mut out, data.len()),
             None => encode::begin_reply(&mut out, code),
         }
@@ -69,7 +69,7 @@ impl Reply {
                 _ => {}
             }
         }
-        match told {
+        match returned {
             Some(data) => encode::end_with_data(&mut out, data),
             None => encode::end(&mut out),
         }
@@ -86,8 +86,8 @@ mod tests {
     use crate::wire::request::OwnedRequest;
 
     #[test]
-    fn a_classic_reply_is_told_as_the_client_asked() {
-        for (asked, kind, said, told) in [
+    fn a_classic_reply_becomes_the_meta_reply_that_the_client_asked_for() {
+        for (asked, kind, classic, returned) in [
             (
                 "mg k v f c k~",
                 Kind::Hit,
@@ -116,10 +116,10 @@ mod tests {
                 "SERVER_ERROR no~",
             ),
         ] {
-            let bytes = said.replace('~', "\r\n").into();
+            let bytes = classic.replace('~', "\r\n").into();
             let reply = Reply::Said { kind, bytes }.in_meta(&OwnedRequest::spelled(asked));
             let line = String::from_utf8_lossy(reply.bytes().expect("said")).replace("\r\n", "~");
-            assert_eq!(line, told, "{asked}");
+            assert_eq!(line, returned, "{asked}");
         }
     }
 }

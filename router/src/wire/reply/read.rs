@@ -31,7 +31,7 @@ impl ReplyRef<'_> {
         let line = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
         match line.strip_prefix(b"VA ") {
             // The flags `W`, `Z` and `X` mark a server-side lease, which is not a claim.
-            Some(told) => !told
+            Some(received) => !received
                 .split(|byte| *byte == b' ')
                 .any(|flag| matches!(flag, b"W" | b"Z" | b"X")),
             None => self.client_flags() == Some(CLAIM_FLAGS),
@@ -104,20 +104,20 @@ impl Reply {
         let Some(end) = memchr::memchr(b'\r', bytes).filter(|_| !letters.is_empty()) else {
             return self;
         };
-        let mut said = Vec::with_capacity(bytes.len());
+        let mut out = Vec::with_capacity(bytes.len());
         for (place, token) in bytes[..end].split(|byte| *byte == b' ').enumerate() {
             // Always keep the return code. The value size is kept too, because it starts with a digit.
             if place == 0 {
-                said.extend_from_slice(token);
+                out.extend_from_slice(token);
             } else if token.first().is_none_or(|letter| !letters.contains(letter)) {
-                said.push(b' ');
-                said.extend_from_slice(token);
+                out.push(b' ');
+                out.extend_from_slice(token);
             }
         }
-        said.extend_from_slice(&bytes[end..]);
+        out.extend_from_slice(&bytes[end..]);
         Self::Said {
             kind: *kind,
-            bytes: said.into(),
+            bytes: out.into(),
         }
     }
 
@@ -143,8 +143,8 @@ impl Reply {
     pub(crate) fn inspected(&self) -> Option<(u64, i64)> {
         let line = std::str::from_utf8(self.bytes()?.strip_prefix(b"ME ")?).ok()?;
         // Skip the first word, which is the key.
-        let told = |name: &str| line.split(' ').skip(1).find_map(|word| word.strip_prefix(name));
-        Some((told("cas=")?.parse().ok()?, told("exp=")?.parse().ok()?))
+        let field = |name: &str| line.split(' ').skip(1).find_map(|word| word.strip_prefix(name));
+        Some((field("cas=")?.parse().ok()?, field("exp=")?.parse().ok()?))
     }
 
     /// Replaces the cas unique in a meta reply, if it has one.
@@ -155,22 +155,22 @@ impl Reply {
         let Some(end) = memchr::memchr(b'\r', bytes) else {
             return self;
         };
-        let mut said = Vec::with_capacity(bytes.len() + 20);
+        let mut out = Vec::with_capacity(bytes.len() + 20);
         for (place, token) in bytes[..end].split(|byte| *byte == b' ').enumerate() {
             if place > 0 {
-                said.push(b' ');
+                out.push(b' ');
             }
             // Only the cas flag starts with `c`. The return code and the value size do not.
             if place > 0 && token.first() == Some(&b'c') {
-                said.extend_from_slice(format!("c{cas}").as_bytes());
+                out.extend_from_slice(format!("c{cas}").as_bytes());
             } else {
-                said.extend_from_slice(token);
+                out.extend_from_slice(token);
             }
         }
-        said.extend_from_slice(&bytes[end..]);
+        out.extend_from_slice(&bytes[end..]);
         Self::Said {
             kind: *kind,
-            bytes: said.into(),
+            bytes: out.into(),
         }
     }
 
@@ -195,31 +195,31 @@ impl Reply {
         let Some(line) = bytes.strip_suffix(b"\r\n") else {
             return self;
         };
-        let mut said = code.to_vec();
+        let mut out = code.to_vec();
         if code == b"VA" {
-            said.extend_from_slice(format!(" {}", data.len()).as_bytes());
+            out.extend_from_slice(format!(" {}", data.len()).as_bytes());
         }
         for token in line.split(|byte| *byte == b' ').skip(1) {
-            said.push(b' ');
+            out.push(b' ');
             let number = token
                 .get(1..)
                 .and_then(|number| std::str::from_utf8(number).ok()?.parse::<u32>().ok());
             match (token.first(), number) {
-                (Some(b's'), _) => said.extend_from_slice(format!("s{}", data.len()).as_bytes()),
+                (Some(b's'), _) => out.extend_from_slice(format!("s{}", data.len()).as_bytes()),
                 (Some(b'f'), Some(flags)) => {
-                    said.extend_from_slice(format!("f{}", flags & !hidden).as_bytes());
+                    out.extend_from_slice(format!("f{}", flags & !hidden).as_bytes());
                 }
-                _ => said.extend_from_slice(token),
+                _ => out.extend_from_slice(token),
             }
         }
-        said.extend_from_slice(b"\r\n");
+        out.extend_from_slice(b"\r\n");
         if code == b"VA" {
-            said.extend_from_slice(data);
-            said.extend_from_slice(b"\r\n");
+            out.extend_from_slice(data);
+            out.extend_from_slice(b"\r\n");
         }
         Self::Said {
             kind: Kind::Hit,
-            bytes: said.into(),
+            bytes: out.into(),
         }
     }
 

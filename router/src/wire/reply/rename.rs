@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_reply_names_the_key_the_client_asked_for() {
-        for (original, reply, told) in [
+        for (original, reply, renamed) in [
             ("get k~", "VALUE other 5 1~x~END~", "VALUE k 5 1~x~END~"),
             ("gat 5 5~", "VALUE p5 5 1~5~END~", "VALUE 5 5 1~5~END~"),
             ("get k~", "END~", "END~"),
@@ -93,7 +93,7 @@ mod tests {
             ("ms k 1 k Oo~x~", "HD kother Oo~", "HD kk Oo~"),
             ("delete k~", "DELETED~", "DELETED~"),
         ] {
-            assert_eq!(named(original, reply), told, "{original}");
+            assert_eq!(named(original, reply), renamed, "{original}");
         }
     }
 }

@@ -105,7 +105,7 @@ mod tests {
     use super::OwnedRequest;
 
     #[test]
-    fn what_a_classic_command_can_say_is_said_by_it() {
+    fn a_meta_command_becomes_a_classic_one_where_possible() {
         for (meta, classic) in [
             ("mg k v~", "get k~"),
             ("mg k v f c k O1 q~", "gets k~"),
@@ -128,11 +128,11 @@ mod tests {
             ("ma k t~", "none"),
             ("me k~", "none"),
         ] {
-            let told = OwnedRequest::spelled(meta).in_classic();
-            let told = told.map_or("none".to_owned(), |request| {
+            let converted = OwnedRequest::spelled(meta).in_classic();
+            let converted = converted.map_or("none".to_owned(), |request| {
                 String::from_utf8_lossy(&request.wire).replace("\r\n", "~")
             });
-            assert_eq!(told, classic, "{meta}");
+            assert_eq!(converted, classic, "{meta}");
         }
     }
 

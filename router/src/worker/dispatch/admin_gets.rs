@@ -47,9 +47,9 @@ pub(crate) fn is_question(key: &[u8]) -> bool {
 /// unique, it is 0.
 pub(crate) fn block(core: &Core, key: &[u8], with_cas: bool) -> Vec<u8> {
     let question = String::from_utf8_lossy(key.strip_prefix(PREFIX).unwrap_or_default()).into_owned();
-    let said = answer(core, &question).unwrap_or_else(|why| format!("ERROR: {why}"));
+    let reply = answer(core, &question).unwrap_or_else(|why| format!("ERROR: {why}"));
     let mut block = bytes::BytesMut::new();
-    lines::value(&mut block, key, 0, said.as_bytes(), with_cas.then_some(0));
+    lines::value(&mut block, key, 0, reply.as_bytes(), with_cas.then_some(0));
     block.to_vec()
 }
 
@@ -156,11 +156,11 @@ fn options(core: &Core, wanted: Option<&str>) -> Result<String, String> {
 fn pools(core: &Core) -> String {
     let servers = |view: &crate::route::pool::checked::PoolView| {
         let servers = view.pool.servers.iter();
-        let told = servers.map(|server| match (&server.name, server.address.to_string()) {
+        let described = servers.map(|server| match (&server.name, server.address.to_string()) {
             (name, address) if *name == address => address,
             (name, address) => format!("{name} at {address}"),
         });
-        json!(told.collect::<Vec<_>>())
+        json!(described.collect::<Vec<_>>())
     };
     let pools = core.config.pools.iter();
     let pools: Map<String, Value> = pools
@@ -181,10 +181,10 @@ fn failure_domains(core: &Core, pool: &str) -> Result<String, String> {
         .ok_or_else(|| config_file::error::unknown("pool", pool, &known))?
         .pool;
     let servers = found.servers.iter().zip(&found.domains);
-    let told: Map<String, Value> = servers
+    let described: Map<String, Value> = servers
         .map(|(server, domain)| (server.name.clone(), json!(domain.as_deref().unwrap_or("0"))))
         .collect();
-    Ok(pretty(&Value::Object(told)))
+    Ok(pretty(&Value::Object(described)))
 }
 
 fn pretty(value: &Value) -> String {

@@ -200,9 +200,9 @@ impl Core {
                 self.stats_of_servers(id, group, to);
             }
             Command::Stats { group } => {
-                let said = local::stats(self, group);
+                let reply = local::stats(self, group);
                 self.sessions
-                    .answer_now(id, |out| reply::statistics(out, tag, &said));
+                    .answer_now(id, |out| reply::statistics(out, tag, &reply));
             }
             Command::FlushAll { .. } if !self.may_flush() => {
                 // memcached returns this status when flushes are disabled with `-F`.
@@ -239,10 +239,10 @@ impl Core {
     /// Routes a single-key request.
     fn ask_one(&mut self, id: ClientId, tag: Tag, (single, key): (&KeyRequest<'_>, &[u8]), cost: usize) {
         if reply::reads(tag) && admin_gets::is_question(key) {
-            let said = admin_gets::block(self, key, true);
+            let reply = admin_gets::block(self, key, true);
             return self
                 .sessions
-                .answer_now(id, |out| reply::item(out, tag, key, &said));
+                .answer_now(id, |out| reply::item(out, tag, key, &reply));
         }
         let from = self.sessions.clients.get(id).map_or(0, |client| client.from);
         let to = self.awaited(id, tag, key, cost);
@@ -282,13 +282,13 @@ impl Core {
         let users = self.shared.users.as_ref();
         if users.is_none() && !self.settings.accept_any_login {
             // Log only once, because the same fix applies to every client.
-            static TOLD: Once = Once::new();
+            static LOGGED: Once = Once::new();
             let client = self
                 .sessions
                 .clients
                 .get(id)
                 .and_then(|client| client.socket.peer());
-            TOLD.call_once(|| warn!(?client, "{}", login::UNEXPECTED));
+            LOGGED.call_once(|| warn!(?client, "{}", login::UNEXPECTED));
             let unknown = |out: &mut Vec<u8>| encode::error(out, tag, Status::UnknownCommand);
             return self.sessions.answer_now(id, unknown);
         }

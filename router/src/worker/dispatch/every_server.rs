@@ -48,8 +48,8 @@ impl Core {
         self.sessions.counters.flushes.add(1);
         let may = self.settings.flush != FlushPolicy::Deny;
         if !may {
-            static TOLD: Once = Once::new();
-            TOLD.call_once(|| {
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| {
                 info!("a client's flush_all was refused: to allow it, start the router with --flush-all-policy broadcast")
             });
         }
@@ -141,12 +141,18 @@ impl Core {
     }
 
     fn ask_all(&mut self, id: ClientId, request: OwnedRequest, merge: Merge, to: ReplyTo) {
-        let everybody: Handle = Rc::new(EveryServer {
+        let all_servers: Handle = Rc::new(EveryServer {
             servers: self.every_server(),
             merge,
         });
         self.serving = matches!(to, ReplyTo::Nobody).then_some(id);
-        walk::begin(self, &everybody, &RequestRef::from(&Rc::new(request)), to, false);
+        walk::begin(
+            self,
+            &all_servers,
+            &RequestRef::from(&Rc::new(request)),
+            to,
+            false,
+        );
         self.serving = None;
     }
 }

@@ -58,8 +58,8 @@ fn cluster(core: &Core, args: &[u8]) -> Vec<u8> {
         _ => VersionBy::ThisRouter,
     };
     let (version, servers) = shared.server_lists.published(&core.config, &by);
-    let told = format!("{version}\n{servers}\n");
-    format!("CONFIG cluster 0 {}\r\n{told}\r\nEND\r\n", told.len()).into_bytes()
+    let list = format!("{version}\n{servers}\n");
+    format!("CONFIG cluster 0 {}\r\n{list}\r\nEND\r\n", list.len()).into_bytes()
 }
 
 pub(super) fn stats(core: &Core, group: &[u8]) -> Vec<u8> {

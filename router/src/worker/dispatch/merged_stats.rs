@@ -44,7 +44,7 @@ impl StatMerge {
     }
 }
 
-/// A word that follows a statistic's name. For non-numeric words, the first server's value is kept.
+/// A value in a `STAT` line. Numbers of several servers are merged. Text is taken from the first server.
 #[derive(Debug)]
 enum Word {
     Number(u64),
@@ -135,7 +135,7 @@ impl List {
 pub(super) fn merged(replies: Vec<Reply>) -> Reply {
     let list = List::of(&replies);
     match (list, worst(replies)) {
-        (None, Some(said)) => said,
+        (None, Some(failure)) => failure,
         (list, _) => list.unwrap_or_default().into_reply(),
     }
 }
@@ -172,11 +172,11 @@ mod tests {
     use crate::wire::failure::UpstreamError;
     use crate::wire::reply::{Kind, Reply};
 
-    fn said(text: &'static str) -> Reply {
+    fn reply_of(text: &'static str) -> Reply {
         Reply::said(Kind::Ok, text.as_bytes())
     }
 
-    fn told(reply: Reply) -> String {
+    fn text_of(reply: Reply) -> String {
         match reply {
             Reply::Said { bytes, .. } => String::from_utf8_lossy(&bytes).replace("\r\n", "~"),
             Reply::Failed { error, .. } => error.name().to_owned(),
@@ -190,12 +190,12 @@ mod tests {
 
     #[test]
     fn numbers_are_summed_sizes_and_ages_are_not_and_the_silent_are_left_out() {
-        let one = said("STAT items:1:number 5\r\nSTAT items:1:age 90\r\nSTAT 1:chunk_size 96\r\nEND\r\n");
-        let two = said(
+        let one = reply_of("STAT items:1:number 5\r\nSTAT items:1:age 90\r\nSTAT 1:chunk_size 96\r\nEND\r\n");
+        let two = reply_of(
             "STAT items:1:number 7\r\nSTAT items:2:number 1\r\nSTAT items:1:age 60\r\nSTAT 1:chunk_size 96\r\nEND\r\n",
         );
         assert_eq!(
-            told(merged(vec![one, DOWN, two])),
+            text_of(merged(vec![one, DOWN, two])),
             "STAT items:1:number 12~STAT items:1:age 90~STAT 1:chunk_size 96~STAT items:2:number 1~END~"
         );
     }
@@ -220,16 +220,16 @@ mod tests {
             ),
             ("OK\r\n", "OK\r\n", "OK~"),
         ] {
-            assert_eq!(told(merged(vec![said(one), said(two)])), both);
+            assert_eq!(text_of(merged(vec![reply_of(one), reply_of(two)])), both);
         }
     }
 
     #[test]
-    fn without_any_answer_the_worst_error_is_told_and_without_servers_nothing() {
-        assert_eq!(told(merged(vec![DOWN])), UpstreamError::Timeout.name());
+    fn without_any_answer_the_worst_error_is_returned_and_without_servers_nothing() {
+        assert_eq!(text_of(merged(vec![DOWN])), UpstreamError::Timeout.name());
         let refused = Reply::said(Kind::UnknownCommand, b"ERROR\r\n");
-        assert_eq!(told(merged(vec![DOWN, refused])), "ERROR~");
-        assert_eq!(told(merged(Vec::new())), "END~");
+        assert_eq!(text_of(merged(vec![DOWN, refused])), "ERROR~");
+        assert_eq!(text_of(merged(Vec::new())), "END~");
     }
 
     #[test]
@@ -240,13 +240,13 @@ mod tests {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .to_vec()
         };
-        let server = || said("STAT pid 8\r\nSTAT bytes 100\r\nSTAT version 1.6.18\r\nEND\r\n");
+        let server = || reply_of("STAT pid 8\r\nSTAT bytes 100\r\nSTAT version 1.6.18\r\nEND\r\n");
         assert_eq!(
-            told(general(own(), &[server(), DOWN, server()])),
+            text_of(general(own(), &[server(), DOWN, server()])),
             "STAT pid 7~STAT bytes 200~STAT evictions 0~END~"
         );
         assert_eq!(
-            told(general(own(), &[DOWN])),
+            text_of(general(own(), &[DOWN])),
             "STAT pid 7~STAT bytes 0~STAT evictions 0~END~"
         );
     }

@@ -154,9 +154,9 @@ impl Core {
                 .sessions
                 .answer_now(id, |out| out.extend_from_slice(b"MN\r\n")),
             request => {
-                let said = local::answer(self, request);
+                let reply = local::answer(self, request);
                 if !request.noreply() {
-                    self.sessions.answer_now(id, |out| out.extend_from_slice(&said));
+                    self.sessions.answer_now(id, |out| out.extend_from_slice(&reply));
                 }
             }
         }
@@ -173,9 +173,9 @@ impl Core {
         if let KeyRequest::Get { with_cas, .. } = single
             && admin_gets::is_question(key)
         {
-            let said = admin_gets::block(self, key, *with_cas);
+            let reply = admin_gets::block(self, key, *with_cas);
             return self.sessions.answer_now(id, |out| {
-                out.extend_from_slice(&said);
+                out.extend_from_slice(&reply);
                 out.extend_from_slice(protocol::encode::response::END);
             });
         }

@@ -287,7 +287,7 @@ impl Core {
         };
         retrieval.add(line.part, batch.key, call);
         let watcher = self.calls.worker.watcher.get();
-        if watcher != Watcher::NOBODY {
+        if watcher != Watcher::NONE {
             retrieval.watcher = watcher;
         }
         let out = upstream.out();
@@ -316,7 +316,7 @@ impl Core {
         };
         let retrieval = self.sessions.multigets.get(line.of);
         let op = retrieval.map_or(Op::Get, |retrieval| retrieval.op);
-        let watcher = retrieval.map_or(Watcher::NOBODY, |retrieval| retrieval.watcher);
+        let watcher = retrieval.map_or(Watcher::NONE, |retrieval| retrieval.watcher);
         let keys = retrieval.map_or(0, |retrieval| retrieval.keys_of(line.part));
         upstream.note_keys(line.keys_at);
         upstream.out().put_slice(encode::CRLF);

@@ -169,20 +169,20 @@ async fn relay(
     let mut chunk = BytesMut::new();
     let mut begun = false;
     loop {
-        let said = connection.line().await?;
-        let over = end.is_some_and(|end| said == end);
+        let received = connection.line().await?;
+        let over = end.is_some_and(|end| received == end);
         let refused = !begun
             && !over
-            && said[..]
+            && received[..]
                 .split(|byte| *byte == b' ')
                 .next()
                 .is_some_and(is_refusal);
         if refused {
-            return Err(io::Error::other(String::from_utf8_lossy(&said).into_owned()));
+            return Err(io::Error::other(String::from_utf8_lossy(&received).into_owned()));
         }
         // Drop a leading `OK`. The client has already received one or does not expect it.
-        if !over && !lists_router_state(&said) && (begun || said != lines::OK.trim_ascii_end()) {
-            chunk.extend_from_slice(&said);
+        if !over && !lists_router_state(&received) && (begun || received != lines::OK.trim_ascii_end()) {
+            chunk.extend_from_slice(&received);
             chunk.extend_from_slice(encode::CRLF);
         }
         begun = true;

@@ -116,7 +116,7 @@ impl Multiget {
             continues: false,
             counted: 0,
             expected: 0,
-            watcher: Watcher::NOBODY,
+            watcher: Watcher::NONE,
             missing: Missing {
                 places: Vec::new(),
                 keys: Vec::new(),
@@ -144,7 +144,7 @@ impl Multiget {
         self.continues = false;
         self.counted = 0;
         self.expected = 0;
-        self.watcher = Watcher::NOBODY;
+        self.watcher = Watcher::NONE;
         self.missing.clear();
         self.error = None;
     }
@@ -235,8 +235,8 @@ impl Multiget {
 
     /// Takes the watched keys that missed, once all keys have replies and the multiget has not failed.
     pub(crate) fn take_missing(&mut self) -> Option<Missing> {
-        let is_told = self.waiting == 0 && !self.open && !self.abandoned && self.error.is_none();
-        (is_told && !self.missing.places.is_empty()).then(|| std::mem::take(&mut self.missing))
+        let is_complete = self.waiting == 0 && !self.open && !self.abandoned && self.error.is_none();
+        (is_complete && !self.missing.places.is_empty()).then(|| std::mem::take(&mut self.missing))
     }
 
     /// Expects one more reply, for a missed key whose client must wait.
@@ -359,7 +359,7 @@ mod tests {
     /// Runs a multiget. Each string in `parts` lists a part's keys as digits. `order` gives the order of the
     /// parts' replies and the keys that hit.
     fn gathered(parts: &[&str], order: &[(usize, &str)]) -> String {
-        let mut retrieval = Multiget::new(Id::nobody(), 0, Op::Get);
+        let mut retrieval = Multiget::new(Id::dangling(), 0, Op::Get);
         let keys = parts.iter().map(|part| part.len()).sum::<usize>();
         for _ in 0..keys {
             retrieval.key();
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn values_leave_in_the_order_asked_whoever_answers_first() {
+    fn values_leave_in_the_order_asked_whichever_server_answers_first() {
         for (parts, order, expected) in [
             (
                 &["02", "13"][..],

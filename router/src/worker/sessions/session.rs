@@ -22,7 +22,7 @@ const PLACES_MAX: usize = 4096;
 /// Outstanding requests that are always allowed, however large the client's replies are.
 const PLACES_MIN: usize = 2;
 /// Limit on a client's expected reply bytes, estimated as outstanding requests times typical reply size.
-const OWED_MAX_BYTES: usize = 1024 * 1024;
+const EXPECTED_MAX_BYTES: usize = 1024 * 1024;
 /// Unread reply bytes above which a client is paused.
 const UNREAD_MAX_BYTES: usize = 1024 * 1024;
 /// Limit on the total size of a client's outstanding requests, in bytes.
@@ -153,7 +153,9 @@ impl Client {
 
     /// Returns how many of this client's requests may be waiting for replies at the same time.
     fn places_max(&self) -> usize {
-        self.usual.fitting(OWED_MAX_BYTES).clamp(PLACES_MIN, PLACES_MAX)
+        self.usual
+            .fitting(EXPECTED_MAX_BYTES)
+            .clamp(PLACES_MIN, PLACES_MAX)
     }
 
     /// Whether the client must pause, because it is over a limit or has an unfinished multiget or relay.

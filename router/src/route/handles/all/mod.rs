@@ -160,14 +160,14 @@ async fn fastest(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
 /// Counts how many children returned each kind of result, to find the majority.
 #[derive(Default)]
 struct Votes {
-    said: [usize; Kind::ALL.len()],
+    replies_by_kind: [usize; Kind::ALL.len()],
     failed: [usize; UpstreamError::ALL.len()],
 }
 
 impl Votes {
     fn of(&mut self, reply: &Reply) -> &mut usize {
         match reply {
-            Reply::Said { kind, .. } => &mut self.said[kind.index()],
+            Reply::Said { kind, .. } => &mut self.replies_by_kind[kind.index()],
             Reply::Failed { error, .. } => &mut self.failed[error.index()],
         }
     }
@@ -197,7 +197,7 @@ mod tests {
     use crate::route::tree::testing::tree;
 
     #[test]
-    fn everybody_is_asked_and_nobody_is_waited_for() {
+    fn all_children_get_the_request_and_none_is_awaited() {
         let tree = tree(r#""AllAsyncRoute|Pool|AB""#);
         assert_eq!(
             tree.play("set k 0 0 1~x~", &[("a", &["timeout"]), ("b", &["STORED~"])]),
@@ -239,18 +239,21 @@ mod tests {
                 ("z", &["STORED~"]),
             ],
         );
-        let told: Vec<&str> = story.lines().collect();
-        assert!(told.contains(&"=> STORED~"), "{story}");
-        assert_eq!(told.len(), 4, "the failover behind it goes on: {story}");
+        let lines: Vec<&str> = story.lines().collect();
+        assert!(lines.contains(&"=> STORED~"), "{story}");
+        assert_eq!(lines.len(), 4, "the failover behind it goes on: {story}");
     }
 
     #[test]
     fn the_first_child_answers_whatever_the_others_do() {
         let tree = tree(r#""AllInitialRoute|Pool|AB""#);
         let story = tree.play("set k 0 0 1~x~", &[("a", &["NOT_STORED~"]), ("b", &["STORED~"])]);
-        let mut told: Vec<&str> = story.lines().collect();
-        told.sort_unstable();
-        assert_eq!(told, ["=> NOT_STORED~", "a: set k 0 0 1~x~", "b: set k 0 0 1~x~"]);
+        let mut lines: Vec<&str> = story.lines().collect();
+        lines.sort_unstable();
+        assert_eq!(
+            lines,
+            ["=> NOT_STORED~", "a: set k 0 0 1~x~", "b: set k 0 0 1~x~"]
+        );
     }
 
     #[test]

@@ -17,16 +17,16 @@ fn suffix(index: &str) -> String {
 #[test]
 fn a_large_value_is_chunks_and_then_their_index() {
     let value = "x".repeat(130);
-    let told = play(&format!("set k 5 60 130~{value}~"), &["EN~", "STORED~"]);
-    assert_eq!(told[0], "a: mg k f~");
-    let suffix = suffix(&told[4]);
+    let story = play(&format!("set k 5 60 130~{value}~"), &["EN~", "STORED~"]);
+    assert_eq!(story[0], "a: mg k f~");
+    let suffix = suffix(&story[4]);
     assert_eq!(
-        told[1],
+        story[1],
         format!("a: set k:0:{suffix} 0 60 64~{}~", "x".repeat(64))
     );
-    assert_eq!(told[3], format!("a: set k:2:{suffix} 0 60 2~xx~"));
-    assert!(told[4].starts_with("a: set k 32773 60 "), "{}", told[4]);
-    assert_eq!(told[5..], ["=> STORED~"]);
+    assert_eq!(story[3], format!("a: set k:2:{suffix} 0 60 2~xx~"));
+    assert!(story[4].starts_with("a: set k 32773 60 "), "{}", story[4]);
+    assert_eq!(story[5..], ["=> STORED~"]);
 }
 
 #[test]
@@ -83,8 +83,8 @@ fn it_is_read_whole_or_not_at_all() {
 fn no_chunk_is_left_behind() {
     let old: [&str; 2] = ["HD f32768~", "VA 6 t-1 f32768~1-2-77~"];
     let deletes = ["a: delete k:0:77~", "a: delete k:1:77~"];
-    let told = play("delete k~", &[old[0], old[1], "DELETED~", "DELETED~"]);
-    assert_eq!(told[told.len() - 2..], deletes, "{told:?}");
+    let story = play("delete k~", &[old[0], old[1], "DELETED~", "DELETED~"]);
+    assert_eq!(story[story.len() - 2..], deletes, "{story:?}");
     assert_eq!(
         play("set k 0 0 1~x~", &["STORED~"]),
         ["a: set k 0 0 1~x~", "=> STORED~"],
@@ -92,40 +92,41 @@ fn no_chunk_is_left_behind() {
     );
     // A store that fails midway deletes its chunks.
     let value = "x".repeat(130);
-    let told = play(
+    let story = play(
         &format!("add k 0 0 130~{value}~"),
         &["EN~", "STORED~", "SERVER_ERROR full~", "DELETED~"],
     );
     assert_eq!(
-        told.iter().filter(|line| line.contains("delete k:")).count(),
+        story.iter().filter(|line| line.contains("delete k:")).count(),
         3,
-        "{told:?}"
+        "{story:?}"
     );
-    assert!(told.contains(&"=> SERVER_ERROR full~".to_owned()));
-    // If the index is not stored, its chunks are deleted.
-    let told = play(
+    assert!(story.contains(&"=> SERVER_ERROR full~".to_owned()));
+    // If the server refuses a big value's index item, the chunks that were stored are deleted.
+    let story = play(
         &format!("add k 0 0 70~{}~", "x".repeat(70)),
         &["EN~", "STORED~", "STORED~", "NOT_STORED~", "DELETED~"],
     );
     assert_eq!(
-        told.iter().filter(|line| line.contains("delete k:")).count(),
+        story.iter().filter(|line| line.contains("delete k:")).count(),
         2,
-        "{told:?}"
+        "{story:?}"
     );
 }
 
 #[test]
 fn what_cannot_be_done_to_chunks_is_refused() {
-    let told = play("append k 0 0 1~x~", &["HD f32768~", "VA 6 t-1 f32768~1-2-77~"]);
+    let story = play("append k 0 0 1~x~", &["HD f32768~", "VA 6 t-1 f32768~1-2-77~"]);
     assert!(
-        told.last()
+        story
+            .last()
             .expect("an answer")
             .starts_with("=> SERVER_ERROR a split value"),
-        "{told:?}"
+        "{story:?}"
     );
-    let told = play(
+    let story = play(
         "touch k 9~",
         &["HD f32768~", "VA 6 t-1 f32768~1-1-77~", "TOUCHED~"],
     );
-    assert_eq!(told[2..], ["a: touch k:0:77 9~", "a: touch k 9~", "=> TOUCHED~"]);
+    assert_eq!(story[2..], ["a: touch k:0:77 9~", "a: touch k 9~", "=> TOUCHED~"]);
 }

@@ -227,7 +227,7 @@ impl FailoverRoute {
         let mut last: Option<(usize, Reply)> = None;
         // The reply to return instead of the last one, if that was for an unsent request or would hide a
         // worse failure.
-        let mut told: Option<(usize, Reply)> = None;
+        let mut preferred: Option<(usize, Reply)> = None;
         let mut first = first;
         loop {
             if let Some((child, failed)) = &last {
@@ -235,7 +235,9 @@ impl FailoverRoute {
                     break;
                 }
                 if !self.within_limit(*child, failed.as_ref()) {
-                    return told.or(last).unwrap_or_else(|| (0, Reply::nothing(&request)));
+                    return preferred
+                        .or(last)
+                        .unwrap_or_else(|| (0, Reply::nothing(&request)));
                 }
             }
             let shunned = |child: usize| {
@@ -266,17 +268,17 @@ impl FailoverRoute {
                 failed_domains.extend(self.domain_of(child, &request));
             }
             errors += usize::from(policy.counts(reply.as_ref()));
-            let hides_more = match &told {
+            let hides_more = match &preferred {
                 Some((_, earlier)) if request.op == Op::Delete => badness(&reply) <= badness(earlier),
                 Some(_) => unsent(reply.as_ref()),
                 None => false,
             };
             if !hides_more {
-                told = Some((child, reply.clone()));
+                preferred = Some((child, reply.clone()));
             }
             last = Some((child, reply));
         }
-        let answer = if request.op == Op::Delete { told } else { last };
+        let answer = if request.op == Op::Delete { preferred } else { last };
         answer.unwrap_or_else(|| (0, Reply::nothing(&request)))
     }
 }

@@ -354,11 +354,11 @@ impl ReplicatedPoolRoute {
         missed: &[&ReplicaServer],
         cx: &TaskContext,
     ) -> Result<(), Reply> {
-        let owed = missed
+        let pending = missed
             .iter()
             .map(|member| cx.enqueue(&member.replica, &request.key))
             .collect();
-        let kept = join_all(owed).await;
+        let kept = join_all(pending).await;
         kept.into_iter().find(Reply::failed).map_or(Ok(()), Err)
     }
 
@@ -396,7 +396,7 @@ impl ReplicatedPoolRoute {
             .filter_map(|(member, reply)| reply.failed().then_some(*member))
             .collect();
         kept = kept.and(self.enqueue(request, &missed, cx).await);
-        let (failed, said): (Vec<Reply>, Vec<Reply>) =
+        let (failed, answer): (Vec<Reply>, Vec<Reply>) =
             std::iter::once(led).chain(replies).partition(Reply::failed);
         // Report "deleted" if any server had the item. A conditional delete returns the leader's reply.
         let rank = |reply: &Reply| match reply.kind() {
@@ -404,25 +404,25 @@ impl ReplicatedPoolRoute {
             Kind::Deleted => 1,
             _ => 2,
         };
-        let said = match has_condition {
-            true => said.into_iter().next(),
-            false => said.into_iter().max_by_key(rank),
+        let answer = match has_condition {
+            true => answer.into_iter().next(),
+            false => answer.into_iter().max_by_key(rank),
         };
         match (failed.into_iter().next(), kept) {
             // Without a state folder, return the server's error. With one, return the error from saving the
             // pending delete.
             (Some(failed), Err(_)) if !self.durable => failed,
             (Some(_), Err(not_kept)) => not_kept,
-            _ => said.unwrap_or_else(|| Reply::nothing(request)),
+            _ => answer.unwrap_or_else(|| Reply::nothing(request)),
         }
     }
 
-    /// Returns `said`, unless it is a success whose pending deletes should have been saved durably and were
+    /// Returns `reply`, unless it is a success whose pending deletes should have been saved durably and were
     /// not. Then returns that error.
-    fn answer(&self, said: Reply, kept: Result<(), Reply>) -> Reply {
+    fn answer(&self, reply: Reply, kept: Result<(), Reply>) -> Reply {
         match kept {
-            Err(not_kept) if self.durable && is_done(&said) => not_kept,
-            _ => said,
+            Err(not_kept) if self.durable && is_done(&reply) => not_kept,
+            _ => reply,
         }
     }
 
@@ -445,7 +445,7 @@ impl ReplicatedPoolRoute {
         }
         let mut replies = join_all(members.iter().map(|member| member.ask(request, cx)).collect()).await;
         let answered = replies[..may_answer].iter().position(|reply| !reply.failed());
-        let said = replies[answered.unwrap_or(0)].clone();
+        let answer = replies[answered.unwrap_or(0)].clone();
         if answered.is_some() {
             // Delete the copy on servers that skipped the touch, because it could outlive the other copies.
             let left_out: Vec<usize> = (0..members.len())
@@ -455,20 +455,20 @@ impl ReplicatedPoolRoute {
                 .iter()
                 .map(|place| Box::pin(members[*place].delete(request, cx)));
             for (place, deleted) in left_out.iter().zip(join_all(deletes.collect()).await) {
-                replies[*place] = deleted.err().unwrap_or_else(|| said.clone());
+                replies[*place] = deleted.err().unwrap_or_else(|| answer.clone());
             }
         }
         let missed = replies
             .iter()
             .zip(members)
-            .filter(|(reply, _)| reply.failed() && (is_done(&said) || may_have_done(reply)));
+            .filter(|(reply, _)| reply.failed() && (is_done(&answer) || may_have_done(reply)));
         let missed: Vec<&ReplicaServer> = missed.map(|(_, member)| member).collect();
         let kept = self.enqueue(request, &missed, cx).await;
-        let said = self.answer(said, kept);
-        if said.as_ref().may_be_claim() && request.expect == ReplyFormat::Retrieval {
+        let answer = self.answer(answer, kept);
+        if answer.as_ref().may_be_claim() && request.expect == ReplyFormat::Retrieval {
             return Reply::nothing(request);
         }
-        said
+        answer
     }
 
     /// Inspects the key on the first of `members` that replies. Servers that fail are moved to `missed`.
@@ -502,8 +502,8 @@ impl ReplicatedPoolRoute {
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Reply {
-        let said = members[0].ask(request, cx).await;
-        if is_done(&said) {
+        let answer = members[0].ask(request, cx).await;
+        if is_done(&answer) {
             // The item changed after the inspection and the write succeeded. Delete the old copies on the
             // other servers.
             let deletes = members[1..]
@@ -513,10 +513,10 @@ impl ReplicatedPoolRoute {
             missed.extend(failed(&members[1..], deleted));
         } else {
             missed.clear();
-            missed.extend(may_have_done(&said).then_some(members[0]));
+            missed.extend(may_have_done(&answer).then_some(members[0]));
         }
         let kept = self.enqueue(request, &missed, cx).await;
-        self.answer(said, kept)
+        self.answer(answer, kept)
     }
 
     /// Handles every command that stores or changes a value.
@@ -543,12 +543,12 @@ impl ReplicatedPoolRoute {
             }
         }
         let mut unsure = Vec::new();
-        let said = loop {
-            let said = leader.ask(request, cx).await;
-            unsure.extend(may_have_done(&said).then_some(leader));
+        let answer = loop {
+            let answer = leader.ask(request, cx).await;
+            unsure.extend(may_have_done(&answer).then_some(leader));
             // Only a set can fail over to another leader, because other commands depend on the old value.
-            if !said.failed() || request.op != Op::Set || others.is_empty() {
-                break said;
+            if !answer.failed() || request.op != Op::Set || others.is_empty() {
+                break answer;
             }
             missed.push(leader);
             (leader, _) = others.remove(0);
@@ -557,14 +557,14 @@ impl ReplicatedPoolRoute {
             .into_iter()
             .filter_map(|(member, claim)| Some((member, claim?)))
             .unzip();
-        if !is_done(&said) {
+        if !is_done(&answer) {
             for (member, claim) in others.iter().zip(claims) {
                 if let Some(end) = claim.end(request, None, cx) {
                     cx.detach(&member.handle, &Rc::new(end));
                 }
             }
             let kept = self.enqueue(request, &unsure, cx).await;
-            return self.answer(said, kept);
+            return self.answer(answer, kept);
         }
         // Queue the pending deletes before storing the copies. Until then, the old value could be copied from
         // the servers that missed the write.
@@ -582,7 +582,7 @@ impl ReplicatedPoolRoute {
             .map(|(member, claim)| Box::pin(member.store(claim, request, value.as_ref(), cx)));
         let stored = join_all(stores.collect()).await;
         let kept = kept.and(self.enqueue(request, &failed(&others, stored), cx).await);
-        self.answer(said, kept)
+        self.answer(answer, kept)
     }
 
     /// Returns the key's preferred nearby server, or a random nearby server if the key is hot. Returns `None`

@@ -23,13 +23,13 @@ fn check(line: &str, [l, f, g]: [&[&str]; 3], story: &str) {
     let (tree, names) = pool();
     let takes: &[&str] = &["HD c1~"];
     tree.play("ms k 1~x~", &names.each_ref().map(|name| (name.as_str(), takes)));
-    let told = tree.play(line, &[(&names[0], l), (&names[1], f), (&names[2], g)]);
-    let mut told = told.replace("ms k 0 F1213355080 T5 c~~", "claim");
+    let found = tree.play(line, &[(&names[0], l), (&names[1], f), (&names[2], g)]);
+    let mut found = found.replace("ms k 0 F1213355080 T5 c~~", "claim");
     for (name, role) in names.iter().zip(["l", "f", "g"]) {
-        told = told.replace(&format!("{name}: "), &format!("{role}: "));
-        told = told.replace(&format!("{name} is owed"), &format!("{role} is owed"));
+        found = found.replace(&format!("{name}: "), &format!("{role}: "));
+        found = found.replace(&format!("{name} is owed"), &format!("{role} is owed"));
     }
-    assert_eq!(told, story, "{line}");
+    assert_eq!(found, story, "{line}");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn what_the_leader_makes_of_its_item_is_read_from_it() {
 fn a_server_that_is_not_read_still_gets_every_write() {
     let (tree, names) = pool();
     let [l, f, g] = names.each_ref().map(String::as_str);
-    let told = tree.play(
+    let found = tree.play(
         "set k 0 0 1~x~",
         &[
             (l, &["STORED~"]),
@@ -178,8 +178,8 @@ fn a_server_that_is_not_read_still_gets_every_write() {
             (g, &["pending", "EN~", "HD c9~", "HD~"]),
         ],
     );
-    assert!(!told.contains("is owed"), "{told}");
-    assert!(told.contains(&format!("{g}: ms k 1 C9 F0 T0~x~")), "{told}");
+    assert!(!found.contains("is owed"), "{found}");
+    assert!(found.contains(&format!("{g}: ms k 1 C9 F0 T0~x~")), "{found}");
     for (line, [l, f, g], story) in [
         (
             "delete k~",
@@ -227,7 +227,7 @@ fn what_an_increment_or_an_append_creates_is_on_every_server() {
         let takes: &[&str] = &["HD c1~"];
         tree.play("ms k 1~x~", &names.each_ref().map(|name| (name.as_str(), takes)));
         let [l, f, g] = names.each_ref().map(String::as_str);
-        let told = tree.play(
+        let story = tree.play(
             line,
             &[
                 (l, &["EN~", says, &found]),
@@ -236,7 +236,7 @@ fn what_an_increment_or_an_append_creates_is_on_every_server() {
             ],
         );
         for copy in [format!("{f}: ms k 1 C8"), format!("{g}: ms k 1 C9")] {
-            assert!(told.contains(&copy), "{line}: {told}");
+            assert!(story.contains(&copy), "{line}: {story}");
         }
     }
 }
@@ -370,7 +370,7 @@ fn what_another_server_lacks_is_copied_from_the_leader() {
 #[test]
 fn servers_that_do_not_know_claims_are_given_no_copies() {
     let (tree, [l, f, g]) = pool();
-    let told = tree.play(
+    let story = tree.play(
         "set k 0 0 1~x~",
         &[
             (&l, &["STORED~"]),
@@ -379,7 +379,7 @@ fn servers_that_do_not_know_claims_are_given_no_copies() {
         ],
     );
     assert_eq!(
-        told,
+        story,
         format!(
             "{f}: mg k f~\n{g}: mg k f~\n{f}: delete k~\n{g}: ms k 0 F1213355080 T5 c~~\n\
              {l}: set k 0 0 1~x~\n{g}: ms k 1 C9 F0 T0~x~\n=> STORED~"
@@ -405,9 +405,9 @@ fn a_pool_may_be_read_nearby() {
         names(&["far", "here", "there"]),
         "nobody knows who is near"
     );
-    let told = [("a:1", 30_000), ("b:1", 300), ("c:1", 600)];
-    let told = told.map(|(at, micros)| (at.to_owned(), Some(Duration::from_micros(micros))));
-    live.round_trips.learn(told.into_iter());
+    let found = [("a:1", 30_000), ("b:1", 300), ("c:1", 600)];
+    let found = found.map(|(at, micros)| (at.to_owned(), Some(Duration::from_micros(micros))));
+    live.round_trips.learn(found.into_iter());
     assert_eq!(
         asked(),
         names(&["here", "there"]),

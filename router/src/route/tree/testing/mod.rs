@@ -168,9 +168,9 @@ impl Recording {
                 break;
             }
         }
-        let told = stage.told.join("\n");
-        assert!(told.contains("=> "), "no answer to {lines:?}: {told}");
-        told
+        let story = stage.story.join("\n");
+        assert!(story.contains("=> "), "no answer to {lines:?}: {story}");
+        story
     }
 
     /// Returns the explanation of a request as indented text.

@@ -23,7 +23,7 @@ pub(super) struct TestCall<'t> {
     sent: VecDeque<Sent>,
     pending_writes: Vec<PendingWrite>,
     tasks: usize,
-    pub(super) told: Vec<String>,
+    pub(super) story: Vec<String>,
 }
 
 struct Sent {
@@ -54,7 +54,7 @@ impl RequestSink for TestCall<'_> {
             Some(["pending", ..]) if !request.op.ignores_item() => UpstreamError::Enqueued,
             _ => return Ok(()),
         };
-        self.told.push(format!("{name}: down"));
+        self.story.push(format!("{name}: down"));
         Err((down, FailureReply::Miss))
     }
 
@@ -82,7 +82,7 @@ impl RequestSink for TestCall<'_> {
 
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         if matches!(target.to, ReplyTo::Probe) {
-            self.told.push(format!("=> {}", tell(reply)));
+            self.story.push(format!("=> {}", tell(reply)));
         }
     }
 
@@ -92,7 +92,7 @@ impl RequestSink for TestCall<'_> {
 
     /// In these tests, all requests come from the same client.
     fn client(&self, _to: ReplyTo) -> Option<ClientId> {
-        Some(ClientId::nobody())
+        Some(ClientId::dangling())
     }
 
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {
@@ -111,7 +111,7 @@ impl<'t> TestCall<'t> {
             sent: VecDeque::new(),
             pending_writes: Vec::new(),
             tasks: 0,
-            told: Vec::new(),
+            story: Vec::new(),
         }
     }
 
@@ -123,7 +123,7 @@ impl<'t> TestCall<'t> {
         if self.tree.worker.counters.dev_null.get() > 0 {
             return "nothing".to_owned();
         }
-        if let Some(answer) = self.told.iter().find_map(|told| told.strip_prefix("=> ")) {
+        if let Some(answer) = self.story.iter().find_map(|story| story.strip_prefix("=> ")) {
             return answer.to_owned();
         }
         let Some(sent) = self.sent.front() else {
@@ -146,7 +146,7 @@ impl<'t> TestCall<'t> {
             busy = true;
             let key = String::from_utf8_lossy(&pending_writes.key).into_owned();
             let server = self.tree.name_at(&pending_writes.replica.address);
-            self.told.push(format!("{server} is owed {key}"));
+            self.story.push(format!("{server} is owed {key}"));
             let kept = Reply::said(Kind::Ok, protocol::encode::response::OK);
             self.calls
                 .reply_to_task(pending_writes.task, pending_writes.place, kept);
@@ -169,14 +169,14 @@ impl<'t> TestCall<'t> {
             busy = true;
             self.tree.worker.now.set(at);
             self.tree.worker.on_time();
-            self.told.push("(time passes)".to_owned());
+            self.story.push("(time passes)".to_owned());
         }
-        busy && self.told.len() < 100
+        busy && self.story.len() < 100
     }
 
     fn says(&mut self, sent: &Sent) -> &'t str {
         let (name, wire) = (&sent.server, &sent.wire);
-        self.told.push(format!("{name}: {wire}"));
+        self.story.push(format!("{name}: {wire}"));
         let turn = self.turns.entry(name.clone()).or_insert(0);
         let (_, lines) = self
             .says

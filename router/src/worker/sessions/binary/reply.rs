@@ -119,8 +119,8 @@ pub(crate) fn item(out: &mut Vec<u8>, tag: Tag, key: &[u8], hit: &[u8]) {
 }
 
 /// Appends the frame with a counter's new value.
-fn number(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
-    let Some(Response::Meta(reply)) = response(told) else {
+fn number(out: &mut Vec<u8>, tag: Tag, text: &[u8]) {
+    let Some(Response::Meta(reply)) = response(text) else {
         return encode::error(out, tag, Status::TemporaryFailure);
     };
     let digits = reply.data.unwrap_or_default().trim_ascii_end();
@@ -131,17 +131,17 @@ fn number(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
 }
 
 /// The cas unique in a meta reply, or 0 if there is none.
-fn cas_unique(told: &[u8]) -> u64 {
-    match response(told) {
+fn cas_unique(text: &[u8]) -> u64 {
+    match response(text) {
         Some(Response::Meta(reply)) => flag(&reply, b'c').unwrap_or(0),
         _ => 0,
     }
 }
 
 /// Appends one frame per `stats` line, and an empty frame that ends the list.
-pub(crate) fn statistics(out: &mut Vec<u8>, tag: Tag, told: &[u8]) {
-    let mut rest = told;
-    let mut decoder = ResponseDecoder::new(told.len());
+pub(crate) fn statistics(out: &mut Vec<u8>, tag: Tag, text: &[u8]) {
+    let mut rest = text;
+    let mut decoder = ResponseDecoder::new(text.len());
     while let ResponseStep::Response { response, consumed } = decoder.next(rest) {
         match response {
             Response::Stat { name, value } => encode::stat(out, tag, name, value),
@@ -164,7 +164,7 @@ mod tests {
 
     /// Encodes a binary reply and returns its status, cas unique and body as text. The text is empty if no
     /// reply is sent.
-    fn told(opcode: u8, reply: ReplyRef<'_>) -> String {
+    fn frame_of(opcode: u8, reply: ReplyRef<'_>) -> String {
         let mut out = Vec::new();
         let tag = Tag {
             opcode,
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn replies_of_servers_become_frames() {
         let not_found = "1 c0 Not found";
-        for (opcode, kind, said, frame) in [
+        for (opcode, kind, sent, frame) in [
             (
                 0x00,
                 Kind::Hit,
@@ -228,12 +228,12 @@ mod tests {
                 "86 c0 no such luck",
             ),
         ] {
-            let bytes = said.replace('~', "\r\n");
+            let bytes = sent.replace('~', "\r\n");
             let reply = ReplyRef::Said {
                 kind,
                 bytes: bytes.as_bytes(),
             };
-            assert_eq!(told(opcode, reply), frame, "{opcode:#x} {said}");
+            assert_eq!(frame_of(opcode, reply), frame, "{opcode:#x} {sent}");
         }
     }
 
@@ -243,9 +243,9 @@ mod tests {
             error: UpstreamError::Timeout,
             gets,
         };
-        assert_eq!(told(0x00, lost(FailureReply::Miss)), "1 c0 Not found");
-        assert_eq!(told(0x09, lost(FailureReply::Miss)), "");
-        assert_eq!(told(0x09, lost(FailureReply::Error)), "86 c0 Reply timeout");
-        assert_eq!(told(0x11, lost(FailureReply::Miss)), "86 c0 Reply timeout");
+        assert_eq!(frame_of(0x00, lost(FailureReply::Miss)), "1 c0 Not found");
+        assert_eq!(frame_of(0x09, lost(FailureReply::Miss)), "");
+        assert_eq!(frame_of(0x09, lost(FailureReply::Error)), "86 c0 Reply timeout");
+        assert_eq!(frame_of(0x11, lost(FailureReply::Miss)), "86 c0 Reply timeout");
     }
 }
