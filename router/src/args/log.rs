@@ -49,7 +49,7 @@ fn present_paths(module: &str) -> impl Iterator<Item = String> {
         .iter()
         .filter_map(move |(old, now)| match module.strip_prefix(old) {
             Some(rest) => Some(format!("{now}{rest}")),
-            None => old.starts_with(module).then(|| (*now).to_owned()),
+            None => (old.starts_with(module) && !now.starts_with(module)).then(|| (*now).to_owned()),
         });
     moved.chain([module.to_owned()])
 }
@@ -124,6 +124,11 @@ mod tests {
             ),
             ("router::database=debug", "router::database::deletes", true),
             ("router::database=debug", "database_log::postgres", true),
+            (
+                "router::worker::sessions=debug,router::worker=warn",
+                "router::worker::dispatch::binary",
+                true,
+            ),
             ("router::database::mysql=debug", "database_log::postgres", false),
             ("router::upstream=debug", "servers::limited", true),
             ("router=debug", "coordination::etcd", true),
