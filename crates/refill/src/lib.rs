@@ -13,14 +13,16 @@
 //! use refill::{Decision, Gate, Missed, Outcome, Settings};
 //!
 //! let mut gate = Gate::new(Settings::default());
-//! let miss = |key: &'static [u64], client| Missed { keys: key, client: Some(client) };
 //! // The gate learns that clients store what they have missed.
-//! gate.missed(0, miss(&[1], 1), || ("first", 0));
-//! gate.stored(1_000, 1);
+//! for key in 100..120 {
+//!     gate.missed(key * 10, Missed { keys: &[key], client: None }, || ("earlier", 0));
+//!     gate.stored(key * 10 + 5, key);
+//! }
 //!
 //! // The first client gets the miss and reads the database. The second waits for its value.
-//! assert_eq!(gate.missed(2_000, miss(&[7], 1), || ("first", 0)), Decision::Miss);
-//! assert_eq!(gate.missed(2_100, miss(&[7], 2), || ("second", 0)), Decision::Wait);
+//! let miss = Missed { keys: &[7], client: None };
+//! assert_eq!(gate.missed(2_000, miss, || ("first", 0)), Decision::Miss);
+//! assert_eq!(gate.missed(2_100, miss, || ("second", 0)), Decision::Wait);
 //! gate.stored(3_000, 7);
 //! assert_eq!(gate.decided().next(), Some(("second", Outcome::Stored)));
 //! ```
