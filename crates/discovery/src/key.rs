@@ -8,6 +8,7 @@ use coordination::store::Revision;
 use parking_lot::Mutex;
 use servers::server::{Address, NamedAddress};
 
+use super::error::LookupError;
 use super::table::{Answer, DiscoveredServer};
 
 pub(super) struct Keys {
@@ -23,10 +24,14 @@ impl Keys {
     }
 
     /// The servers listed under `key`. After the first call, blocks until they change or a timeout passes.
-    pub(super) async fn members(&self, key: &str) -> Result<Answer, String> {
+    pub(super) async fn members(&self, key: &str) -> Result<Answer, LookupError> {
         let etcd = self.etcd.as_ref();
-        let etcd =
-            etcd.ok_or("etcd+KEY is looked for in the etcd of `--coordinator etcd://…`, and there is none")?;
+        let etcd = etcd.ok_or_else(|| {
+            LookupError::NotConfigured(
+                "etcd+KEY is looked for in the etcd of `--coordinator etcd://…`, and there is none"
+                    .to_owned(),
+            )
+        })?;
         let seen = self.seen.lock().get(key).copied();
         if let Some(seen) = seen {
             etcd.watch_key(key, seen)
@@ -66,14 +71,14 @@ mod tests {
 
     #[test]
     fn a_list_is_written_as_in_a_configuration() {
-        let told = |text| members(text).map(|found| found.describe().join(" "));
-        assert_eq!(told(r#"["n1=h1:1", "h2:2"]"#).as_deref(), Ok("h1:1 h2:2"));
+        let described = |text| members(text).map(|found| found.describe().join(" "));
+        assert_eq!(described(r#"["n1=h1:1", "h2:2"]"#).as_deref(), Ok("h1:1 h2:2"));
         for (text, complaint) in [
             ("h1:1", "JSON"),
             (r#"["h1"]"#, "HOST:PORT"),
             (r#"["unix:/run/m"]"#, "HOST:PORT"),
         ] {
-            let why = told(text).unwrap_err();
+            let why = described(text).unwrap_err();
             assert!(why.contains(complaint), "{text}: {why}");
         }
     }

@@ -5,15 +5,26 @@
 //! derives how many concurrent reads the database handles well. [`Gate`] lets that many misses through, one
 //! per key, and makes the other clients wait.
 //!
-//! This crate has no clock, socket or thread. Callers pass in the time and poll for decisions.
+//! This crate has no clock, socket or thread. Callers pass in the time and poll for decisions. No call can fail.
 //!
-//! Example: two clients miss `user:1` at the same time.
+//! Example: two clients miss the key with the hash 7 at the same time.
 //!
-//! ```text
-//! Gate::missed   first client    gets the miss and reads the database
-//! Gate::missed   second client   waits, because the key is being filled
-//! Gate::stored   first client    the time since its miss adjusts the limit
-//! Gate::decided                  returns the second client, which now reads the stored value
+//! ```
+//! use refill::{Decision, Gate, Missed, Outcome, Settings};
+//!
+//! let mut gate = Gate::new(Settings::default());
+//! // The gate learns that clients store what they have missed.
+//! for key in 100..120 {
+//!     gate.missed(key * 10, Missed { keys: &[key], client: None }, || ("earlier", 0));
+//!     gate.stored(key * 10 + 5, key);
+//! }
+//!
+//! // The first client gets the miss and reads the database. The second waits for its value.
+//! let miss = Missed { keys: &[7], client: None };
+//! assert_eq!(gate.missed(2_000, miss, || ("first", 0)), Decision::Miss);
+//! assert_eq!(gate.missed(2_100, miss, || ("second", 0)), Decision::Wait);
+//! gate.stored(3_000, 7);
+//! assert_eq!(gate.decided().next(), Some(("second", Outcome::Stored)));
 //! ```
 
 mod clients;

@@ -39,7 +39,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
     let progress = shared.change.progress.borrow().clone();
     // Scripts wait for `steady` without delays, so a change that is being prepared must not look like that.
     let is_preparing = !progress.cleaning.is_empty() || progress.is_waiting && progress.delays.is_empty();
-    let mut told = match progress.phase {
+    let mut document = match progress.phase {
         Phase::Steady if is_preparing => json!({"phase": "cleaning"}),
         Phase::Steady => json!({"phase": "steady"}),
         phase => {
@@ -65,10 +65,10 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         "notes": progress.notes,
         "differing_lists": shared.server_lists.differing(&shared.config.load()),
     });
-    if let (Some(told), Value::Object(more)) = (told.as_object_mut(), more) {
-        told.extend(more);
+    if let (Some(document), Value::Object(more)) = (document.as_object_mut(), more) {
+        document.extend(more);
     }
-    told
+    document
 }
 
 /// Aborts the change of servers that is in progress, and returns to the previous server list.
@@ -155,7 +155,7 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
 }
 
 /// Poll interval while waiting for a server to leave.
-const LEAVE_LOOK: Duration = Duration::from_millis(250);
+const LEAVE_POLL: Duration = Duration::from_millis(250);
 
 /// Removes a server from its pools, and replies once its items have moved. Call it before stopping the
 /// server.
@@ -171,7 +171,7 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         if is_used() {
             admin.control.leave(server.clone()).await?;
         }
-        tokio::time::sleep(LEAVE_LOOK).await;
+        tokio::time::sleep(LEAVE_POLL).await;
     }
     Ok(answer(StatusCode::OK, &json!({"left": server})))
 }
@@ -262,10 +262,10 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         warn!(note, "change of servers");
         notes.insert(note);
     }
-    let mut told = describe(&admin.shared);
-    told["changed"] = json!(reach.name());
-    told["notes"] = json!(notes);
-    Ok(answer(StatusCode::OK, &told))
+    let mut document = describe(&admin.shared);
+    document["changed"] = json!(reach.name());
+    document["notes"] = json!(notes);
+    Ok(answer(StatusCode::OK, &document))
 }
 
 #[cfg(test)]
@@ -281,10 +281,10 @@ mod tests {
             (None, true, Reach::OnlyThisOfSeveral),
             (None, false, Reach::OnlyThis),
         ] {
-            let told = Reach::of(agreed, is_replicated);
-            assert_eq!(told, reach, "{agreed:?}, {is_replicated}");
-            let is_told = told.note("main").is_some_and(|note| note.contains("main"));
-            assert_eq!(is_told, reach == Reach::OnlyThisOfSeveral, "{told:?}");
+            let found = Reach::of(agreed, is_replicated);
+            assert_eq!(found, reach, "{agreed:?}, {is_replicated}");
+            let has_note = found.note("main").is_some_and(|note| note.contains("main"));
+            assert_eq!(has_note, reach == Reach::OnlyThisOfSeveral, "{found:?}");
         }
     }
 }

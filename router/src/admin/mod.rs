@@ -225,10 +225,10 @@ async fn reload(State(admin): State<Admin>) -> Answer {
     admin.control.reread(ReloadMode::Always).await;
     // A change that waits longer for another one is made later.
     let _ = tokio::time::timeout(change::CHANGE_PATIENCE, admin.control.applied()).await;
-    let told = config_json(&admin.shared);
-    match told["last_error"].as_str() {
+    let document = config_json(&admin.shared);
+    match document["last_error"].as_str() {
         Some(why) => Err(bad(why)),
-        None => Ok(answer(StatusCode::OK, &told)),
+        None => Ok(answer(StatusCode::OK, &document)),
     }
 }
 
@@ -251,9 +251,9 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
     let named = Op::named(&op);
     let op = named.ok_or_else(|| bad(unknown("operation", &op, &Op::ALL.map(Op::name))))?;
     let servers = admin.control.workers.route(op, key.clone().into_bytes()).await;
-    let nobody = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
-    let told = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(nobody)?});
-    Ok(answer(StatusCode::OK, &told))
+    let no_worker = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "no worker answers".to_owned());
+    let document = json!({"op": op.name(), "key": key, "servers": servers.ok_or_else(no_worker)?});
+    Ok(answer(StatusCode::OK, &document))
 }
 
 /// Lists every server with its state and request counters.
@@ -302,7 +302,7 @@ async fn names(State(admin): State<Admin>) -> Response {
                 "name": question.name(),
                 "kind": question.kind(),
                 "found": found.map(|found| found.describe()),
-                "heard": standing.heard(),
+                "heard": standing.latest_addresses(),
                 "last_error": standing.last_error,
             })
         })

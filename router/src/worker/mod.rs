@@ -13,6 +13,7 @@ pub(crate) mod common;
 pub(crate) mod config_barrier;
 mod core;
 pub(crate) mod crowding;
+mod dispatch;
 pub(crate) mod listener;
 mod panics;
 mod request_sink;
@@ -42,7 +43,7 @@ use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
-use crate::worker::sessions::admin_gets;
+use crate::worker::dispatch::admin_gets;
 use common::Common;
 use config_barrier::BarrierSlot;
 pub(crate) use core::Core;
@@ -273,15 +274,15 @@ impl Worker {
     fn handle_control(&mut self) -> Poll<()> {
         while let Ok(control) = self.control.try_recv() {
             match control {
-                Control::Configure(config, slot, tell) => {
+                Control::Configure(config, slot, requester) => {
                     let have_met = slot.meet();
                     if have_met {
                         self.core.configure(config);
                     }
-                    let _ = tell.send(have_met);
+                    let _ = requester.send(have_met);
                 }
-                Control::OldRequestsEnded(tell) => {
-                    let _ = tell.send(self.core.retired_routes_are_idle());
+                Control::OldRequestsEnded(requester) => {
+                    let _ = requester.send(self.core.retired_routes_are_idle());
                 }
                 Control::Client(stream) if !self.draining => self.core.accept_own(stream),
                 Control::Client(_) => {}
@@ -301,10 +302,10 @@ impl Worker {
                     self.core.close_gently(&mut self.scratch);
                 }
                 Control::Server(name, order) => self.core.order(&name, order),
-                Control::Route(op, key, tell) => {
+                Control::Route(op, key, requester) => {
                     let found = admin_gets::destinations(&self.core, op, &key);
-                    // The requester may have timed out.
-                    let _ = tell.send(found.iter().map(|server| server.name.clone()).collect());
+                    // Sending fails only if the admin request has timed out meanwhile.
+                    let _ = requester.send(found.iter().map(|server| server.name.clone()).collect());
                 }
                 Control::Stop => return Poll::Ready(()),
             }

@@ -22,6 +22,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval, timeout_at};
 use tracing::{info, warn};
 
 use super::batch::Batch;
+use super::error::FollowError;
 use super::log::Role;
 use super::positions::Position;
 use super::retries::Retries;
@@ -37,7 +38,7 @@ use unread::Unread;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// How often the size of the unread log is queried.
-const LOOK_TICK: Duration = Duration::from_secs(10);
+const BACKLOG_CHECK: Duration = Duration::from_secs(10);
 /// The file in the state folder that holds the saved binlog position.
 const POSITION_FILE: &str = "database-position.json";
 /// Maximum number of tables whose column definitions are cached.
@@ -116,7 +117,7 @@ impl Follower {
                     "the database cannot send its log from {place} on: {error}"
                 ));
             }
-            retries.wait(&*self.database, &self.url, advice(&error)).await;
+            retries.wait(&*self.database, &self.url, explained(&error)).await;
         }
     }
 
@@ -238,7 +239,7 @@ impl Follower {
     ) -> io::Result<()> {
         let mut decoder = Decoder::default();
         let mut file = finished.borrow().file.clone();
-        let mut tick = interval(LOOK_TICK);
+        let mut tick = interval(BACKLOG_CHECK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut begun = Transaction::default();
         loop {
@@ -419,12 +420,17 @@ fn committed(unix_seconds: u32) -> u64 {
     }
 }
 
-/// The error text, with advice for the operator.
-fn advice(error: &io::Error) -> String {
+/// Classifies an error, and adds advice for the operator.
+fn explained(error: &io::Error) -> FollowError {
     let advice = match code(error) {
         Some(1045) => ". Check the user and the password in the URL",
         Some(1227) => ". Run: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO the user in the URL",
         _ => "",
     };
-    format!("{error}{advice}")
+    let text = format!("{error}{advice}");
+    match code(error) {
+        // No access to the database, a wrong login, an unknown database, a missing right.
+        Some(1044 | 1045 | 1049 | 1227) => FollowError::Refused(text),
+        _ => FollowError::Interrupted(text),
+    }
 }

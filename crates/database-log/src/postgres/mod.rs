@@ -23,6 +23,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
 use super::batch::Batch;
+use super::error::FollowError;
 use super::log::Role;
 use super::positions::Position;
 use super::retries::Retries;
@@ -49,7 +50,7 @@ const CONFIRM_TICK: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often the tables are checked against the invalidation rules, and the size of the replication backlog
 /// is read.
-const LOOK_TICK: Duration = Duration::from_secs(10);
+const BACKLOG_CHECK: Duration = Duration::from_secs(10);
 /// How often the router checks for new partitions and child tables.
 const PARTS_TICK: Duration = Duration::from_secs(1);
 /// Maximum number of log messages queued for processing.
@@ -106,7 +107,7 @@ impl Follower {
         let saving = saved::keep_saving(self.state.clone(), seen::FILE, self.seen.subscribe());
         let following = async {
             while let Err(error) = self.follow().await {
-                retries.wait(&*self.database, &self.url, advice(&error)).await;
+                retries.wait(&*self.database, &self.url, explained(&error)).await;
             }
         };
         tokio::select! {
@@ -238,7 +239,7 @@ impl Follower {
             {
                 positions.finish(Position::Offset(finished.0));
             }
-            if looked.elapsed() > LOOK_TICK {
+            if looked.elapsed() > BACKLOG_CHECK {
                 looked = clock::now();
                 check_tables_and_backlog(&*self.database, &mut self.parts, slot, queries).await?;
             }
@@ -317,17 +318,17 @@ async fn keep_reading(
     let mut tick = interval(CONFIRM_TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut permit = None;
-    let mut heard = clock::now();
+    let mut received_at = clock::now();
     loop {
         let must_confirm = tokio::select! {
             room = entries.reserve(), if permit.is_none() => {
                 permit = Some(room.map_err(|_closed| stopping())?);
-                heard = clock::now();
+                received_at = clock::now();
                 false
             }
             frame = log.frame(), if permit.is_some() => {
                 let frame = frame?;
-                heard = clock::now();
+                received_at = clock::now();
                 let (entry, must_confirm) = entry(frame.tag, frame.body)?;
                 if let Some(entry) = entry {
                     let (Entry::Data(lsn, _) | Entry::UpTo(lsn)) = &entry;
@@ -339,7 +340,7 @@ async fn keep_reading(
                 must_confirm
             }
             _ = tick.tick() => {
-                if permit.is_some() && heard.elapsed() > SILENCE_MAX {
+                if permit.is_some() && received_at.elapsed() > SILENCE_MAX {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the database does not answer"));
                 }
                 true
@@ -394,7 +395,7 @@ async fn carry_out(
     let (tracker, tracked) = tracker::<Lsn>();
     let positions = database.positions();
     let work = async {
-        let mut tick = interval(LOOK_TICK);
+        let mut tick = interval(BACKLOG_CHECK);
         let mut parts_tick = interval(PARTS_TICK);
         parts_tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = None;
@@ -462,8 +463,8 @@ async fn carry_out(
     }
 }
 
-/// The error text, with advice for the operator.
-fn advice(error: &io::Error) -> String {
+/// Classifies an error, and adds advice for the operator.
+fn explained(error: &io::Error) -> FollowError {
     let text = error.to_string();
     let advice = match code(error) {
         Some("55000") if text.contains("wal_level") => {
@@ -473,5 +474,9 @@ fn advice(error: &io::Error) -> String {
         Some("53400") => ". Raise max_replication_slots, or remove slots that nobody uses",
         _ => "",
     };
-    format!("{text}{advice}")
+    match code(error) {
+        // An unknown user, a wrong password, an unknown database, a missing right.
+        Some("28000" | "28P01" | "3D000" | "42501") => FollowError::Refused(text + advice),
+        _ => FollowError::Interrupted(text + advice),
+    }
 }

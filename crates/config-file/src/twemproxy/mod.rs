@@ -1,11 +1,13 @@
 //! Converts a twemproxy configuration file to ours. Each key stays on the server where twemproxy puts it.
 
+mod pools;
+
 use std::str::FromStr;
 
 use cluster::HashKind;
 use serde_json::{Map, Value, json};
 
-use super::yaml::{self, Setting, Settings};
+use pools::{Setting, Settings};
 
 /// twemproxy's default hash function.
 pub const HASH: &str = "fnv1a_64";
@@ -23,7 +25,7 @@ pub struct Converted {
 /// # Errors
 /// An invalid twemproxy file or an unsupported setting, with its line.
 pub fn convert(text: &str, pool: Option<&str>) -> Result<Converted, String> {
-    let pools = yaml::read(text.trim_start_matches('\u{feff}'))?;
+    let pools = pools::read(text)?;
     let names: Vec<&str> = pools.iter().map(|(name, _)| name.as_str()).collect();
     // A twemproxy file may have Redis pools as well as memcached pools.
     let for_memcached: Vec<&(String, Settings)> =
@@ -163,7 +165,7 @@ impl Pool<'_> {
         {
             pool.insert("connections_per_server".to_owned(), json!(connections.min(64)));
         }
-        self.tell_the_rest()?;
+        self.note_flags()?;
         Ok(Converted {
             config: json!({"pools": {name: pool}, "route": route}),
             notes: self.notes,
@@ -171,7 +173,7 @@ impl Pool<'_> {
     }
 
     /// Adds notes for settings that are command-line flags here, and rejects unknown settings.
-    fn tell_the_rest(&mut self) -> Result<(), String> {
+    fn note_flags(&mut self) -> Result<(), String> {
         const READ: [&str; 16] = [
             "auto_eject_hosts",
             "backlog",

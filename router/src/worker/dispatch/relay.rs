@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::server_lists::other_routers::lists_router_state;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
+use crate::worker::sessions::session::Relay;
 
 /// Size of the chunks that are passed to the client, in bytes.
 const CHUNK_LEN_BYTES: usize = 16 * 1024;
@@ -26,15 +27,6 @@ const CHUNK_LEN_BYTES: usize = 16 * 1024;
 const CHUNKS_MAX: usize = 4;
 /// Unsent bytes in a client's output buffer at which the relay pauses.
 const UNREAD_MAX_BYTES: usize = 64 * 1024;
-
-/// The stream of chunks for a client. Dropping it closes the relay's server connections.
-#[derive(Debug)]
-pub(crate) struct Relay {
-    chunks: mpsc::Receiver<Bytes>,
-    /// Whether the stream runs until the client disconnects. Later requests from the client are then never
-    /// answered.
-    pub is_endless: bool,
-}
 
 /// Whether this command is handled by [`Core::relay`].
 pub(super) fn is_relayed(admin: &Admin<'_>) -> bool {
@@ -177,20 +169,20 @@ async fn relay(
     let mut chunk = BytesMut::new();
     let mut begun = false;
     loop {
-        let said = connection.line().await?;
-        let over = end.is_some_and(|end| said == end);
+        let received = connection.line().await?;
+        let over = end.is_some_and(|end| received == end);
         let refused = !begun
             && !over
-            && said[..]
+            && received[..]
                 .split(|byte| *byte == b' ')
                 .next()
                 .is_some_and(is_refusal);
         if refused {
-            return Err(io::Error::other(String::from_utf8_lossy(&said).into_owned()));
+            return Err(io::Error::other(String::from_utf8_lossy(&received).into_owned()));
         }
         // Drop a leading `OK`. The client has already received one or does not expect it.
-        if !over && !lists_router_state(&said) && (begun || said != lines::OK.trim_ascii_end()) {
-            chunk.extend_from_slice(&said);
+        if !over && !lists_router_state(&received) && (begun || received != lines::OK.trim_ascii_end()) {
+            chunk.extend_from_slice(&received);
             chunk.extend_from_slice(encode::CRLF);
         }
         begun = true;

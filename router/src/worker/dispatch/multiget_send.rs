@@ -9,15 +9,16 @@ use std::rc::Rc;
 use bytes::BufMut;
 use protocol::{Get, Key, encode};
 
-use super::multiget_keys::{Batch, Rest};
-use super::session::TypicalSize;
-use super::{Multiget, admin_gets};
+use super::admin_gets;
 use crate::route::engine::walk;
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::{CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
+use crate::worker::sessions::Multiget;
+use crate::worker::sessions::multiget_keys::{Batch, Rest};
+use crate::worker::sessions::session::TypicalSize;
 
 /// Maximum keys per portion.
 const PORTION_KEYS_MAX: usize = 256;
@@ -286,7 +287,7 @@ impl Core {
         };
         retrieval.add(line.part, batch.key, call);
         let watcher = self.calls.worker.watcher.get();
-        if watcher != Watcher::NOBODY {
+        if watcher != Watcher::NONE {
             retrieval.watcher = watcher;
         }
         let out = upstream.out();
@@ -315,7 +316,7 @@ impl Core {
         };
         let retrieval = self.sessions.multigets.get(line.of);
         let op = retrieval.map_or(Op::Get, |retrieval| retrieval.op);
-        let watcher = retrieval.map_or(Watcher::NOBODY, |retrieval| retrieval.watcher);
+        let watcher = retrieval.map_or(Watcher::NONE, |retrieval| retrieval.watcher);
         let keys = retrieval.map_or(0, |retrieval| retrieval.keys_of(line.part));
         upstream.note_keys(line.keys_at);
         upstream.out().put_slice(encode::CRLF);
