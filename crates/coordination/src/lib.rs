@@ -26,7 +26,6 @@ pub mod own;
 pub mod etcd;
 pub mod peer;
 
-pub mod marks;
 pub mod reading;
 
 pub mod link;

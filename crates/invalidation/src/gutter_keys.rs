@@ -12,7 +12,7 @@ use host::disk::Disk;
 use parking_lot::Mutex;
 
 use crate::key_file::{EVERY_KEY, KeyFile};
-use crate::{SpoolError, SyncPolicy};
+use crate::spool::{SpoolError, SyncPolicy};
 
 /// Most recorded keys, at about 150 bytes each beside the key.
 const KEYS_MAX: usize = 500_000;

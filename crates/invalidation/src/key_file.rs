@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::{error, warn};
 
-use crate::SyncPolicy;
-use crate::pending_deletes::record::{self, Next, Record};
+use crate::record::{self, Next, Record};
+use crate::spool::SyncPolicy;
 
 /// The file is compacted when it has grown to this size, and to [`GROWTH_MAX`] times its compacted size.
 const COMPACT_MIN_BYTES: usize = 1024 * 1024;

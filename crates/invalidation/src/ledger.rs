@@ -1,32 +1,62 @@
-//! The ledger's interface for the rest of the router.
+//! The ledger's interface for workers, routes and control.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::PathBuf;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coordination::marks::MarkConfig;
-use coordination::records::OnPartition;
-use coordination::store::Store;
+use ahash::AHashMap;
 use host::disk::Disk;
-use servers::key_list::{self, InspectError};
-use servers::plain::Connection;
-use servers::proxy::{self, ServerKind};
+use parking_lot::Mutex;
+use servers::clock;
 use servers::server::{Address, Server};
 use servers::tls::Tls;
 use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
+use tracing::{info, warn};
 
+use crate::account::{Account, Flagged, Totals, Wide};
+use crate::ack::{Ack, AckOutcome};
+use crate::backlog::EVERYTHING;
+use crate::books::{Books, Need, Standing, Wakers};
+use crate::gate::ServerBacklog;
 use crate::gutter_keys::GutterKeys;
-use crate::notices::announce;
-use crate::pending_deletes::ack::{Ack, AckOutcome};
-use crate::pending_deletes::replayers::{self, Recipients};
-use crate::pending_deletes::spool::{SpoolError, SyncPolicy};
-use crate::pending_deletes::{BacklogConfig, Ledger, writer};
 use crate::scope::{OwnKeys, Rings, Scope};
-use crate::sweep::{Done, Sweep, SweepOrder, Swept, Target};
+use crate::spool::{SpoolError, SyncPolicy};
+use crate::statement::Report;
+use crate::storage::{Storage, Unassigned};
+
+/// How long a request waits until its entries are saved and known, beside `--replica-read-lease`.
+const WAIT_MAX: Duration = Duration::from_millis(2500);
+/// How long a start waits for the notices of other routers.
+const FIRST_LOOK_MAX: Duration = Duration::from_millis(500);
+
+/// How pending deletes are kept and carried out.
+#[derive(Debug, Clone)]
+pub struct BacklogConfig {
+    /// The size of the pending deletes of all servers together.
+    pub limit_bytes: u64,
+    /// Deletes per second and server.
+    pub replay_rate: u32,
+    /// How long a server must answer after a connection was reset, before its late writes count as ended.
+    pub quiet_period: Duration,
+    /// How long a look for stale flags holds. `None` for a single router, and with a coordinator.
+    pub lease: Option<Duration>,
+    /// `None` without a coordinator.
+    pub marks: Option<Marks>,
+}
+
+/// How long the coordinator keeps this router's notices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Marks {
+    /// At most as long as this process runs.
+    InMemory,
+    /// Until the server has caught up, whatever becomes of this process.
+    Durable,
+}
 
 /// The settings of a ledger.
 #[derive(Debug, Clone)]
@@ -40,15 +70,19 @@ pub struct LedgerConfig {
     pub disk: Disk,
 }
 
-/// The cluster that a router belongs to.
-pub struct Membership {
-    pub store: Arc<dyn Store>,
-    /// The key prefix of the cluster's records.
-    pub prefix: String,
-    /// The name of this process in `router/ID`.
-    pub process: String,
-    pub on_partition: OnPartition,
-    pub lost_router_after: Duration,
+/// A replicated pool of the configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplicatedPool {
+    pub name: String,
+    pub servers: Vec<Arc<Server>>,
+}
+
+/// The servers in use.
+#[derive(Debug, Default, Clone)]
+pub struct Recipients {
+    pub replicated: Vec<ReplicatedPool>,
+    /// All of them.
+    pub servers: AHashMap<Address, Arc<Server>>,
 }
 
 /// What the servers show of the other routers.
@@ -85,148 +119,563 @@ impl Future for Saved {
 /// While it lives, the keys that are due are not read from a server.
 #[derive(Debug)]
 #[must_use]
-pub struct Hold(Arc<Ledger>, Address, Arc<dyn Rings>);
+pub struct Hold {
+    ledger: Arc<Ledger>,
+    account: usize,
+    id: u64,
+}
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.0.change_holds(&self.1, |holds| {
-            let at = holds.iter().position(|held| Arc::ptr_eq(held, &self.2));
-            at.map(|at| holds.remove(at));
-        });
+        let mut books = self.ledger.books.lock();
+        books.accounts[self.account].holds.remove(&self.id);
+        books.refresh(self.account);
     }
 }
 
+/// One server's account, for people and metrics.
+#[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
+pub struct PendingStatus {
+    pub pool: String,
+    /// Its name in that pool.
+    pub server: String,
+    pub replica: Arc<ServerBacklog>,
+    /// Pending deletes of keys and of patterns.
+    pub depth: u64,
+    pub bytes: u64,
+    /// Keys for which a write may still arrive.
+    pub in_doubt: u64,
+    pub everything: bool,
+    pub oldest_unix: Option<u64>,
+    /// The other routers know this router's entries.
+    pub announced: bool,
+    /// Another router has entries for it.
+    pub is_stale: bool,
+    /// No key at all is read there.
+    pub is_closed: bool,
+    pub totals: Totals,
+}
+
+/// What the servers must forget, for the whole process.
+#[derive(Debug)]
+pub struct Ledger {
+    pub(crate) books: Mutex<Books>,
+    pub(crate) wakers: Arc<Wakers>,
+    pub limits: BacklogConfig,
+    /// The id in the `--state` folder. Empty without a folder.
+    pub router_id: String,
+    /// It is random for each process.
+    pub(crate) run: String,
+    pub(crate) own_keys: OwnKeys,
+    pub(crate) tls: Tls,
+    /// The ledger's task takes it.
+    pub(crate) storage: Mutex<Option<Storage>>,
+    disk: Option<Disk>,
+    gutter_keys: Arc<GutterKeys>,
+    unassigned: Mutex<Unassigned>,
+    /// The replicated pools whose routers share stale flags.
+    pub(crate) flagged_pools: Mutex<Vec<ReplicatedPool>>,
+    pub(crate) epochs: Mutex<BTreeMap<String, u64>>,
+    pub(crate) peers: watch::Sender<Peers>,
+    durable: bool,
+}
+
 impl Ledger {
+    /// Opens the ledger. With a folder, it locks the folder and loads the saved entries.
     pub fn open(config: LedgerConfig) -> Result<Arc<Self>, SpoolError> {
-        let ledger = match &config.folder {
-            Some(folder) => writer::start(folder, config.sync, config.limits)?.0,
-            None => Self::in_memory(config.limits),
-        };
-        let gutter_keys = GutterKeys::open(config.folder.as_deref(), config.sync, &config.disk)?;
-        let _ = ledger.files.set((Arc::new(gutter_keys), config.disk));
-        let _ = ledger.access.set((config.tls, config.own_keys));
-        Ok(ledger)
-    }
-
-    pub async fn run(self: Arc<Self>, cluster: Option<Membership>, mut ended: watch::Receiver<bool>) {
-        let tls = self.access.get().expect("opened").0.clone();
-        tokio::task::spawn_local(replayers::serve(Arc::clone(&self), tls));
-        let gutter_keys = self.gutter_keys();
-        tokio::task::spawn_local(async move { gutter_keys.run().await });
-        if let Some(cluster) = cluster {
-            let terms = MarkConfig {
-                prefix: cluster.prefix,
-                router: match self.router_id.as_str() {
-                    "" => cluster.process.clone(),
-                    kept => kept.to_owned(),
-                },
-                reader: cluster.process,
-                lost_router_after: cluster.lost_router_after,
-            };
-            announce(
-                cluster.store,
-                terms,
-                Arc::clone(&self),
-                cluster.on_partition,
-                ended.clone(),
-            )
-            .await;
+        let mut ledger = Self::new(config.limits, config.folder.is_some());
+        (ledger.own_keys, ledger.tls) = (config.own_keys, config.tls);
+        if let Some(folder) = &config.folder {
+            let (storage, unassigned) =
+                Storage::open(config.disk.files(), folder, config.sync, ledger.books.get_mut())?;
+            ledger.router_id.clone_from(&storage.router_id);
+            ledger.storage = Mutex::new(Some(storage));
+            ledger.unassigned = Mutex::new(unassigned);
         }
-        let _ = ended.wait_for(|ended| *ended).await;
-        self.stop();
+        ledger.gutter_keys = Arc::new(GutterKeys::open(
+            config.folder.as_deref(),
+            config.sync,
+            &config.disk,
+        )?);
+        ledger.disk = Some(config.disk);
+        Ok(Arc::new(ledger))
     }
 
+    /// A ledger without files.
+    pub fn in_memory(limits: BacklogConfig) -> Arc<Self> {
+        Arc::new(Self::new(limits, false))
+    }
+
+    fn new(mut limits: BacklogConfig, durable: bool) -> Self {
+        // Stale flags need an id that outlives the process.
+        limits.lease = limits.lease.filter(|_| durable);
+        let survives = durable || limits.marks == Some(Marks::Durable);
+        let mut books = Books::new(
+            limits.limit_bytes,
+            if survives {
+                AckOutcome::Durable
+            } else {
+                AckOutcome::InMemory
+            },
+        );
+        books.standing = limits.marks.map(|_| Standing {
+            is_blind: true,
+            ..Standing::default()
+        });
+        Self {
+            wakers: Arc::clone(&books.wakers),
+            books: Mutex::new(books),
+            router_id: String::new(),
+            run: format!("{:016x}", host::random::u64()),
+            own_keys: OwnKeys::default(),
+            tls: Tls::default(),
+            storage: Mutex::default(),
+            disk: None,
+            gutter_keys: Arc::default(),
+            unassigned: Mutex::default(),
+            flagged_pools: Mutex::default(),
+            epochs: Mutex::default(),
+            peers: watch::Sender::new(Peers {
+                has_looked: limits.marks.is_none(),
+                ..Peers::default()
+            }),
+            limits,
+            durable,
+        }
+    }
+
+    /// Sets the servers in use. During a change, they include the old owners.
     pub fn configure(&self, recipients: Recipients) {
-        replayers::configure_all(self, recipients);
+        let mut books = self.books.lock();
+        let replicas = || recipients.replicated.iter().flat_map(|pool| &pool.servers);
+        let all = recipients.servers.values().chain(replicas());
+        let mut all: BTreeMap<String, &Arc<Server>> =
+            all.map(|server| (server.address.to_string(), server)).collect();
+        let is_first = !all.is_empty() && books.accounts.iter().all(|account| account.server.is_none());
+        let numbers: Vec<usize> = all.values().map(|server| books.number(&server.address)).collect();
+        for account in &mut books.accounts {
+            account.server = all.remove(&account.name).cloned();
+            account.is_dismissed &= account.server.is_none();
+            let is_flagged = self.limits.lease.is_some()
+                && replicas().any(|server| server.address == account.gate.address);
+            if is_flagged != account.flagged.is_some() {
+                account.flagged = is_flagged.then(Flagged::default);
+                account
+                    .gate
+                    .readable_until
+                    .store(if is_flagged { 0 } else { u64::MAX }, Ordering::Release);
+            }
+        }
+        if let Some(standing) = books.standing.as_mut().filter(|_| is_first) {
+            // Notices may stand on these servers.
+            standing.reads_until = None;
+            books.check_lease(clock::now());
+        }
+        self.assign(&mut books, &recipients.replicated, &numbers);
+        numbers.into_iter().for_each(|number| books.refresh(number));
+        if self.limits.lease.is_some() {
+            *self.flagged_pools.lock() = recipients.replicated;
+        }
+        self.wakers.supervisor.notify_one();
+        self.wakers.lookout.notify_one();
     }
 
+    /// Puts what the folder had for these servers into their accounts. Files of format 1 stay until their entries
+    /// are saved under the server's address.
+    fn assign(&self, books: &mut Books, pools: &[ReplicatedPool], in_use: &[usize]) {
+        let mut unassigned = self.unassigned.lock();
+        if !in_use.is_empty() && std::mem::take(&mut unassigned.is_damaged) {
+            in_use
+                .iter()
+                .for_each(|number| books.carry_over(*number, EVERYTHING));
+            books.save_doubts();
+        }
+        for recovered in std::mem::take(&mut unassigned.format_1) {
+            let found = recovered.named_in_format_1().and_then(|(pool, name)| {
+                let mut servers = pools
+                    .iter()
+                    .filter(|known| known.name == pool)
+                    .flat_map(|pool| &pool.servers);
+                servers.find(|server| server.name == name || server.address.to_string() == name)
+            });
+            let (server, deletes) = (recovered.server.replace('\0', "/"), recovered.enqueued.len());
+            let Some(found) = found else {
+                if deletes > 0 || recovered.damaged {
+                    warn!(
+                        server,
+                        deletes,
+                        "deletes are pending for a server that is in no replicated pool: the router keeps them until the server is in one"
+                    );
+                    unassigned.format_1.push(recovered);
+                }
+                continue;
+            };
+            info!(server, address = %found.address, deletes, "pending deletes of an older version loaded and converted");
+            let number = books.number(&found.address);
+            let keys = recovered.enqueued.iter().map(|(_, _, key)| &**key);
+            for key in recovered.damaged.then_some(EVERYTHING).into_iter().chain(keys) {
+                books.carry_over(number, key);
+            }
+            books.converted(recovered.folder);
+        }
+    }
+
+    /// The servers in use, ordered by address.
+    pub fn servers(&self) -> Vec<Arc<Server>> {
+        let mut servers: Vec<_> = self
+            .books
+            .lock()
+            .accounts
+            .iter()
+            .filter_map(|account| account.server.clone())
+            .collect();
+        servers.sort_by_cached_key(|server| server.address.to_string());
+        servers
+    }
+
+    /// Waits until the notices and stale flags of the other routers are known, for at most 500 ms.
     pub async fn first_look(&self) {
-        replayers::first_look(self).await;
+        let is_waiting = || {
+            let books = self.books.lock();
+            let is_unasked = |account: &Account| !account.gate.has_read_lease() && !account.has_entries();
+            books.is_blind(clock::now()) || books.accounts.iter().any(is_unasked)
+        };
+        let looked = async {
+            loop {
+                let changed = pin!(self.wakers.flags.notified());
+                if !is_waiting() {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        let _ = timeout(FIRST_LOOK_MAX, looked).await;
     }
 
+    /// The handle of a server's account.
+    pub fn replica(&self, server: &Server) -> Arc<ServerBacklog> {
+        let mut books = self.books.lock();
+        let number = books.number(&server.address);
+        Arc::clone(&books.accounts[number].gate)
+    }
+
+    /// Makes a server forget the keys of `scope`. They are not read there until it has.
     pub fn record(&self, server: &Server, scope: Scope) -> Saved {
         let (tell, told) = oneshot::channel();
-        let tell = parking_lot::Mutex::new(Some(tell));
+        let tell = Mutex::new(Some(tell));
         let ack = Ack::new(move |outcome| {
             let _ = tell.lock().take().map(|tell| tell.send(outcome));
         });
-        let key = match &scope {
-            Scope::Key(key) => &**key,
-            _ => b"",
+        let mut books = self.books.lock();
+        let account = books.number(&server.address);
+        if matches!(scope, Scope::Matching(_) | Scope::All) {
+            books.flushes.fetch_add(1, Ordering::AcqRel);
+        }
+        let need = match scope {
+            Scope::Key(key) => Need {
+                account,
+                sequence: books.add(account, &key),
+                id: 0,
+            },
+            Scope::All => Need {
+                account,
+                sequence: books.add(account, EVERYTHING),
+                id: 0,
+            },
+            Scope::Matching(patterns) => books.add_wide(account, Wide::Matching(patterns)),
+            Scope::NotOwned(rings) => books.add_wide(account, Wide::NotOwned(rings)),
         };
-        self.enqueue(&self.replica(server), key, Some(ack));
+        books.wait(ack, vec![need], self.patience());
         Saved(told)
     }
 
-    pub fn may_read(&self, server: &Server, key: &[u8]) -> bool {
-        !self.has(server, key)
+    fn patience(&self) -> Duration {
+        WAIT_MAX + self.limits.lease.unwrap_or_default()
     }
 
-    pub async fn clean(&self, server: &Server) {
-        while self.replica(server).has_pending() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    /// Records that a server missed a write of `key`, or a flush if the key is empty.
+    pub fn miss(&self, server: &Server, key: &[u8]) {
+        let mut books = self.books.lock();
+        let account = books.number(&server.address);
+        books.add(account, key);
     }
 
-    pub fn hold(self: &Arc<Self>, server: &Address, rings: Arc<dyn Rings>) -> Hold {
-        self.change_holds(server, |holds| holds.push(Arc::clone(&rings)));
-        Hold(Arc::clone(self), server.clone(), rings)
+    /// Like [`Self::miss`]. Finishes `ack` when the entry is saved and known.
+    pub fn enqueue(&self, server: &ServerBacklog, key: &[u8], ack: Ack) {
+        let (mut books, account) = (self.books.lock(), server.number);
+        let sequence = books.add(account, key);
+        books.wait(
+            ack,
+            vec![Need {
+                account,
+                sequence,
+                id: 0,
+            }],
+            self.patience(),
+        );
     }
 
-    pub async fn sweep(&self, server: &Server, rings: Arc<dyn Rings>, order: SweepOrder) -> Swept {
-        let (tls, own_keys) = self.access.get().expect("opened");
-        match proxy::kind(server, tls).await {
-            Ok(ServerKind::Cache) => {}
-            Ok(ServerKind::Proxy) => return Swept::Proxy,
-            Err(error) => return Swept::Unreached(error.to_string()),
-        }
-        let sweep = Sweep {
-            server,
-            target: Target::NotOwned(&*rings),
-            order: &order,
-            own_keys,
-            flushes_exactly: false,
-            connect: || self.connect(server, None),
+    /// Finishes `ack` when all entries of this moment are saved and known.
+    pub fn when_kept(&self, ack: Ack) {
+        let mut books = self.books.lock();
+        let open = books.accounts.iter().filter(|account| account.has_entries());
+        let needs = open.map(|account| Need {
+            account: account.gate.number,
+            sequence: account.backlog.last(),
+            id: books.last_id(),
+        });
+        let needs = needs.collect();
+        books.wait(ack, needs, self.patience());
+    }
+
+    /// Finishes `ack` when a server's entries of this moment are saved and known.
+    pub fn when_kept_for(&self, server: &ServerBacklog, entries: Entries, ack: Ack) {
+        let (mut books, account) = (self.books.lock(), server.number);
+        let sequence = match entries {
+            Entries::LateWrites => 0,
+            Entries::All => books.accounts[account].backlog.last(),
         };
-        match sweep.run().await {
-            Ok(Done::Emptied) => Swept::Deleted(0),
-            Ok(Done::Deleted(keys)) => Swept::Deleted(keys),
-            Ok(Done::Spared { strays }) => Swept::Shared(strays),
-            Err(InspectError::Refused(why)) => Swept::Refused(why),
-            Err(InspectError::Unreachable(error)) => Swept::Unreached(error.to_string()),
+        let id = books.last_id();
+        books.wait(
+            ack,
+            vec![Need {
+                account,
+                sequence,
+                id,
+            }],
+            self.patience(),
+        );
+    }
+
+    /// Whether the server cannot return an old value of `key`, as far as this router must know.
+    pub fn may_read(&self, server: &Server, key: &[u8]) -> bool {
+        let books = self.books.lock();
+        let is_forbidden = books
+            .find(&server.address)
+            .is_some_and(|account| account.forbids(key));
+        !is_forbidden && !books.is_blind(clock::now())
+    }
+
+    /// Like [`Self::may_read`], for a replica. It takes no lock while the server has nothing to forget.
+    #[inline]
+    pub fn may_read_replica(&self, server: &ServerBacklog, key: &[u8]) -> bool {
+        server.has_read_lease() && (!server.is_behind.load(Ordering::Acquire) || self.allows(server, key))
+    }
+
+    #[cold]
+    fn allows(&self, server: &ServerBacklog, key: &[u8]) -> bool {
+        let books = self.books.lock();
+        !books.accounts[server.number].forbids(key) && !books.is_blind(clock::now())
+    }
+
+    /// Stops all reads if this router has not looked for notices in time, for example after a pause of the
+    /// process. Returns how long a worker may go on before it must call this again.
+    pub fn check_lease(&self) -> Duration {
+        let (mut books, now) = (self.books.lock(), clock::now());
+        books.check_lease(now);
+        let left = |standing: &Standing| {
+            standing
+                .reads_until
+                .map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
+        };
+        books.standing.as_ref().map_or(Duration::MAX, left)
+    }
+
+    /// Waits until this router has nothing left to delete on the server. Keys that only wait for a late write do
+    /// not count.
+    pub async fn clean(&self, server: &Server) {
+        let gate = self.replica(server);
+        loop {
+            let changed = pin!(gate.changed.notified());
+            if self.books.lock().accounts[gate.number].is_clean() {
+                return;
+            }
+            changed.await;
         }
     }
 
-    pub async fn connect(&self, server: &Server, _epoch: Option<(&str, u64)>) -> io::Result<Connection> {
-        key_list::open(server, &self.access.get().expect("opened").0).await
+    /// Keeps the keys that are due from being read there. A hold is neither saved nor sent to other routers.
+    pub fn hold(self: &Arc<Self>, server: &Address, rings: Arc<dyn Rings>) -> Hold {
+        let mut books = self.books.lock();
+        let (account, id) = (books.number(server), books.new_id());
+        books.accounts[account].holds.insert(id, rings);
+        books.refresh(account);
+        let ledger = Arc::clone(self);
+        Hold { ledger, account, id }
     }
 
-    pub fn servers(&self) -> Vec<Arc<Server>> {
-        let recipients = self.recipients.borrow();
-        let replicas = recipients.replicated.iter().flat_map(|pool| &pool.servers);
-        recipients.servers.values().chain(replicas).cloned().collect()
+    /// Drops the entries of a server that has left its pool and is emptied before it returns. Late writes stay.
+    pub fn dismiss(&self, server: &Address) {
+        let mut books = self.books.lock();
+        let number = books.number(server);
+        let account = &mut books.accounts[number];
+        if account.is_dismissed {
+            return;
+        }
+        (account.is_dismissed, account.contents) = (true, None);
+        for foreign in account.foreign.values_mut() {
+            foreign.notice.whole = false;
+            foreign.done.upto = foreign.notice.upto;
+            foreign.done.ids.extend(foreign.notice.matching.keys());
+        }
+        let (upto, ids) = (account.backlog.last(), account.wide.keys().copied().collect());
+        books.remove(number, &Report { upto, ids });
+        books.save_doubts();
+        books.refresh(number);
     }
 
-    pub fn flushes(&self) -> Arc<std::sync::atomic::AtomicU64> {
-        Arc::clone(&self.flushes)
+    /// Drops everything that any router has for a server, on an operator's order. Returns the number of this
+    /// router's pending deletes.
+    pub fn discard(&self, server: &ServerBacklog) -> u64 {
+        let (mut books, number) = (self.books.lock(), server.number);
+        let account = &mut books.accounts[number];
+        for foreign in account.foreign.values_mut() {
+            foreign.notice.whole = false;
+            let ids = foreign
+                .notice
+                .late
+                .keys()
+                .chain(foreign.notice.matching.keys())
+                .copied()
+                .collect();
+            foreign.carried_out(&Report {
+                upto: foreign.notice.upto,
+                ids,
+            });
+        }
+        if let Some(flagged) = &mut account.flagged {
+            flagged.discards += 1;
+        }
+        let ids = account
+            .doubts
+            .keys()
+            .chain(account.wide.keys())
+            .copied()
+            .collect();
+        let upto = account.backlog.last();
+        let count = books.remove(number, &Report { upto, ids });
+        books.accounts[number].totals.discarded += count;
+        books.refresh(number);
+        self.wakers.statement_changed();
+        self.wakers.flags.notify_waiters();
+        count
     }
 
-    pub fn gutter_keys(&self) -> Arc<GutterKeys> {
-        self.files
-            .get()
-            .map(|(keys, _)| Arc::clone(keys))
-            .unwrap_or_default()
+    /// Sets the epochs that this router uses, by pool. Routers without their coordinator find them on the servers.
+    pub fn set_epochs(&self, epochs: BTreeMap<String, u64>) {
+        *self.epochs.lock() = epochs;
     }
-
-    pub fn state_disk(&self) -> Option<&Disk> {
-        self.files.get().map(|(_, disk)| disk)
-    }
-
-    pub fn dismiss(&self, _server: &Address) {}
-
-    pub fn set_epochs(&self, _epochs: BTreeMap<String, u64>) {}
 
     pub fn peers(&self) -> watch::Receiver<Peers> {
         self.peers.subscribe()
     }
+
+    /// A counter that grows with each `Matching` or `All` of any router.
+    pub fn flushes(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.books.lock().flushes)
+    }
+
+    /// The keys that were written to failover pools.
+    pub fn gutter_keys(&self) -> Arc<GutterKeys> {
+        Arc::clone(&self.gutter_keys)
+    }
+
+    /// The thread that writes the `--state` folder.
+    pub const fn state_disk(&self) -> Option<&Disk> {
+        self.disk.as_ref()
+    }
+
+    /// Whether entries are saved in a folder.
+    pub const fn are_durable(&self) -> bool {
+        self.durable
+    }
+
+    /// Whether a server that has missed a write catches up even if this process ends.
+    pub fn survive(&self) -> bool {
+        self.durable || self.limits.marks == Some(Marks::Durable)
+    }
+
+    /// Whether a delete that missed a server may be acknowledged once it is kept. It may not if routers without a
+    /// coordinator could read the old value meanwhile.
+    pub fn stand_for_deletes(&self) -> bool {
+        self.survive() && self.limits.lease.is_none()
+    }
+
+    /// The accounts of these servers. Each comes with the name of its pool.
+    pub fn statuses<'s>(
+        &self,
+        servers: impl Iterator<Item = (&'s str, &'s Arc<Server>)>,
+    ) -> Vec<PendingStatus> {
+        let (books, now) = (self.books.lock(), clock::now());
+        let known = books.known(now);
+        let status = |(pool, server): (&str, &Arc<Server>)| {
+            let account = books.find(&server.address)?;
+            let has_others = known.is_some() || account.flagged.is_some();
+            Some(PendingStatus {
+                pool: pool.to_owned(),
+                server: server.name.clone(),
+                replica: Arc::clone(&account.gate),
+                depth: account.backlog.len() + account.wide.len() as u64,
+                bytes: account.backlog.bytes(),
+                in_doubt: account.late_keys() as u64,
+                everything: account.backlog.is_everything(),
+                oldest_unix: account.backlog.oldest_unix(),
+                announced: has_others
+                    && account.has_entries()
+                    && account.is_known(account.backlog.last(), u64::MAX, known),
+                is_stale: account.is_noticed()
+                    || account.flagged.as_ref().is_some_and(|flagged| flagged.by_others),
+                is_closed: account.is_closed() || !account.gate.has_read_lease() || books.is_blind(now),
+                totals: account.totals,
+            })
+        };
+        servers.filter_map(status).collect()
+    }
+
+    /// Pending deletes that were added since the start.
+    pub fn enqueued(&self) -> u64 {
+        self.books
+            .lock()
+            .accounts
+            .iter()
+            .map(|account| account.totals.enqueued)
+            .sum()
+    }
+
+    /// The size of the segment files, and why the last write failed, if it did.
+    pub fn disk(&self) -> (u64, Option<String>) {
+        let journal = &self.books.lock().journal;
+        (journal.disk_bytes, journal.error.clone())
+    }
+
+    /// Requests that wait until their entries are saved and known.
+    pub fn waiting(&self) -> usize {
+        self.books.lock().waiting()
+    }
+
+    /// Requests that were answered before their entries were saved and known.
+    pub fn overdue(&self) -> u64 {
+        self.books.lock().overdue
+    }
+
+    /// A ledger whose entries count as saved, and that nobody runs.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn for_tests() -> Arc<Self> {
+        let limits = BacklogConfig {
+            limit_bytes: 1 << 20,
+            replay_rate: 1,
+            quiet_period: Duration::ZERO,
+            lease: None,
+            marks: None,
+        };
+        Arc::new(Self::new(limits, true))
+    }
+}
+
+/// Which of a server's entries a request waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Entries {
+    LateWrites,
+    All,
 }

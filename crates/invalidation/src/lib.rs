@@ -1,35 +1,75 @@
-//! What servers must forget: deletes that a server missed, their files, their replay, and notices to other routers.
+//! The ledger: what each server must forget, for a key, a pattern, the keys that it no longer owns, or all keys.
 //!
-//! [`pending_deletes`] records each delete that did not reach its server, and replays it when the server returns.
-//! Until then the router does not read that key there. [`notices`] keeps the other routers of a cluster from
-//! reading it too.
+//! The router does not read such keys from the server until they are deleted there. The ledger saves its entries,
+//! carries them out, and notifies the other routers, which obey them and help.
 //!
-//! Example: `delete user:1` times out at the server `a`.
+//! Example: `set user:1` times out at the server `a`.
 //!
 //! ```text
-//! worker     enqueues user:1 for a, with an Ack      gets of user:1 at a are misses from now on
-//! writer     appends it to a file in --state         the Ack reports Durable, and the client gets its reply
-//! notices    marks a as stale at the coordinator     the other routers stop reading a
-//! replayer   reaches a again and deletes user:1      the entry and the notice go
+//! worker           puts user:1 in doubt                gets of user:1 at a are misses from now on
+//! writer           saves the entry in --state
+//! at_coordinator   publishes a notice with the key     the other routers stop reading user:1 at a
+//! on_servers       publishes it on a few servers       also those that have lost the coordinator
+//! worker           answers SERVER_ERROR                once the entry is saved and known
+//! deleter          fences the connection, deletes      at any router that reaches a; the entry and the notice go
 //! ```
+//! The modules up to `exchange` decide, and do no I/O except `spool`, `shared_item` and `sweep`.
 
+mod ack;
+mod backlog;
+mod contents;
+mod gate;
+mod looks;
+mod read_lease;
+mod record;
 mod scope;
+mod shared_item;
+mod stale_flags;
+mod task;
 
-pub mod pending_deletes;
-#[allow(dead_code)]
+mod spool;
+mod statement;
 mod sweep;
 
+mod doubt;
+mod foreign;
 pub mod key_file;
-mod notices;
+mod outgoing;
+mod records;
 
+mod account;
 pub mod gutter_keys;
+
+mod books;
+
+mod exchange;
+mod storage;
 
 mod ledger;
 
-pub use ledger::{Hold, LedgerConfig, Membership, NotSaved, Peers, Saved};
-pub use pending_deletes::ack::{Ack, AckOutcome};
-pub use pending_deletes::replayers::{Recipients, ReplicatedPool};
-pub use pending_deletes::spool::{SpoolError, SyncPolicy};
-pub use pending_deletes::{BacklogConfig, Ledger, Marks, PendingStatus, ServerBacklog};
+mod cluster;
+mod connections;
+mod flagger;
+
+mod at_coordinator;
+mod deleter;
+mod on_servers;
+
+mod run;
+
+pub use account::Totals;
+pub use ack::{Ack, AckOutcome};
+pub use cluster::Membership;
+pub use connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection};
+pub use gate::ServerBacklog;
+pub use ledger::{
+    BacklogConfig, Entries, Hold, Ledger, LedgerConfig, Marks, NotSaved, Peers, PendingStatus, Recipients,
+    ReplicatedPool, Saved,
+};
 pub use scope::{OwnKeys, Pattern, Rings, Scope, is_routers_item};
+pub use spool::{SpoolError, SyncPolicy};
+pub use stale_flags::is_reserved;
 pub use sweep::{Pace, SweepOrder, Swept};
+
+#[cfg(test)]
+mod tests;

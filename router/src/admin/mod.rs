@@ -394,17 +394,18 @@ fn pending(admin: &Admin) -> Value {
         .pending()
         .iter()
         .map(|statement| {
-            let replica = &statement.replica;
             json!({
                 "pool": statement.pool,
                 "server": statement.server,
                 "pending": statement.depth,
+                "in_doubt": statement.in_doubt,
                 "bytes": statement.bytes,
                 "everything": statement.everything,
                 "oldest_seconds": statement.oldest_unix.map(|since| now.saturating_sub(since)),
                 "told_other_routers": statement.announced,
-                "marked_by_other_routers": replica.is_stale() || replica.flagged_stale.load(Ordering::Relaxed),
-                "readable": replica.is_readable(),
+                "marked_by_other_routers": statement.is_stale,
+                "readable": statement.replica.is_readable(),
+                "closed": statement.is_closed,
                 "replayed_total": statement.totals.replayed,
                 "refused_total": statement.totals.refused,
             })

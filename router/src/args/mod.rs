@@ -447,9 +447,9 @@ pub struct Options {
     /// Example: --replay-rate 10000
     #[arg(long, default_value_t = 50_000, value_name = "N", help_heading = heading::FAILURES, hide_short_help = true)]
     pub replay_rate: u32,
-    /// How long a server must answer before it gets its pending deletes
+    /// How long memcached gets to finish the writes of a broken connection
     ///
-    /// In this time the server finishes older requests, which could otherwise store old values after the deletes.
+    /// Their keys are not read until the server has answered for this time. cache-node does not need it.
     ///
     /// Example: --replay-quiet-period 2s
     #[arg(long, default_value = "500ms", value_parser = amount::time, value_name = "TIME")]

@@ -6,10 +6,9 @@ pub(crate) mod hot_keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use hot_keys::{HotKey, HotKeys, TopKeys};
-use invalidation::pending_deletes::replayer::WriteTroubles;
 use parking_lot::Mutex;
 use servers::health::ServerState;
 use servers::health::eject::Seen;
@@ -193,12 +192,8 @@ pub(crate) struct ServerCounters {
     pub errors: ByError,
     pub bytes_read: Counter,
     pub tkos: Counter,
-    /// Timed-out writes that the server may still execute.
-    pub given_up: Counter,
     /// Timeouts, broken connections, and failed connects and probes. Simultaneous timeouts count once.
     pub failures: Counter,
-    /// Times the connection closed with writes in flight, whose outcome is therefore unknown.
-    pub losses: Counter,
     /// Connections abandoned with writes in flight. The server has not closed them yet, and may still execute
     /// the writes.
     pub closing: AtomicU64,
@@ -391,20 +386,6 @@ impl Registry {
                 ServerState::HardTko => 4,
             })
             .unwrap_or(ServerState::New)
-    }
-}
-
-impl WriteTroubles for Registry {
-    fn troubles(&self, destination: &Server) -> (u64, u64) {
-        let destinations = self.destinations.lock();
-        let counted = destinations.values().flatten();
-        counted
-            .filter(|counted| counted.destination.address == destination.address)
-            .fold((0, 0), |(losses, given_up), counted| {
-                let counters = &counted.counters;
-                let under_way = counters.given_up.get() + counters.closing.load(Ordering::Acquire);
-                (losses + counters.losses.get(), given_up + under_way)
-            })
     }
 }
 

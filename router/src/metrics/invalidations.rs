@@ -1,7 +1,5 @@
 //! Metrics of pending deletes and of the folder that keeps them (--state).
 
-use std::sync::atomic::Ordering;
-
 use invalidation::PendingStatus;
 use servers::clock;
 use service::exposition::Exposition;
@@ -26,13 +24,19 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
         ("router_invalidations_unannounced_total",
          "Times a replica missed deletes while most servers of its pool could not store a mark about it", |s| s.totals.unannounced),
         ("router_replica_readable",
-         "1 if the replica may be read, 0 if a router has deletes pending for it",
+         "1 if every key may be read from the server, 0 if a router has deletes pending for it",
          |s| u64::from(s.replica.is_readable())),
         ("router_replica_stale", "1 if another router has deletes pending for the replica",
-         |s| u64::from(s.replica.is_stale() || s.replica.flagged_stale.load(Ordering::Relaxed))),
+         |s| u64::from(s.is_stale)),
         ("router_replica_reads_without_quorum_total",
          "Times a replica became readable while most servers of its pool could not be asked for marks",
-         |s| s.replica.without_quorum.load(Ordering::Relaxed)),
+         |s| s.totals.without_quorum),
+        ("router_invalidations_in_doubt", "Keys that are not read because a write without a reply may still arrive", |s| s.in_doubt),
+        ("router_invalidations_late_expired_total",
+         "Keys whose late writes were taken for lost after 5 minutes, without proof", |s| s.totals.late_expired),
+        ("router_server_closed", "1 if no key at all is read from the server, because it may hold any old value", |s| u64::from(s.is_closed)),
+        ("router_server_distrusted_total",
+         "Times a server was emptied because it had other contents than before, such as a snapshot", |s| s.totals.distrusted),
     ];
     let statuses = shared.pending();
     for (name, help, of) in table {
@@ -58,5 +62,7 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
         gauge "router_spool_failed" = u8::from(error.is_some()), "1 if the last write to the --state folder failed";
         gauge "router_spool_writes_queued" = shared.invalidations.waiting(),
             "Requests that wait until their pending deletes are written";
+        counter "router_invalidations_overdue_total" = shared.invalidations.overdue(),
+            "Requests that were answered before their pending deletes were saved and known to the other routers";
     }
 }

@@ -126,10 +126,6 @@ impl Checked {
             names: self.names,
             database: self.database,
         });
-        let _ = shared
-            .invalidations
-            .troubles
-            .set(Arc::clone(&shared.registry) as _);
         let place = Place {
             terms,
             store: coordinator.unwrap_or_else(|| Arc::new(Own::open(None))),

@@ -2,8 +2,8 @@
 //!
 //! A sent write can still take effect while the server, or a proxy in front of it, holds its bytes. The
 //! router therefore does not close such a connection itself, but sends `quit`. A server works in order, so it
-//! has executed all earlier requests when it closes. Until then, no pending delete is replayed to that
-//! server.
+//! has executed all earlier requests when it closes. Until then, the keys of those writes are in
+//! doubt. A `cache-node` needs none of this, because the router can fence the connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use invalidation::{Ending, NamedConnection};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::runtime::Handle;
 
@@ -30,20 +31,26 @@ const QUIT: &[u8] = b"quit\r\n";
 
 /// Sends `quit` on a connection whose writes timed out. The writes count as in flight until the server closes
 /// it. `begun` is the unsent rest of the last request.
-pub(super) fn close_with_quit(socket: Socket, begun: Option<BytesMut>, counters: &Arc<ServerCounters>) {
-    let (Some(mut last), Ok(runtime)) = (begun, Handle::try_current()) else {
-        return socket.abort();
+pub(super) fn close_with_quit(
+    socket: Socket,
+    begun: Option<BytesMut>,
+    named: NamedConnection,
+    counters: &Arc<ServerCounters>,
+) {
+    let has_room = counters.closing.load(Ordering::Relaxed) < CLOSING_CONNECTIONS_MAX;
+    let (Some(mut last), Ok(runtime), true) = (begun, Handle::try_current(), has_room) else {
+        socket.abort();
+        return named.end(Ending::Reset);
     };
-    if counters.closing.load(Ordering::Relaxed) >= CLOSING_CONNECTIONS_MAX {
-        return socket.abort();
-    }
     last.extend_from_slice(QUIT);
     notice_a_dead_peer(&socket);
+    named.end(Ending::Abandoned);
     let closing = Closing::new(counters);
     runtime.spawn(async move {
         let _closing = closing;
         let mut socket = socket;
-        closed(&mut socket, &last).await;
+        let ending = closed(&mut socket, &last).await;
+        named.end(ending);
     });
 }
 
@@ -75,17 +82,18 @@ impl Drop for Closing {
 }
 
 /// Sends the bytes `last`, then waits until the server closes the connection or the connection fails.
-async fn closed(socket: &mut Socket, last: &[u8]) {
+async fn closed(socket: &mut Socket, last: &[u8]) -> Ending {
     let mut sent = 0;
     let mut replies = vec![0; 4096];
     poll_fn(|cx| {
         // Keep reading, because the server may accept no more input until its replies are read.
         match send_more(socket, cx, last, &mut sent).and_then(|()| skip(socket, cx, &mut replies)) {
             Ok(()) => Poll::Pending,
-            Err(_) => Poll::Ready(()),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ending::Closed),
+            Err(_) => Poll::Ready(Ending::Reset),
         }
     })
-    .await;
+    .await
 }
 
 fn send_more(socket: &mut Socket, cx: &mut Context<'_>, last: &[u8], sent: &mut usize) -> io::Result<()> {
@@ -108,40 +116,35 @@ fn skip(socket: &mut Socket, cx: &mut Context<'_>, replies: &mut [u8]) -> io::Re
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::Ordering;
-
-    use bytes::BytesMut;
+    use invalidation::Ending;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::close_with_quit;
-    use crate::counters::ServerCounters;
+    use super::closed;
     use crate::net::socket::Socket;
 
     /// Uses a runtime without timers, like a worker's.
     #[test]
-    fn a_connection_with_late_writes_counts_until_the_server_has_closed_it() {
+    fn only_an_orderly_close_proves_that_the_server_has_executed_everything() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
         runtime.expect("a runtime").block_on(async {
-            let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let address = server.local_addr().expect("it has one");
-            let socket = Socket::Tcp(TcpStream::connect(address).await.expect("it listens"));
-            let (mut server, _) = server.accept().await.expect("a connection");
-            let counters = Arc::new(ServerCounters::default());
-            let under_way = || counters.closing.load(Ordering::Acquire);
-            close_with_quit(socket, Some(BytesMut::from("x\r\n")), &counters);
-            assert_eq!(under_way(), 1);
-            let mut read = [0; 9];
-            let last = server.read_exact(&mut read);
-            last.await.expect("the end of the last request, and `quit`");
-            assert_eq!(&read, b"x\r\nquit\r\n");
-            server.write_all(b"STORED\r\n").await.expect("it is read");
-            tokio::task::yield_now().await;
-            assert_eq!(under_way(), 1);
-            drop(server);
-            while under_way() > 0 {
-                tokio::task::yield_now().await;
+            for expected in [Ending::Closed, Ending::Reset] {
+                let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+                let address = listener.local_addr().expect("it has one");
+                let mut socket = Socket::Tcp(TcpStream::connect(address).await.expect("it listens"));
+                let (mut server, _) = listener.accept().await.expect("a connection");
+                let serve = async move {
+                    server
+                        .read_exact(&mut [0; 9])
+                        .await
+                        .expect("the end of the last request, and `quit`");
+                    server.write_all(b"STORED\r\n").await.expect("it is read");
+                    if expected == Ending::Reset {
+                        Socket::Tcp(server).abort();
+                    }
+                };
+                let (ending, ()) = tokio::join!(closed(&mut socket, b"x\r\nquit\r\n"), serve);
+                assert_eq!(ending, expected);
             }
         });
     }

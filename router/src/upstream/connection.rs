@@ -7,7 +7,7 @@
 //!                        ▼ │          ▼
 //!                       Pausing ◀── Probing (version sent, nothing else)
 //! ```
-//! Requests are queued while connecting, and rejected while the server is TKO. There are no callbacks: the
+//! Connecting ends with the ledger's greeting. Requests are queued while connecting, and rejected while the server is TKO. There are no callbacks: the
 //! worker pulls the replies and the [`Failures`].
 
 use std::cell::Cell;
@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use client::Pipeline;
+use invalidation::{Ending, FIRST_CONTACT_MAX, Ledger, NamedConnection, ServerBacklog};
 use servers::clock::Micros;
 use servers::health::ServerState;
 use servers::health::tko::{self, Change, Health, Outcome};
@@ -29,6 +30,7 @@ use servers::server::Server;
 use servers::tls::Tls;
 use tracing::{debug, warn};
 
+use super::greet::greet;
 use super::open::open;
 use super::{Entry, PendingRequest, closing};
 use crate::counters::ServerCounters;
@@ -78,11 +80,12 @@ impl Failures {
     }
 }
 
-pub(super) type Connecting = Pin<Box<dyn Future<Output = io::Result<Socket>>>>;
+pub(super) type Opening<T> = Pin<Box<dyn Future<Output = io::Result<T>>>>;
 
 pub(super) enum ConnectionState {
     Idle,
-    Connecting(Connecting, Micros),
+    Connecting(Opening<Socket>, Micros),
+    Greeting(Opening<(Socket, NamedConnection)>, Micros),
     /// A probe was sent. The time is the deadline for its reply.
     Probing(Socket, Micros),
     Open(Socket),
@@ -140,9 +143,12 @@ pub(crate) struct ServerConnection {
     pub round_trip_us: Option<u64>,
     /// An operator has drained the server. In-flight requests complete, but no new ones are sent.
     drained: bool,
-    /// Whether the server has, or may have, pending deletes.
-    is_behind: Arc<AtomicBool>,
-    /// Equals `is_behind`, but is always true while the server is drained or retired. The fast path then
+    ledger: Arc<Ledger>,
+    /// The server's account in the ledger.
+    pub account: Arc<ServerBacklog>,
+    /// The newest socket, as the ledger knows it.
+    pub(super) named: Option<NamedConnection>,
+    /// Equals the account's `is_behind`, but is always true while the server is drained or retired. The fast path then
     /// needs only one check.
     is_special: Arc<AtomicBool>,
     /// Number of the worker's server connections that have closed.
@@ -165,12 +171,13 @@ impl ServerConnection {
         destination: Arc<Server>,
         lane: usize,
         counters: Arc<ServerCounters>,
-        is_behind: Arc<AtomicBool>,
+        ledger: &Arc<Ledger>,
         ready: Arc<SocketWaker>,
         limits: &UpstreamConfig,
     ) -> Self {
         // The limits apply per server, so divide them among its connections.
         let lanes = destination.connections.max(1);
+        let account = ledger.replica(&destination);
         Self {
             destination,
             lane,
@@ -200,8 +207,10 @@ impl ServerConnection {
             retired: false,
             round_trip_us: None,
             drained: false,
-            is_special: Arc::clone(&is_behind),
-            is_behind,
+            is_special: Arc::clone(&account.is_behind),
+            ledger: Arc::clone(ledger),
+            account,
+            named: None,
             ended: Rc::default(),
             open_line: None,
         }
@@ -232,7 +241,7 @@ impl ServerConnection {
         self.drained = drained;
         self.is_special = match self.retired || self.drained {
             true => Arc::new(AtomicBool::new(true)),
-            false => Arc::clone(&self.is_behind),
+            false => Arc::clone(&self.account.is_behind),
         };
     }
 
@@ -319,8 +328,45 @@ impl ServerConnection {
         }
     }
 
-    pub(super) fn connected(&mut self, mut socket: Socket, now: Micros) {
+    pub(super) fn connected(&mut self, socket: Socket, now: Micros) {
+        let server = &self.destination;
+        let by = now.after(server.server_timeout.max(server.connect_timeout) + FIRST_CONTACT_MAX);
+        let greeting = greet(socket, Arc::clone(&self.ledger), Arc::clone(server));
+        self.link = ConnectionState::Greeting(Box::pin(greeting), by);
+    }
+
+    /// Handles a server that accepts the connection and does not answer the greeting.
+    pub(super) fn greeting_timed_out(&mut self, now: Micros) {
+        self.counters.failures.add(1);
+        let change = match self.health.tko() {
+            Some(_) => self.health.on(Outcome::ProbeFailed),
+            None => self.health.fail(),
+        };
+        self.reset(ConnectionState::Idle);
+        self.changed(change, now);
+        self.pause(now);
+        self.abandon(UpstreamError::Late);
+    }
+
+    /// Replaces an idle connection that was opened before the server's kind was known.
+    #[inline]
+    pub(crate) fn greet_again(&mut self, now: Micros) {
+        if self.named.as_ref().is_some_and(NamedConnection::lacks_greeting)
+            && self.flight.is_empty()
+            && matches!(self.link, ConnectionState::Open(_))
+        {
+            self.reset(ConnectionState::Idle);
+            self.connect(now);
+        }
+    }
+
+    pub(super) fn greeted(&mut self, mut socket: Socket, named: NamedConnection, now: Micros) {
         self.connected_at = now;
+        if named.found_unclean() && self.flight.tags().any(|asked| !asked.op.ignores_item()) {
+            // These requests were admitted before the server's contents were known.
+            self.abandon(UpstreamError::Enqueued);
+        }
+        self.named = Some(named);
         if self.health.tko().is_none() {
             self.link = ConnectionState::Open(socket);
             self.counters.state.set(ServerState::Up as u64);
@@ -441,25 +487,27 @@ impl ServerConnection {
             failures,
             ..
         } = self;
-        let mut loses_writes = counters.given_up.get() > 0;
+        let mut late = Vec::new();
         flight.abandon(|entry, note| {
-            loses_writes |= !entry.tag.op.is_get();
+            if entry.tag.op.may_land_late() {
+                late.push(note.into());
+            }
             if !matches!(entry.tag.to, ReplyTo::Probe) {
                 counters.errors.count(error);
                 failures.push(entry, note, error);
             }
         });
-        if let Some(socket) = self.parting.take() {
-            match error {
-                UpstreamError::Timeout if loses_writes => closing::close_with_quit(socket, begun, counters),
-                // Reset the connection, so that buffered requests cannot reach the server after newer writes.
-                _ => socket.abort(),
-            }
+        let Some(socket) = self.parting.take() else { return };
+        let Some(mut named) = self.named.take() else {
+            return socket.abort();
+        };
+        named.timed_out(late);
+        if error == UpstreamError::Timeout && named.has_late_writes() && !named.can_be_fenced() {
+            return closing::close_with_quit(socket, begun, named, counters);
         }
-        if loses_writes {
-            counters.losses.add(1);
-            counters.given_up.set(0);
-        }
+        // Reset the connection, so that buffered requests cannot reach the server after newer writes.
+        socket.abort();
+        named.end(Ending::Reset);
     }
 
     /// Whether the server was found unresponsive since the last call.
@@ -512,7 +560,12 @@ impl ServerConnection {
     pub(crate) fn retire(&mut self) -> bool {
         self.retired = true;
         self.drain(self.drained);
-        !self.awaits_replies()
+        let is_done = !self.awaits_replies();
+        if is_done && self.named.as_ref().is_some_and(NamedConnection::has_late_writes) {
+            self.reset(ConnectionState::Idle);
+            self.abandon(UpstreamError::Timeout);
+        }
+        is_done
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod closing;
 pub(crate) mod connection;
+mod greet;
 mod idle;
 mod open;
 mod receive;

@@ -72,6 +72,19 @@ impl ServerConnection {
                     }
                 };
             }
+            ConnectionState::Greeting(greeting, _) => {
+                let Poll::Ready(greeted) = greeting.as_mut().poll(&mut cx) else {
+                    return Received::Nothing;
+                };
+                match greeted {
+                    Ok((socket, named)) => self.greeted(socket, named, now),
+                    Err(error) => {
+                        debug!(server = %self.destination.name, %error, "connect failed");
+                        self.connect_failed(now);
+                    }
+                }
+                return Received::Connected;
+            }
             ConnectionState::Probing(socket, _) | ConnectionState::Open(socket) => socket,
         };
         let is_new = self.partial.is_empty();
@@ -150,7 +163,9 @@ impl ServerConnection {
         {
             self.answered(entry.tag.to, *given_up, *kind);
             if *given_up {
-                self.counters.given_up.sub(u64::from(!entry.tag.op.is_get()));
+                if let Some(named) = self.named.as_mut().filter(|_| entry.tag.op.may_land_late()) {
+                    named.answered_late();
+                }
             } else if !matches!(entry.tag.to, ReplyTo::Probe) {
                 self.counters.replies.count(*kind);
                 if entry.tag.keys > 1 && matches!(kind, Kind::Hit | Kind::Miss) {

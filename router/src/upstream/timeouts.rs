@@ -30,7 +30,9 @@ impl ServerConnection {
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
         match &self.link {
-            ConnectionState::Connecting(_, by) => Some(self.next_late().map_or(*by, |late| late.min(*by))),
+            ConnectionState::Connecting(_, by) | ConnectionState::Greeting(_, by) => {
+                Some(self.next_late().map_or(*by, |late| late.min(*by)))
+            }
             ConnectionState::Probing(_, by) | ConnectionState::Pausing(by) => Some(*by),
             ConnectionState::Open(_) if !self.unanswered.is_empty() => {
                 self.next_suspicion().min(self.next_late()).or(self.next_late())
@@ -52,6 +54,13 @@ impl ServerConnection {
                     // Expire queued requests without counting a failure, because the connect has its own
                     // timeout.
                     self.expire(now);
+                }
+            }
+            ConnectionState::Greeting(_, by) => {
+                let is_over = *by <= now;
+                self.expire(now);
+                if is_over {
+                    self.greeting_timed_out(now);
                 }
             }
             ConnectionState::Probing(_, by) => {
@@ -116,15 +125,19 @@ impl ServerConnection {
             Some(unsent) if !unsent.is_empty() => self.flight.len().saturating_sub(unsent.len()),
             _ => usize::MAX,
         };
+        let mut late = Vec::new();
         while let Some((place, entry, note)) = self.flight.give_up(before) {
             let error = if place < first_unsent {
-                self.counters.given_up.add(u64::from(!entry.tag.op.is_get()));
+                late.extend(entry.tag.op.may_land_late().then(|| note.into()));
                 UpstreamError::Timeout
             } else {
                 UpstreamError::Late
             };
             self.counters.errors.count(error);
             self.failures.push(entry, note, error);
+        }
+        if let (Some(named), ConnectionState::Open(_)) = (&mut self.named, &self.link) {
+            named.timed_out(late);
         }
         let taken_back = self.flight.take_back(first_unsent);
         if let (Some(unsent), 1..) = (unsent, taken_back) {

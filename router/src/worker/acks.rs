@@ -6,7 +6,7 @@ use std::task::Waker;
 use invalidation::{Ack, AckOutcome};
 use parking_lot::Mutex;
 
-use crate::wire::ids::{ReplyTo, TaskId};
+use crate::wire::ids::{ClientId, ReplyTo, TaskId};
 use crate::wire::request::ReplyFormat;
 
 /// The request that waits for a pending delete to be saved.
@@ -18,6 +18,8 @@ pub(crate) enum Waiter {
     Client { to: ReplyTo, quiet: bool },
     /// A client whose set missed a server of a pool with `set_errors: not-stored`.
     Set { to: ReplyTo, expect: ReplyFormat },
+    /// A client that is sent no reply until then.
+    Withheld(ClientId),
 }
 
 /// The outcomes that a worker has not processed yet.

@@ -256,6 +256,9 @@ impl Core {
             return;
         };
         client.dirty = false;
+        if client.withheld > 0 {
+            return;
+        }
         let written = client.flush(&mut self.sessions.buffers);
         self.sessions.counters.bytes_written.add(written as u64);
         if client.holds() != client.counted {

@@ -40,6 +40,8 @@ pub(crate) struct Core {
     is_open: bool,
     /// When the worker's clock began, in the unit of the gate.
     began_micros: u64,
+    /// When to check again that the ledger has looked for the notices of other routers.
+    lease_until: Micros,
     trees: RetiredRoutes,
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
@@ -101,6 +103,7 @@ impl Core {
             closed: ClosedRoute::new(Arc::clone(&shared.gate), crate::route::pool::null::handle()),
             is_open: false,
             began_micros: servers::clock::micros(),
+            lease_until: Micros(0),
             trees: RetiredRoutes::default(),
             has_old_requests: false,
             config: Arc::clone(&config),
@@ -133,6 +136,9 @@ impl Core {
         self.calls.worker.now.set(now);
         if self.shared.gate.is_open_at(self.began_micros + now.0) != self.is_open {
             self.follow_gate();
+        }
+        if self.lease_until <= now {
+            self.lease_until = now.after(self.shared.invalidations.check_lease());
         }
     }
 
@@ -178,12 +184,11 @@ impl Core {
                 let counters = shared.registry.destination((*number, lane), destination);
                 servers.insert_with(|id| {
                     let waker = SocketWaker::new(Token::Server(id.index()), ready);
-                    let is_behind = &shared.invalidations.replica(destination).is_behind;
                     let mut upstream = ServerConnection::new(
                         Arc::clone(destination),
                         lane,
                         counters,
-                        Arc::clone(is_behind),
+                        &shared.invalidations,
                         waker,
                         &settings.upstream,
                     );
@@ -286,6 +291,7 @@ impl Core {
         if let Some(round_trip_us) = upstream.round_trip_us.take() {
             self.batch_delay.answered(round_trip_us);
         }
+        upstream.greet_again(self.now);
         self.nearest = nearer(self.nearest, upstream.deadline());
         let retired = upstream.retired;
         if upstream.unsent() {

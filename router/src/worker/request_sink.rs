@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
 use invalidation::AckOutcome;
-use invalidation::Ledger;
+use invalidation::{Entries, Ledger};
 use servers::server::FailureReply;
 
 use super::acks::Waiter;
@@ -35,10 +35,14 @@ impl RequestSink for Core {
         server: ServerId,
         request: &RequestRef<'_>,
     ) -> Result<(), (UpstreamError, FailureReply)> {
-        match self.servers.get(server) {
-            Some(upstream) => takes(upstream, request, &self.shared),
-            None => Err((UpstreamError::Removed, FailureReply::Miss)),
+        let Some(upstream) = self.servers.get(server) else {
+            return Err((UpstreamError::Removed, FailureReply::Miss));
+        };
+        let admitted = takes(upstream, request, &self.shared);
+        if admitted.is_err() && request.op.leaves_old(false) {
+            self.withhold(self.serving, server, Entries::All);
         }
+        admitted
     }
 
     fn send(
@@ -51,7 +55,10 @@ impl RequestSink for Core {
         let Some(upstream) = self.servers.get_mut(server) else {
             return Err((UpstreamError::Removed, FailureReply::Miss));
         };
-        takes(upstream, request, &self.shared)?;
+        if let Err(refusal) = takes(upstream, request, &self.shared) {
+            self.write_failed(server, (request.op, to), refusal.0);
+            return Err(refusal);
+        }
         if let Some(batch) = self.batch
             && request.shares_a_line()
         {
@@ -110,7 +117,7 @@ impl RequestSink for Core {
         });
         self.shared
             .invalidations
-            .enqueue(&pending_writes.replica, &pending_writes.key, Some(ack));
+            .enqueue(&pending_writes.replica, &pending_writes.key, ack);
     }
 
     fn client(&self, to: ReplyTo) -> Option<ClientId> {
@@ -199,7 +206,7 @@ fn refused(
 ) -> Result<(), (UpstreamError, FailureReply)> {
     let server = &upstream.destination;
     if error == UpstreamError::Enqueued
-        && (request.op.ignores_item() || !invalidations.has(server, request.key))
+        && (request.op.ignores_item() || invalidations.may_read(server, request.key))
     {
         return Ok(());
     }
@@ -215,6 +222,33 @@ fn refused(
 }
 
 impl Core {
+    /// Delays the reply to a failed write until the ledger has saved its entry and the other routers know it. That is
+    /// needed if the write may still arrive, and if a route handle may answer with a success.
+    #[cold]
+    fn write_failed(&mut self, server: ServerId, (op, to): (Op, ReplyTo), error: UpstreamError) {
+        let entries = match to {
+            _ if !op.leaves_old(error.may_have_been_done()) => return,
+            ReplyTo::Call(_) | ReplyTo::Task { .. } => Entries::All,
+            _ if op.may_land_late() && error.may_have_been_done() => Entries::LateWrites,
+            _ => return,
+        };
+        if !matches!(self.calls.origin(to), ReplyTo::Nobody) {
+            self.withhold(self.client(to), server, entries);
+        }
+    }
+
+    #[cold]
+    fn withhold(&mut self, client: Option<ClientId>, server: ServerId, entries: Entries) {
+        let client = client.and_then(|client| self.sessions.clients.get_mut(client));
+        if let (Some(client), Some(upstream)) = (client, self.servers.get(server)) {
+            client.withheld += 1;
+            let ack = self.ack_queue.ack_for(Waiter::Withheld(client.id));
+            self.shared
+                .invalidations
+                .when_kept_for(&upstream.account, entries, ack);
+        }
+    }
+
     /// Reads from a server and delivers its replies.
     pub(super) fn read_server(&mut self, id: ServerId, scratch: &mut [u8]) {
         for _ in 0..READS_PER_TURN {
@@ -521,6 +555,7 @@ impl Core {
                 }
                 if entry.tag.op.leaves_old(error.may_have_been_done()) {
                     core.shared.invalidations.miss(&server, note);
+                    core.write_failed(id, (entry.tag.op, to), error);
                 }
                 if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
@@ -577,6 +612,12 @@ impl Core {
                 Waiter::Task { id, place } => {
                     let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
                     self.calls.reply_to_task(id, place, Reply::Failed { error, gets });
+                }
+                Waiter::Withheld(id) => {
+                    if let Some(client) = self.sessions.clients.get_mut(id) {
+                        client.withheld -= 1;
+                        self.sessions.mark(id);
+                    }
                 }
                 Waiter::Set { to, expect } => {
                     let target = ReplyTarget {

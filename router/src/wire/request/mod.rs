@@ -143,6 +143,11 @@ impl Op {
         }
     }
 
+    /// Whether the operation can store an old value if it arrives after a newer write. A late delete only costs a miss.
+    pub(crate) const fn may_land_late(self) -> bool {
+        self.leaves_old(true) && !matches!(self, Self::Delete)
+    }
+
     /// Whether the operation's effect is independent of the existing item.
     pub(crate) const fn ignores_item(self) -> bool {
         matches!(self, Self::Set | Self::Delete)

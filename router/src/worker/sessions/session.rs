@@ -75,6 +75,8 @@ pub(crate) struct Client {
     pub sent_in: u32,
     /// Whether reading has stopped for good. The connection closes once all replies are sent.
     pub closing: bool,
+    /// Entries of the ledger that must be saved and known before the client gets its replies.
+    pub withheld: u32,
     /// Whether the client has closed its connection. Its replies are dropped, but writes that it already sent
     /// are still executed.
     pub hung_up: bool,
@@ -121,6 +123,7 @@ impl Client {
             paused: false,
             sent_in: 0,
             closing: false,
+            withheld: 0,
             hung_up: false,
             from,
             multiplexes: false,

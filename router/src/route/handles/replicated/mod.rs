@@ -21,8 +21,8 @@
 //! the leader may have restarted. Some reads try another server first, which keeps its copies from being
 //! evicted. If it misses, the item is copied from the leader in the background.
 //!
-//! A server that misses a write gets a pending delete for the key, and is not read until the delete is
-//! applied. See [`invalidation::pending_deletes`]. The client gets a success only after the pending delete is
+//! A server that misses a write gets a pending delete for the key, and that key is not read there until the
+//! delete is applied. See [`invalidation`]. The client gets a success only after the pending delete is
 //! recorded. A delete fails unless it is applied or durably pending on every server.
 
 mod read;
@@ -37,7 +37,7 @@ use std::sync::Arc;
 use cluster::Preference;
 use cluster::transition::LEASE;
 use discovery::round_trips::RoundTrip;
-use invalidation::pending_deletes::{ServerBacklog, stale_flags};
+use invalidation::{Ledger, ServerBacklog};
 use servers::server::{FailureReply, Server};
 
 use crate::counters::hot_keys;
@@ -111,6 +111,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
         let members = members.map(|((replica, server), round_trip)| ReplicaServer {
             handle: builder.once(replica),
             replica: builder.invalidations.replica(server),
+            ledger: Arc::clone(&builder.invalidations),
             gets: server.get_errors,
             round_trip: round_trip.clone(),
             knows_meta: Cell::new(None),
@@ -133,7 +134,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
             replicas,
             read_others,
             read: settings.read,
-            durable: builder.invalidations.are_durable(),
+            durable: builder.invalidations.survive(),
         })
     });
     Ok(super::lease::of_pool(route, &pool, checker))
@@ -143,6 +144,7 @@ pub(crate) fn build(settings: Replicated, checker: &mut Checker<'_>) -> Built {
 struct ReplicaServer {
     handle: Handle,
     replica: Arc<ServerBacklog>,
+    ledger: Arc<Ledger>,
     gets: FailureReply,
     round_trip: RoundTrip,
     /// The worker's count of closed connections when this server was found to support meta commands.
@@ -150,6 +152,11 @@ struct ReplicaServer {
 }
 
 impl ReplicaServer {
+    #[inline]
+    fn may_read(&self, key: &[u8]) -> bool {
+        self.ledger.may_read_replica(&self.replica, key)
+    }
+
     fn ask(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Subrequest {
         cx.ask(&self.handle, request)
     }
@@ -295,7 +302,7 @@ impl Replicas {
     /// that score.
     fn next(&self, key: &[u8], below: u64) -> Option<(u64, &ReplicaServer)> {
         let draws = self.preference.draws(key).zip(&self.members);
-        let readable = draws.filter(|(draw, member)| *draw < below && member.replica.is_readable());
+        let readable = draws.filter(|(draw, member)| *draw < below && member.may_read(key));
         readable.max_by_key(|(draw, _)| *draw)
     }
 
@@ -305,16 +312,16 @@ impl Replicas {
             .preference
             .draws(key)
             .zip(&self.members)
-            .map(|(draw, member)| (member.replica.is_readable(), draw, member))
+            .map(|(draw, member)| (member.may_read(key), draw, member))
             .collect();
         ranks.sort_by_key(|(readable, draw, _)| std::cmp::Reverse((*readable, *draw)));
         ranks.into_iter().map(|(_, _, member)| member).collect()
     }
 
-    /// Whether all servers are readable. Copying requires this, so that all routers agree on a key's leader.
+    /// Whether the key may be read on all servers. Copying requires this, so that all routers agree on a key's leader.
     /// Copies in both directions could restore a deleted item.
-    fn are_all_readable(&self) -> bool {
-        self.members.iter().all(|member| member.replica.is_readable())
+    fn are_all_readable(&self, key: &[u8]) -> bool {
+        self.members.iter().all(|member| member.may_read(key))
     }
 }
 
@@ -326,7 +333,7 @@ struct ReplicatedPoolRoute {
     copies: Box<[Handle]>,
     read_others: f64,
     read: ReadFrom,
-    /// Whether pending deletes survive a restart.
+    /// Whether pending deletes outlive this process.
     durable: bool,
 }
 
@@ -435,7 +442,7 @@ impl ReplicatedPoolRoute {
             Op::Touch => members.len(),
             _ => members
                 .iter()
-                .take_while(|member| member.replica.is_readable())
+                .take_while(|member| member.may_read(&request.key))
                 .count(),
         };
         if may_answer == 0 {
@@ -481,7 +488,7 @@ impl ReplicatedPoolRoute {
     ) -> Result<Found, Reply> {
         let mut failed = None;
         while let Some(leader) = members.first() {
-            if !leader.replica.is_readable() {
+            if !leader.may_read(&request.key) {
                 return Err(failed.unwrap_or_else(|| leader.behind()));
             }
             match leader.look(request, cx).await {
@@ -589,7 +596,7 @@ impl ReplicatedPoolRoute {
     /// if that is the leader.
     fn nearest(&self, key: &[u8], is_hot: bool) -> Option<usize> {
         let members = &self.replicas.members;
-        let micros = |member: &ReplicaServer| match member.replica.is_readable() {
+        let micros = |member: &ReplicaServer| match member.may_read(key) {
             true => member.round_trip.micros(),
             false => None,
         };
@@ -625,7 +632,7 @@ impl ReplicatedPoolRoute {
         let mut places = (0..members.len()).map(|place| (first + place) % members.len());
         places.find(|place| {
             let member = &members[*place];
-            member.replica.is_readable() && !std::ptr::eq(member, leader)
+            member.may_read(key) && !std::ptr::eq(member, leader)
         })
     }
 }
@@ -639,7 +646,7 @@ fn failed<'m, T>(members: &[&'m ReplicaServer], outcomes: Vec<Result<T, Reply>>)
 
 impl Route for ReplicatedPoolRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        if stale_flags::is_reserved(cx.request.key) {
+        if invalidation::is_reserved(cx.request.key) {
             // Reject the keys reserved for notices, with which a client could make every replica look stale.
             return match cx.request.op.is_get() {
                 true => Step::Nothing,
@@ -671,7 +678,7 @@ impl Route for ReplicatedPoolRoute {
             && let Some(copy) = usize::try_from(cx.memo)
                 .ok()
                 .and_then(|place| self.copies.get(place))
-            && self.replicas.are_all_readable()
+            && self.replicas.are_all_readable(cx.request.key)
         {
             cx.detach(copy);
         }

@@ -70,14 +70,14 @@ impl Route for ReadRoute {
     }
 }
 
-/// The source route for copies, which reads only the leader. It misses while any server is unreadable,
+/// The source route for copies, which reads only the leader. It misses while the key is unreadable on any server,
 /// because routers may then disagree on the leader.
 pub(super) struct LeaderRoute(pub Rc<Replicas>);
 
 impl Route for LeaderRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match self.0.next(cx.request.key, u64::MAX) {
-            Some((_, leader)) if self.0.are_all_readable() => Step::Forward(&leader.handle),
+            Some((_, leader)) if self.0.are_all_readable(cx.request.key) => Step::Forward(&leader.handle),
             _ => Step::Reply(cx.request.nothing()),
         }
     }

@@ -1,18 +1,18 @@
 //! What the files of a server say when a router starts.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Read as _;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use host::disk::Files;
 use tracing::{error, warn};
 
-use super::super::record::{self, Next, Record};
-use super::segments::Segments;
+use super::segments::{Segment, Segments};
 use super::{SpoolError, at};
+use crate::record::{self, Next, Record};
 
 /// What the files said of one server.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub(crate) struct Recovered {
     /// Its address. In format 1 its pool and its name in that, with a zero byte between.
     pub server: String,
     /// Where the files are.
@@ -37,30 +37,31 @@ fn number_of(path: &Path) -> Option<u64> {
 }
 
 /// The files of one server, oldest first.
-fn numbered_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, SpoolError> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(folder).map_err(at(folder))? {
-        let path = entry.map_err(at(folder))?.path();
-        if let Some(number) = number_of(&path) {
-            files.push((number, path));
-        }
-    }
+fn numbered_files(disk: &dyn Files, folder: &Path) -> Result<Vec<(u64, PathBuf)>, SpoolError> {
+    let paths = match disk.list(folder) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotADirectory | ErrorKind::NotFound) => Vec::new(),
+        paths => paths.map_err(at(folder))?,
+    };
+    let mut files: Vec<_> = paths
+        .into_iter()
+        .filter_map(|path| Some((number_of(&path)?, path)))
+        .collect();
     files.sort_unstable();
     Ok(files)
 }
 
-pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)>, SpoolError> {
-    let files = numbered_files(folder)?;
+pub(super) fn load_server(
+    disk: &dyn Files,
+    folder: &Path,
+) -> Result<Option<(Recovered, Segments)>, SpoolError> {
+    let files = numbered_files(disk, folder)?;
     let last = files.len().saturating_sub(1);
     let mut recovered = Recovered::default();
     let mut known = None;
     let mut full = Vec::new();
     let mut replayed = 0;
     for (index, (_, path)) in files.iter().enumerate() {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|mut file| file.read_to_end(&mut bytes))
-            .map_err(at(path))?;
+        let bytes = disk.read(path).map_err(at(path))?;
         let mut used = 0;
         let mut highest = 0;
         loop {
@@ -68,8 +69,7 @@ pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)
                 Next::End => break,
                 Next::Broken if index == last && record::is_torn(&bytes[used..]) => {
                     warn!(path = %path.display(), at = used, bytes = bytes.len() - used, "a file in the --state folder has an incomplete last record: the record is removed");
-                    let cut = OpenOptions::new().write(true).open(path);
-                    cut.and_then(|file| file.set_len(used as u64)).map_err(at(path))?;
+                    disk.truncate(path, used as u64).map_err(at(path))?;
                     break;
                 }
                 Next::Broken => {
@@ -86,7 +86,7 @@ pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)
                             since_unix,
                             key,
                         } => {
-                            highest = sequence;
+                            highest = highest.max(sequence);
                             recovered.last_sequence = recovered.last_sequence.max(sequence);
                             recovered.enqueued.push((sequence, since_unix, key.into()));
                         }
@@ -96,23 +96,31 @@ pub(super) fn load_replica(folder: &Path) -> Result<Option<(Recovered, Segments)
                 }
             }
         }
-        full.push((highest, path.clone()));
+        let (path, length) = (path.clone(), used as u64);
+        full.push(Segment {
+            path,
+            length,
+            highest,
+        });
     }
     let Some(server) = known else {
         // Nothing whole in it: nothing was ever acknowledged from it.
         for (_, path) in files {
-            fs::remove_file(&path).map_err(at(&path))?;
+            disk.remove(&path).map_err(at(&path))?;
         }
         return Ok(None);
     };
     recovered.enqueued.retain(|(sequence, ..)| *sequence > replayed);
+    // An entry whose first write failed stands behind newer ones.
+    recovered.enqueued.sort_by_key(|(sequence, ..)| *sequence);
+    recovered.enqueued.dedup_by_key(|(sequence, ..)| *sequence);
     recovered.last_sequence = recovered.last_sequence.max(replayed);
     let next = files.last().map_or(1, |(number, _)| number + 1);
     let mut segments = Segments::new(folder.to_owned(), &server).found(full, next);
     recovered.server = server;
     folder.clone_into(&mut recovered.folder);
     if !recovered.damaged {
-        segments.replayed(replayed);
+        segments.replayed(disk, replayed);
     }
     Ok(Some((recovered, segments)))
 }

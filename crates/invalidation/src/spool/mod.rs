@@ -1,4 +1,4 @@
-//! The spool: invalidations as files, one folder per server, append-only segments. Blocking; called by one thread.
+//! The files of the pending deletes: one folder for each server, with append-only segments. Its functions block.
 //!
 //! ```text
 //! DIR/lock  DIR/router-id  DIR/10.0.0.1.11211.5d2c8f01/00000001.debt  00000002.debt …
@@ -11,23 +11,22 @@ mod segments;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File, OpenOptions};
+use std::any::Any;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use atomic_file::Survives;
-pub use load::Recovered;
+use host::disk::{Files, Survives};
 
-use load::load_replica;
-pub use segments::Segments;
+pub(crate) use load::Recovered;
+use load::load_server;
+pub(crate) use segments::Segments;
 
 /// The folder, locked by this process.
 #[derive(Debug)]
-pub struct Spool {
-    folder: PathBuf,
-    sync: SyncPolicy,
-    _lock: File,
+pub(crate) struct Spool {
+    pub folder: PathBuf,
+    _lock: Box<dyn Any + Send + Sync>,
 }
 
 /// Why a spool cannot be used.
@@ -57,13 +56,16 @@ impl SpoolError {
     }
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
+pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
     let path = path.to_owned();
     move |source| {
         let user = rustix::process::geteuid().as_raw();
         // Of a file that may not be seen, the folder is known.
-        let found = path.ancestors().find_map(|path| fs::metadata(path).ok());
-        match found.filter(|found| source.kind() == io::ErrorKind::PermissionDenied && found.uid() != user) {
+        let denied = path
+            .ancestors()
+            .filter(|_| source.kind() == io::ErrorKind::PermissionDenied);
+        let found = denied.filter_map(|path| path.metadata().ok()).next();
+        match found.filter(|found| found.uid() != user) {
             Some(found) => SpoolError::Denied {
                 path,
                 owner: found.uid(),
@@ -76,59 +78,41 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
 }
 
 impl Spool {
-    /// Opens `folder`, made if it is not there.
-    pub fn open(folder: &Path, sync: SyncPolicy) -> Result<Self, SpoolError> {
-        fs::create_dir_all(folder).map_err(at(folder))?;
-        let path = folder.join("lock");
-        let lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&path)
-            .map_err(at(&path))?;
-        match rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(SpoolError::Locked {
-                    path: folder.to_owned(),
-                });
+    /// Opens and locks `folder`. Creates it if it does not exist.
+    pub(crate) fn open(files: &dyn Files, folder: &Path) -> Result<Self, SpoolError> {
+        files.create_folder(folder).map_err(at(folder))?;
+        let (path, folder) = (folder.join("lock"), folder.to_owned());
+        match files.lock(&path) {
+            Ok(lock) => Ok(Self { folder, _lock: lock }),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                Err(SpoolError::Locked { path: folder })
             }
-            Err(error) => return Err(at(&path)(error.into())),
-        }
-        Ok(Self {
-            folder: folder.to_owned(),
-            sync,
-            _lock: lock,
-        })
-    }
-
-    /// The name by which other routers know this one: drawn once, kept with the invalidations.
-    pub fn router_id(&self, unwritten: u64) -> Result<String, SpoolError> {
-        let path = self.folder.join("router-id");
-        match fs::read_to_string(&path) {
-            Ok(id) if id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) => Ok(id),
-            Ok(_) => self.write_id(&path, unwritten),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.write_id(&path, unwritten),
             Err(error) => Err(at(&path)(error)),
         }
     }
 
-    fn write_id(&self, path: &Path, unwritten: u64) -> Result<String, SpoolError> {
-        let id = format!("{unwritten:016x}");
-        atomic_file::replace(path, id.as_bytes(), Survives::ProcessCrash).map_err(at(path))?;
+    /// The name by which other routers know this one. The first start saves `drawn` as the name.
+    pub(crate) fn router_id(&self, files: &dyn Files, drawn: u64) -> Result<String, SpoolError> {
+        let path = self.folder.join("router-id");
+        match files.read(&path) {
+            Ok(id) if id.len() == 16 && id.iter().all(u8::is_ascii_hexdigit) => {
+                return Ok(String::from_utf8_lossy(&id).into_owned());
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at(&path)(error)),
+            _ => {}
+        }
+        let id = format!("{drawn:016x}");
+        files
+            .replace(&path, id.as_bytes(), Survives::ProcessCrash)
+            .map_err(at(&path))?;
         Ok(id)
     }
 
-    /// Reads all that is pending. Torn ends are cut off.
-    pub fn load(&self) -> Result<Vec<(Recovered, Segments)>, SpoolError> {
+    /// Reads all pending deletes, and cuts off torn ends.
+    pub(crate) fn load(&self, files: &dyn Files) -> Result<Vec<(Recovered, Segments)>, SpoolError> {
         let mut all = Vec::new();
-        for entry in fs::read_dir(&self.folder).map_err(at(&self.folder))? {
-            let path = entry.map_err(at(&self.folder))?.path();
-            if path.is_dir()
-                && let Some(found) = load_replica(&path)?
-            {
-                all.push(found);
-            }
+        for path in files.list(&self.folder).map_err(at(&self.folder))? {
+            all.extend(load_server(files, &path)?);
         }
         Ok(all)
     }
@@ -136,10 +120,6 @@ impl Spool {
     /// The files of a server that has none yet.
     pub(crate) fn segments(&self, server: &str) -> Segments {
         Segments::new(self.folder.join(folder_name(server)), server)
-    }
-
-    pub const fn syncs(&self) -> bool {
-        matches!(self.sync, SyncPolicy::Each)
     }
 }
 

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// What became of an invalidation.
+/// What became of an entry of the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckOutcome {
-    /// It survives this process, and no router that could know reads the replica.
+    /// It survives this process, and the other routers know it.
     Durable,
-    /// It will be replayed if this process lives.
+    /// It is carried out if this process lives.
     InMemory,
-    /// It is not pending: no room, or it could not be written.
+    /// It could not be saved, or the other routers could not be notified in time.
     Refused,
 }
 
@@ -24,7 +24,7 @@ impl Ack {
         Self(Arc::new(report))
     }
 
-    pub(super) fn finish(self, outcome: AckOutcome) {
+    pub(crate) fn finish(self, outcome: AckOutcome) {
         (self.0)(outcome);
     }
 }

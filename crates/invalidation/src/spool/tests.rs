@@ -3,11 +3,17 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use super::{Spool, SpoolError, SyncPolicy};
-use crate::pending_deletes::record::Record;
+use host::disk::{Disk, Survives};
+
+use super::{Spool, SpoolError};
+use crate::record::Record;
+
+fn disk() -> Disk {
+    Disk::start().expect("a thread")
+}
 
 fn open(folder: &Path) -> Spool {
-    Spool::open(folder, SyncPolicy::Off).expect("a spool")
+    Spool::open(disk().files(), folder).expect("a spool")
 }
 
 fn enqueued(sequence: u64, key: &str) -> Vec<u8> {
@@ -23,7 +29,7 @@ fn enqueued(sequence: u64, key: &str) -> Vec<u8> {
 
 /// The keys that a spool opened anew holds, and whether it is damaged.
 fn found(folder: &Path) -> (Vec<String>, bool) {
-    let recovered = open(folder).load().expect("readable");
+    let recovered = open(folder).load(disk().files()).expect("readable");
     let keys = recovered
         .iter()
         .flat_map(|(recovered, _)| &recovered.enqueued)
@@ -54,16 +60,28 @@ fn what_was_pending_is_pending_after_a_restart_and_what_was_replayed_is_not() {
         let mut segments = spool.segments("n1");
         for (sequence, key) in [(1, "a"), (2, "b"), (3, "c")] {
             segments
-                .append(&enqueued(sequence, key), sequence, false)
+                .append(
+                    disk().files(),
+                    &enqueued(sequence, key),
+                    sequence,
+                    Survives::ProcessCrash,
+                )
                 .expect("room");
         }
         let mut replayed = Vec::new();
         Record::Replayed { sequence: 2 }.write(&mut replayed);
-        segments.append(&replayed, 0, false).expect("room");
-        segments.replayed(2);
+        segments
+            .append(disk().files(), &replayed, 0, Survives::ProcessCrash)
+            .expect("room");
+        segments.replayed(disk().files(), 2);
     }
     assert_eq!(found(folder.path()), (vec!["c".to_owned()], false));
-    assert_eq!(open(folder.path()).load().expect("readable")[0].0.server, "n1");
+    assert_eq!(
+        open(folder.path()).load(disk().files()).expect("readable")[0]
+            .0
+            .server,
+        "n1"
+    );
 }
 
 #[test]
@@ -72,7 +90,9 @@ fn a_torn_end_is_cut_off_and_written_on_from() {
     {
         let spool = open(folder.path());
         let mut segments = spool.segments("n1");
-        segments.append(&enqueued(1, "a"), 1, true).expect("room");
+        segments
+            .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
+            .expect("room");
     }
     let file = segment_files(folder.path()).pop().expect("a file");
     let torn = enqueued(2, "torn");
@@ -84,8 +104,14 @@ fn a_torn_end_is_cut_off_and_written_on_from() {
     assert_eq!(found(folder.path()), (vec!["a".to_owned()], false));
     {
         let spool = open(folder.path());
-        let (_, mut segments) = spool.load().expect("readable").pop().expect("a server");
-        segments.append(&enqueued(2, "b"), 2, false).expect("room");
+        let (_, mut segments) = spool
+            .load(disk().files())
+            .expect("readable")
+            .pop()
+            .expect("a server");
+        segments
+            .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
+            .expect("room");
     }
     assert_eq!(
         found(folder.path()),
@@ -100,10 +126,16 @@ fn damage_in_the_middle_is_no_torn_end() {
         let spool = open(folder.path());
         spool
             .segments("n1")
-            .append(&enqueued(1, "a"), 1, false)
+            .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
             .expect("room");
-        let (_, mut again) = spool.load().expect("readable").pop().expect("a server");
-        again.append(&enqueued(2, "b"), 2, false).expect("room");
+        let (_, mut again) = spool
+            .load(disk().files())
+            .expect("readable")
+            .pop()
+            .expect("a server");
+        again
+            .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
+            .expect("room");
     }
     let file = segment_files(folder.path()).remove(0);
     let mut bytes = std::fs::read(&file).expect("there");
@@ -121,7 +153,9 @@ fn damage_before_other_records_of_the_newest_file_is_no_torn_end() {
         let mut segments = open(folder.path()).segments("n1");
         for (sequence, key) in [(1, "a"), (2, "b"), (3, "c")] {
             let record = enqueued(sequence, key);
-            segments.append(&record, sequence, false).expect("room");
+            segments
+                .append(disk().files(), &record, sequence, Survives::ProcessCrash)
+                .expect("room");
         }
     }
     let file = segment_files(folder.path()).remove(0);
@@ -137,13 +171,19 @@ fn segments_are_removed_when_all_in_them_is_replayed() {
     let folder = tempfile::tempdir().expect("a folder");
     let spool = open(folder.path());
     let mut segments = spool.segments("n1");
-    segments.append(&enqueued(1, "a"), 1, false).expect("room");
-    segments.append(&enqueued(2, "b"), 2, false).expect("room");
-    segments.replayed(1);
+    segments
+        .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
+        .expect("room");
+    segments
+        .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
+        .expect("room");
+    segments.replayed(disk().files(), 1);
     assert_eq!(segment_files(folder.path()).len(), 1);
-    segments.replayed(2);
+    segments.replayed(disk().files(), 2);
     assert_eq!(segment_files(folder.path()).len(), 0);
-    segments.append(&enqueued(3, "c"), 3, false).expect("room");
+    segments
+        .append(disk().files(), &enqueued(3, "c"), 3, Survives::ProcessCrash)
+        .expect("room");
     assert_eq!(segments.disk_bytes(), 2 * 23 + 1 + 2);
 }
 
@@ -152,10 +192,13 @@ fn one_spool_is_one_routers() {
     let folder = tempfile::tempdir().expect("a folder");
     let first = open(folder.path());
     assert!(matches!(
-        Spool::open(folder.path(), SyncPolicy::Off),
+        Spool::open(disk().files(), folder.path()),
         Err(SpoolError::Locked { .. })
     ));
-    let id = first.router_id(7).expect("an id");
+    let id = first.router_id(disk().files(), 7).expect("an id");
     drop(first);
-    assert_eq!(open(folder.path()).router_id(8).expect("an id"), id);
+    assert_eq!(
+        open(folder.path()).router_id(disk().files(), 8).expect("an id"),
+        id
+    );
 }

@@ -11,7 +11,7 @@ pub(crate) const HEAD_BYTES: usize = 4 + 1 + 2 + 8 + 8;
 
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Record<'a> {
+pub(crate) enum Record<'a> {
     /// The server's address.
     Of { replica: &'a [u8] },
     /// A delete of this key is pending for it; of all that it has if the key is empty.
@@ -28,7 +28,7 @@ pub enum Record<'a> {
 
 /// What the next bytes of a file are.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next<'a> {
+pub(crate) enum Next<'a> {
     Record {
         record: Record<'a>,
         length: usize,
@@ -45,7 +45,7 @@ const REMOVED: u8 = 4;
 
 impl Record<'_> {
     /// Appends the record's bytes. A key is at most 64 KiB - 1; longer ones do not exist.
-    pub fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let (kind, sequence, unix, key): (u8, u64, u64, &[u8]) = match *self {
             Self::Of { replica } => (OF, 0, 0, replica),
             Self::Enqueued {
@@ -76,7 +76,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 /// Reads the record at the beginning of `bytes`.
-pub fn next(bytes: &[u8]) -> Next<'_> {
+pub(crate) fn next(bytes: &[u8]) -> Next<'_> {
     if bytes.is_empty() {
         return Next::End;
     }

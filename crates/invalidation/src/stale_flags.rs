@@ -1,26 +1,16 @@
 //! Stale flags: how routers that share a replicated pool tell each other which replica has invalidations pending. Sans-io.
 //!
 //! Each server of the pool holds one item, [`KEY`], with a line per router and stale replica: `ROUTER SERVER`. A router
-//! changes only its own lines, and only by compare-and-swap, or under `LOCK`; so the item says what all of them have to say.
-
-use protocol::Key;
+//! changes only its own lines, and only by compare-and-swap, or under a lock; so the item says what all of them have to say.
 
 /// The item's key on every server of a replicated pool.
-pub const KEY: Key<'static> = match Key::new(b"hearth.debts") {
-    Ok(key) => key,
-    Err(_) => panic!("a key"),
-};
-
-/// The lock of [`KEY`] on servers that have no cas uniques.
-pub(crate) const LOCK: Key<'static> = match Key::new(b"hearth.debts.lock") {
-    Ok(key) => key,
-    Err(_) => panic!("a key"),
-};
+pub(crate) const KEY: &str = "hearth.debts";
 
 /// Whether only routers may use the key.
 #[inline]
 pub fn is_reserved(key: &[u8]) -> bool {
-    key.starts_with(KEY.as_bytes()) && (key.len() == KEY.as_bytes().len() || *key == *LOCK.as_bytes())
+    key.strip_prefix(b"hearth.")
+        .is_some_and(|name| matches!(name, b"debts" | b"debts.lock") || name.starts_with(b"notices."))
 }
 
 /// What an item of stale flags may grow to: more is no work of ours.
@@ -41,19 +31,19 @@ fn lines(value: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Whether `router` has flagged stale `server`.
-pub fn has(value: &str, router: &str, server: &str) -> bool {
+pub(crate) fn has(value: &str, router: &str, server: &str) -> bool {
     let server = written(server);
     lines(value).any(|line| line == (router, &server))
 }
 
 /// Whether a flagged stale server's written name is that of `server`.
-pub fn names(mark: &str, server: &str) -> bool {
+pub(crate) fn names(mark: &str, server: &str) -> bool {
     mark == written(server)
 }
 
 /// The item with `router`'s stale flag of each of `servers` set or taken away, as told; other lines stay. `None` if it says
 /// that already.
-pub fn changed(value: &str, router: &str, servers: &[(&str, bool)]) -> Option<String> {
+pub(crate) fn changed(value: &str, router: &str, servers: &[(&str, bool)]) -> Option<String> {
     if servers
         .iter()
         .all(|(server, wanted)| has(value, router, server) == *wanted)

@@ -1,0 +1,401 @@
+//! Keeps this router's statement at the coordinator, and reads and acknowledges those of the others.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use coordination::store::{Revision, SESSION_TTL, SessionId, StoreError, Swap, Swapped};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use servers::clock;
+use servers::server::Address;
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+
+use crate::backlog::EVERYTHING;
+use crate::books::Books;
+use crate::cluster::Cluster;
+use crate::records::{self, Found, Mark, Reader, Records};
+use crate::statement::Statement;
+
+/// How often the session is renewed.
+const RENEWAL: Duration = Duration::from_secs(2);
+/// The pause after a request has failed.
+const REST: Duration = Duration::from_millis(500);
+/// How often the records are read while this router has a notice.
+const BUSY_TICK: Duration = Duration::from_millis(250);
+/// How often all readers are read while nobody has a notice. There may be a thousand.
+const CENSUS_EVERY: Duration = Duration::from_secs(30);
+/// The most versions of its statement that a router awaits acknowledgements for.
+const UNHEARD_MAX: usize = 64;
+
+pub(crate) struct Announcer {
+    cluster: Rc<Cluster>,
+    /// The session, and when it was last renewed.
+    session: Option<(SessionId, Instant)>,
+    /// The written versions that are not known yet, with their revisions.
+    unheard: VecDeque<(u64, Revision)>,
+    census_at: Option<Instant>,
+    /// The marks of older releases, by name. With a time, their process has had no session since then.
+    old_marks: BTreeMap<String, Option<Instant>>,
+}
+
+impl Announcer {
+    pub(crate) const fn new(cluster: Rc<Cluster>) -> Self {
+        Self {
+            cluster,
+            session: None,
+            unheard: VecDeque::new(),
+            census_at: None,
+            old_marks: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) async fn run(&mut self) {
+        loop {
+            match self.act().await {
+                Ok(()) => {}
+                Err(StoreError::SessionEnded) => self.session = None,
+                Err(error) => {
+                    debug!(%error, "cannot exchange notices at the coordinator");
+                    self.cluster.has_failed.set(true);
+                    self.cluster.exchange.borrow_mut().lost_coordinator();
+                    self.old_marks.values_mut().for_each(|since| *since = None);
+                    self.cluster.ledger.wakers.lookout.notify_one();
+                    sleep(REST).await;
+                }
+            }
+        }
+    }
+
+    /// Writes the last statement, and tells the others that they need not wait for this process any more.
+    pub(crate) async fn leave(&mut self) -> Result<(), StoreError> {
+        let (statement, records) = (self.cluster.statement(), self.read().await?);
+        let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
+        swaps.extend(self.own_marks(&records, &statement));
+        let process = &self.cluster.membership.process;
+        swaps.extend(
+            records
+                .readers
+                .get(process)
+                .map(|(revision, _)| self.removal("reader", process, *revision)),
+        );
+        self.write(swaps).await
+    }
+
+    async fn act(&mut self) -> Result<(), StoreError> {
+        let (session, renewed) = self.session().await?;
+        self.cluster.statement();
+        let records = self.read().await?;
+        let swaps = self.decide(&records, session, renewed);
+        if swaps.is_empty() {
+            return self.wait(&records, renewed).await;
+        }
+        self.write(swaps).await
+    }
+
+    /// Makes the changes in order, and stops at the first that is refused.
+    async fn write(&self, swaps: Vec<Swap>) -> Result<(), StoreError> {
+        for swap in swaps {
+            if self.cluster.membership.store.swap(swap).await? == Swapped::Refused {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn session(&mut self) -> Result<(SessionId, Instant), StoreError> {
+        let (store, now) = (&self.cluster.membership.store, clock::now());
+        let session = match self.session {
+            Some((session, renewed)) if now < renewed + RENEWAL => return Ok((session, renewed)),
+            Some((session, _)) => store.renew(session).await.map(|()| session)?,
+            None => store.open_session(SESSION_TTL).await?,
+        };
+        Ok(*self.session.insert((session, now)))
+    }
+
+    fn key(&self, kind: &str, name: &str) -> String {
+        format!("{}{kind}/{name}", self.cluster.membership.prefix)
+    }
+
+    async fn read_kind<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        name: &str,
+    ) -> Result<(Revision, Found<T>), StoreError> {
+        let snapshot = self.cluster.membership.store.read(&self.key(kind, name)).await?;
+        Ok((snapshot.revision, records::parse(&self.key(kind, ""), &snapshot)?))
+    }
+
+    /// The order matters. A router is a reader before it reads the notices, and a statement is written before the
+    /// marks that it replaces are removed.
+    async fn read(&mut self) -> Result<Records, StoreError> {
+        let now = clock::now();
+        let has_all_readers = self.cluster.exchange.borrow().has_notices()
+            || !self.old_marks.is_empty()
+            || self.census_at.is_none_or(|at| at + CENSUS_EVERY <= now);
+        let name = if has_all_readers {
+            ""
+        } else {
+            &self.cluster.membership.process
+        };
+        let (revision, readers) = self.read_kind("reader", name).await?;
+        let mut records = Records {
+            revision,
+            readers,
+            has_all_readers,
+            ..Records::default()
+        };
+        records.marks = self.read_kind("pending", "").await?.1;
+        records.statements = self.read_kind("notice", "").await?.1;
+        if has_all_readers {
+            records.members = self
+                .read_kind::<IgnoredAny>("router", "")
+                .await?
+                .1
+                .into_keys()
+                .collect();
+            self.census_at = Some(now);
+        }
+        Ok(records)
+    }
+
+    /// Applies the records, and returns the changes to make.
+    fn decide(&mut self, records: &Records, session: SessionId, renewed: Instant) -> Vec<Swap> {
+        let (cluster, now) = (Rc::clone(&self.cluster), clock::now());
+        let process = &cluster.membership.process;
+        let (mut exchange, mut books) = (cluster.exchange.borrow_mut(), cluster.ledger.books.lock());
+        exchange.hear(
+            &mut books,
+            records
+                .statements
+                .iter()
+                .map(|(by, (_, statement))| (by, statement)),
+            now,
+        );
+        self.obey_old_marks(records, &mut books);
+        let acknowledge = |expected, heard| Swap {
+            session: Some(session),
+            ..self.change("reader", process, expected, &Reader { heard, notices: true })
+        };
+        // Until this router is a reader, new notices do not wait for it. It therefore acknowledges nothing yet.
+        let Some((revision, reader)) = records.readers.get(process) else {
+            return vec![acknowledge(0, 0)];
+        };
+        let mut swaps = Vec::new();
+        if reader.heard < records.to_acknowledge(process) {
+            swaps.push(acknowledge(*revision, records.revision));
+        }
+        cluster.has_failed.set(false);
+        if cluster.renewed.replace(Some(renewed)) != Some(renewed) {
+            books.wakers.lookout.notify_one();
+        }
+        exchange.had_contact(&mut books, renewed);
+        if let Some((revision, statement)) = records.statements.get(process) {
+            exchange.published(statement.version);
+            if self.unheard.len() < UNHEARD_MAX
+                && self.unheard.back() != Some(&(statement.version, *revision))
+            {
+                self.unheard.push_back((statement.version, *revision));
+            }
+        }
+        let mut removals = Vec::new();
+        if records.has_all_readers {
+            let heard = records.heard_by_all(exchange.out_of_touch(now), |process| cluster.is_own(process));
+            // Without a recent look, a router that reads without the coordinator may be unknown.
+            while let Some((version, _)) = self
+                .unheard
+                .pop_front_if(|(_, revision)| *revision <= heard && !books.is_blind(now))
+            {
+                exchange.known(&mut books, version);
+            }
+            let sessions: BTreeSet<&String> = records.readers.keys().collect();
+            for gone in exchange.bury(&mut books, &sessions, cluster.membership.lost_router_after, now) {
+                removals.extend(
+                    records
+                        .statements
+                        .get(&gone)
+                        .map(|(revision, _)| self.removal("notice", &gone, *revision)),
+                );
+            }
+            removals.extend(self.bury_marks(records, &mut books, |process| exchange.has_notices_of(process)));
+        }
+        let statement = exchange.compose(&mut books, now);
+        self.count_marks(records, &statement, &mut books);
+        drop(books);
+        swaps.extend(self.own_statement(records, &statement));
+        swaps.extend(self.own_marks(records, &statement));
+        swaps.extend(removals);
+        swaps
+    }
+
+    fn own_statement(&self, records: &Records, statement: &Statement) -> Option<Swap> {
+        let process = &self.cluster.membership.process;
+        let (revision, version) = records
+            .statements
+            .get(process)
+            .map_or((0, 0), |(revision, written)| (*revision, written.version));
+        (version < statement.version).then(|| self.change("notice", process, revision, statement))
+    }
+
+    /// The name under which this router's marks stand.
+    fn marker(&self) -> &str {
+        match self.cluster.ledger.router_id.as_str() {
+            "" => &self.cluster.membership.process,
+            kept => kept,
+        }
+    }
+
+    /// Keeps a mark for each notice while routers of older releases take part. One of them can join at any time,
+    /// so a notice that lasts always has a mark.
+    fn own_marks(&self, records: &Records, statement: &Statement) -> Vec<Swap> {
+        let has_old_routers = self
+            .cluster
+            .ledger
+            .books
+            .lock()
+            .standing
+            .as_ref()
+            .is_some_and(|standing| standing.has_old_routers);
+        let mark = Mark {
+            by: self.cluster.membership.process.clone(),
+            notice: true,
+        };
+        let name = |server: &str| format!("{}/{server}", self.marker());
+        let wanted = statement
+            .notices
+            .iter()
+            .filter(|(_, notice)| has_old_routers || notice.whole);
+        let set = wanted.filter_map(|(server, _)| match records.marks.get(&name(server)) {
+            Some((_, found)) if *found == mark => None,
+            found => Some(self.change(
+                "pending",
+                &name(server),
+                found.map_or(0, |(revision, _)| *revision),
+                &mark,
+            )),
+        });
+        let done = records.marks().filter(|(router, server, ..)| {
+            *router == self.marker() && !statement.notices.contains_key(*server)
+        });
+        set.chain(done.map(|(_, server, revision, _)| self.removal("pending", &name(server), revision)))
+            .collect()
+    }
+
+    /// Finds out which of this router's marks the routers of older releases obey.
+    fn count_marks(&self, records: &Records, statement: &Statement, books: &mut Books) {
+        let Some(standing) = &mut books.standing else {
+            return;
+        };
+        let heard = records.heard_by_old_routers(|process| self.cluster.is_own(process));
+        if records.has_all_readers {
+            standing.has_old_routers = heard.is_some();
+        }
+        for account in &mut books.accounts {
+            let mark = records.marks.get(&format!("{}/{}", self.marker(), account.name));
+            let is_obeyed = mark.is_some_and(|(revision, mark)| {
+                Some(*revision) <= heard && mark.by == self.cluster.membership.process
+            });
+            account.lacks_mark =
+                standing.has_old_routers && !(is_obeyed && statement.notices.contains_key(&account.name));
+        }
+        books.release();
+    }
+
+    /// Closes the servers that routers of older releases have marked.
+    fn obey_old_marks(&mut self, records: &Records, books: &mut Books) {
+        let theirs = || {
+            records
+                .marks()
+                .filter(|(router, .., mark)| !mark.notice && *router != self.marker())
+        };
+        let closed: BTreeSet<usize> = theirs()
+            .map(|(_, server, ..)| books.number(&Address::written(server)))
+            .collect();
+        let names = theirs().map(|(router, server, ..)| format!("{router}/{server}"));
+        self.old_marks = names
+            .map(|name| (name.clone(), self.old_marks.get(&name).copied().flatten()))
+            .collect();
+        for number in 0..books.accounts.len() {
+            let (account, is_marked) = (&mut books.accounts[number], closed.contains(&number));
+            if std::mem::replace(&mut account.is_marked, is_marked) != is_marked {
+                if is_marked {
+                    info!(
+                        server = account.name,
+                        "another router has pending deletes for this server: no reads from it until they are applied"
+                    );
+                }
+                books.refresh(number);
+            }
+        }
+    }
+
+    /// The first reader removes the marks of ended processes. Where no notice names their keys, it empties the
+    /// server.
+    fn bury_marks(
+        &mut self,
+        records: &Records,
+        books: &mut Books,
+        has_notices: impl Fn(&str) -> bool,
+    ) -> Vec<Swap> {
+        let (cluster, now, mut removals) = (Rc::clone(&self.cluster), clock::now(), Vec::new());
+        let is_first = records.readers.keys().next() == Some(&cluster.membership.process);
+        for (router, server, revision, mark) in records.marks() {
+            let name = format!("{router}/{server}");
+            let is_lost = is_first && !records.readers.contains_key(&mark.by) && router != self.marker();
+            let is_over = match self.old_marks.get_mut(&name) {
+                Some(since) => {
+                    *since = since.or(Some(now)).filter(|_| is_lost);
+                    since.is_some_and(|since| since + cluster.membership.lost_router_after <= now)
+                }
+                None => is_lost && !has_notices(&mark.by),
+            };
+            if is_over && !mark.notice {
+                warn!(
+                    server,
+                    "a router with pending deletes for this server has disappeared: the server is emptied"
+                );
+                let number = books.number(&Address::written(server));
+                books.carry_over(number, EVERYTHING);
+            }
+            removals.extend(is_over.then(|| self.removal("pending", &name, revision)));
+        }
+        removals
+    }
+
+    fn change(&self, kind: &str, name: &str, expected: Revision, record: &impl Serialize) -> Swap {
+        let value = serde_json::to_string(record).expect("all keys of its maps are text or numbers");
+        Swap {
+            value: Some(value),
+            ..self.removal(kind, name, expected)
+        }
+    }
+
+    fn removal(&self, kind: &str, name: &str, expected: Revision) -> Swap {
+        Swap {
+            key: self.key(kind, name),
+            expected,
+            value: None,
+            session: None,
+        }
+    }
+
+    /// Waits until there may be something to do.
+    async fn wait(&self, records: &Records, renewed: Instant) -> Result<(), StoreError> {
+        let Cluster {
+            ledger, membership, ..
+        } = &*self.cluster;
+        let own = records.statements.get(&membership.process);
+        let has_notices = own.is_some_and(|(_, statement)| !statement.notices.is_empty());
+        let rest = (renewed + RENEWAL).saturating_duration_since(clock::now());
+        let [notices, marks, readers] = ["notice", "pending", "reader"].map(|kind| self.key(kind, ""));
+        tokio::select! {
+            biased;
+            () = ledger.wakers.coordinator.notified() => Ok(()),
+            changed = membership.store.watch(&notices, records.revision) => changed,
+            changed = membership.store.watch(&marks, records.revision) => changed,
+            changed = membership.store.watch(&readers, records.revision), if has_notices => changed,
+            () = sleep(if has_notices { rest.min(BUSY_TICK) } else { rest }) => Ok(()),
+        }
+    }
+}

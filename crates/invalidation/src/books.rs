@@ -1,0 +1,464 @@
+//! The ledger's state: an account for each server, the journal of what must be saved, and the requests that wait
+//! for their entries. This module does no I/O.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use ahash::AHashMap;
+use servers::clock;
+use servers::server::Address;
+use tokio::sync::Notify;
+
+use crate::account::{Account, Owner, Wide, WideEntry};
+use crate::ack::{Ack, AckOutcome};
+use crate::backlog::EVERYTHING;
+use crate::doubt::Doubt;
+use crate::gate::ServerBacklog;
+use crate::statement::{Report, Text};
+
+/// The most keys in doubt for one server. Above it, all keys are in doubt until the further writes have ended.
+const LATE_KEYS_MAX: usize = 100_000;
+/// The most bytes of patterns for one server. Above it, the server is emptied.
+const PATTERNS_MAX_BYTES: usize = 16 * 1024;
+
+/// Wakes the ledger's tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Wakers {
+    /// A server may need a task, or something has a deadline.
+    pub supervisor: Notify,
+    pub writer: Notify,
+    /// The statement may have changed.
+    pub coordinator: Notify,
+    pub lookout: Notify,
+    /// A stale flag must be set, or a read lease has changed. All waiters are woken.
+    pub flags: Notify,
+}
+
+impl Wakers {
+    pub(crate) fn statement_changed(&self) {
+        self.coordinator.notify_one();
+        self.lookout.notify_one();
+    }
+}
+
+/// A change of the segment files.
+#[derive(Debug)]
+pub(crate) enum Change {
+    Added {
+        account: usize,
+        sequence: u64,
+        since_unix: u64,
+        key: Arc<[u8]>,
+    },
+    Settled {
+        account: usize,
+        upto: u64,
+    },
+    /// Earlier changes hold everything that this folder of format 1 had.
+    Converted {
+        folder: PathBuf,
+    },
+}
+
+/// What must be saved. It is written in numbered batches.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    pub is_saved: bool,
+    pub changes: Vec<Change>,
+    /// Doubts, patterns or contents have changed.
+    pub has_doubts: bool,
+    /// The last batch that the writer has taken, and the last one that it has finished.
+    pub taken: u64,
+    pub written: u64,
+    pub disk_bytes: u64,
+    /// Why the last batch could not be written.
+    pub error: Option<String>,
+}
+
+impl Journal {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.changes.is_empty() && !self.has_doubts
+    }
+}
+
+/// Entries of one account: those up to a sequence number, and those up to an id.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Need {
+    pub account: usize,
+    pub sequence: u64,
+    pub id: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    ack: Ack,
+    needs: Vec<Need>,
+    batch: u64,
+    until: Instant,
+}
+
+/// What a router with a coordinator knows of the other routers.
+#[derive(Debug, Default)]
+pub(crate) struct Standing {
+    /// The newest version of its statement that the others know, and until when that holds.
+    pub known: u64,
+    pub known_until: Option<Instant>,
+    /// Until when no notice can be in force that this router has not seen.
+    pub reads_until: Option<Instant>,
+    /// Whether that time has passed, so that every request must ask.
+    pub is_blind: bool,
+    pub has_old_routers: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Books {
+    pub accounts: Vec<Account>,
+    by_address: AHashMap<Address, usize>,
+    pub journal: Journal,
+    /// `None` without a coordinator.
+    pub standing: Option<Standing>,
+    pub wakers: Arc<Wakers>,
+    /// Counts the entries for many keys. The router's own caches drop their values when it changes.
+    pub flushes: Arc<AtomicU64>,
+    /// Requests that were answered before their entries were saved and known.
+    pub overdue: u64,
+    waiters: Vec<Waiter>,
+    /// The outcome of an entry that is saved and known.
+    success: AckOutcome,
+    limit_bytes: u64,
+    /// The size of all backlogs.
+    bytes: u64,
+    last_id: u64,
+}
+
+impl Books {
+    pub(crate) fn new(limit_bytes: u64, success: AckOutcome) -> Self {
+        Self {
+            accounts: Vec::new(),
+            by_address: AHashMap::new(),
+            journal: Journal::default(),
+            standing: None,
+            wakers: Arc::default(),
+            flushes: Arc::default(),
+            overdue: 0,
+            waiters: Vec::new(),
+            success,
+            limit_bytes,
+            bytes: 0,
+            last_id: 0,
+        }
+    }
+
+    pub(crate) fn find(&self, address: &Address) -> Option<&Account> {
+        self.by_address.get(address).map(|number| &self.accounts[*number])
+    }
+
+    /// The number of a server's account. Opens it if there is none.
+    pub(crate) fn number(&mut self, address: &Address) -> usize {
+        if let Some(number) = self.by_address.get(address) {
+            return *number;
+        }
+        let number = self.accounts.len();
+        let mut account = Account::new(ServerBacklog::new(address.clone(), number));
+        account.lacks_mark = self
+            .standing
+            .as_ref()
+            .is_some_and(|standing| standing.has_old_routers);
+        self.accounts.push(account);
+        self.by_address.insert(address.clone(), number);
+        self.refresh(number);
+        number
+    }
+
+    pub(crate) const fn new_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub(crate) const fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
+    /// Whether a notice may be in force that this router has not seen.
+    pub(crate) fn is_blind(&self, now: Instant) -> bool {
+        self.standing
+            .as_ref()
+            .is_some_and(|standing| standing.reads_until.is_none_or(|until| until <= now))
+    }
+
+    /// Opens or closes all gates if the read lease has begun or ended.
+    pub(crate) fn check_lease(&mut self, now: Instant) {
+        let is_blind = self.is_blind(now);
+        if let Some(standing) = &mut self.standing
+            && std::mem::replace(&mut standing.is_blind, is_blind) != is_blind
+        {
+            (0..self.accounts.len()).for_each(|number| self.refresh(number));
+            self.wakers.flags.notify_waiters();
+        }
+    }
+
+    /// Sets a server's gate, and wakes the tasks that its account concerns.
+    pub(crate) fn refresh(&mut self, number: usize) {
+        let is_blind = self.standing.as_ref().is_some_and(|standing| standing.is_blind);
+        let account = &mut self.accounts[number];
+        let has_entries = account.has_entries();
+        if let Some(flagged) = &mut account.flagged {
+            flagged.is_announced &= has_entries;
+            if has_entries && !flagged.is_announced {
+                self.wakers.flags.notify_waiters();
+            }
+        }
+        account
+            .gate
+            .is_behind
+            .store(is_blind || account.forbids_any(), Ordering::Release);
+        account.gate.work.notify_one();
+        account.gate.changed.notify_waiters();
+        self.wakers.supervisor.notify_one();
+    }
+
+    fn save(&mut self, change: Change) {
+        if self.journal.is_saved {
+            self.journal.changes.push(change);
+            self.wakers.writer.notify_one();
+        }
+    }
+
+    pub(crate) fn save_doubts(&mut self) {
+        self.journal.has_doubts = self.journal.is_saved;
+        self.wakers.writer.notify_one();
+    }
+
+    /// Changes a server's backlog, and keeps count of the room.
+    pub(crate) fn with_backlog<R>(&mut self, number: usize, change: impl FnOnce(&mut Account) -> R) -> R {
+        let account = &mut self.accounts[number];
+        let before = account.backlog.bytes();
+        let result = change(account);
+        self.bytes = self.bytes + account.backlog.bytes() - before;
+        result
+    }
+
+    /// Adds a pending delete, and returns the sequence number that covers it.
+    pub(crate) fn add(&mut self, account: usize, key: &[u8]) -> u64 {
+        if self.accounts[account].is_dismissed && self.accounts[account].server.is_none() {
+            return 0;
+        }
+        let since_unix = clock::unix().as_secs();
+        let room_bytes = self.limit_bytes.saturating_sub(self.bytes);
+        let was_empty = self.accounts[account].backlog.is_empty();
+        let added = self.with_backlog(account, |account| {
+            account.backlog.add(key, since_unix, room_bytes)
+        });
+        let sequence = added.sequence;
+        if let Some(key) = added.to_save {
+            self.accounts[account].totals.enqueued += 1;
+            self.save(Change::Added {
+                account,
+                sequence,
+                since_unix,
+                key,
+            });
+            if was_empty {
+                self.refresh(account);
+            }
+            if was_empty || !self.accounts[account].outgoing.covers_all() {
+                self.wakers.statement_changed();
+            }
+        }
+        sequence
+    }
+
+    /// Adds a pending delete in place of an entry that the other routers may know already.
+    pub(crate) fn carry_over(&mut self, account: usize, key: &[u8]) {
+        let sequence = self.add(account, key);
+        self.accounts[account].outgoing.promise(sequence);
+    }
+
+    pub(crate) fn add_doubt(&mut self, account: usize, mut doubt: Doubt) {
+        if self.accounts[account].late_keys() + doubt.writes.keys.len() > LATE_KEYS_MAX {
+            doubt.writes.keys = BTreeSet::from([Text(EVERYTHING.into())]);
+        }
+        let id = self.new_id();
+        self.accounts[account].doubts.insert(id, doubt);
+        self.entries_changed(account);
+    }
+
+    pub(crate) fn add_wide(&mut self, account: usize, keys: Wide) -> Need {
+        let bytes = |keys: &Wide| match keys {
+            Wide::Matching(patterns) => patterns
+                .iter()
+                .flat_map(|pattern| &pattern.0)
+                .map(|part| Text::written_bytes(part))
+                .sum(),
+            Wide::NotOwned(_) => 0,
+        };
+        let before: usize = self.accounts[account]
+            .wide
+            .values()
+            .map(|entry| bytes(&entry.keys))
+            .sum();
+        if before + bytes(&keys) > PATTERNS_MAX_BYTES {
+            return Need {
+                account,
+                sequence: self.add(account, EVERYTHING),
+                id: 0,
+            };
+        }
+        let (id, told_in) = (self.new_id(), matches!(keys, Wide::NotOwned(_)).then_some(0));
+        self.accounts[account]
+            .wide
+            .insert(id, WideEntry { keys, told_in });
+        self.entries_changed(account);
+        Need {
+            account,
+            sequence: 0,
+            id,
+        }
+    }
+
+    fn entries_changed(&mut self, account: usize) {
+        self.save_doubts();
+        self.refresh(account);
+        self.wakers.statement_changed();
+    }
+
+    /// Ends the doubts whose writes have arrived or never will. Their keys become pending deletes.
+    pub(crate) fn end_doubts(&mut self, account: usize, mut has_ended: impl FnMut(&Doubt) -> bool) {
+        let ended: Vec<_> = self.accounts[account]
+            .doubts
+            .extract_if(.., |_, doubt| has_ended(doubt))
+            .collect();
+        for key in ended.iter().flat_map(|(_, doubt)| &doubt.writes.keys) {
+            self.carry_over(account, &key.0);
+        }
+        if let Some((first, _)) = ended.first() {
+            // Those who wait for a doubt now wait for its keys.
+            let sequence = self.accounts[account].backlog.last();
+            let needs = self.waiters.iter_mut().flat_map(|waiter| &mut waiter.needs);
+            for need in needs.filter(|need| need.account == account && need.id >= *first) {
+                need.sequence = sequence;
+            }
+            self.entries_changed(account);
+        }
+    }
+
+    /// Removes entries of this router. Returns how many those were.
+    pub(crate) fn remove(&mut self, number: usize, report: &Report) -> u64 {
+        let upto = report.upto.min(self.accounts[number].backlog.last());
+        let keys = self.with_backlog(number, |account| account.backlog.settle(upto));
+        if keys > 0 {
+            self.save(Change::Settled {
+                account: number,
+                upto,
+            });
+        }
+        let account = &mut self.accounts[number];
+        let mut remove = |id: &&u64| account.doubts.remove(id).is_some() || account.wide.remove(id).is_some();
+        let others = report.ids.iter().filter(&mut remove).count() as u64;
+        if others > 0 {
+            self.save_doubts();
+        }
+        if keys + others > 0 {
+            self.refresh(number);
+            self.wakers.statement_changed();
+            self.release();
+        }
+        keys
+    }
+
+    /// Records that the server has forgotten what `report` names.
+    pub(crate) fn carried_out(&mut self, number: usize, owner: &Owner, report: &Report) {
+        let Some(process) = owner else {
+            self.accounts[number].totals.replayed += self.remove(number, report);
+            return;
+        };
+        if let Some(foreign) = self.accounts[number].foreign.get_mut(process) {
+            foreign.carried_out(report);
+            self.refresh(number);
+            self.wakers.statement_changed();
+        }
+    }
+
+    pub(crate) fn converted(&mut self, folder: PathBuf) {
+        self.save(Change::Converted { folder });
+    }
+
+    /// Finishes `ack` when the entries are settled, or saved and known. After `patience` it is refused.
+    pub(crate) fn wait(&mut self, ack: Ack, needs: Vec<Need>, patience: Duration) {
+        let now = clock::now();
+        let batch = self.journal.taken + u64::from(!self.journal.is_empty());
+        let waiter = Waiter {
+            ack,
+            needs,
+            batch,
+            until: now + patience,
+        };
+        if self.is_served(&waiter, now) {
+            return waiter.ack.finish(self.success);
+        }
+        if self.waiters.is_empty() {
+            self.wakers.supervisor.notify_one();
+        }
+        self.waiters.push(waiter);
+    }
+
+    /// The version of this router's statement that the others know. `None` without a coordinator.
+    pub(crate) fn known(&self, now: Instant) -> Option<u64> {
+        let standing = self.standing.as_ref()?;
+        let holds = standing.known_until.is_some_and(|until| now < until);
+        Some(if holds { standing.known } else { 0 })
+    }
+
+    fn is_served(&self, waiter: &Waiter, now: Instant) -> bool {
+        let (known, is_written) = (self.known(now), waiter.batch <= self.journal.written);
+        waiter.needs.iter().all(|need| {
+            let account = &self.accounts[need.account];
+            account.is_settled(need.sequence, need.id)
+                || is_written && (account.is_known(need.sequence, need.id, known) || host::without("known"))
+        })
+    }
+
+    /// Finishes the waiters whose entries are settled, or saved and known.
+    pub(crate) fn release(&mut self) {
+        let now = clock::now();
+        let mut waiters = std::mem::take(&mut self.waiters);
+        for waiter in waiters.extract_if(.., |waiter| self.is_served(waiter, now)) {
+            waiter.ack.finish(self.success);
+        }
+        self.waiters = waiters;
+    }
+
+    /// Refuses the waiters of a batch whose part for `account` could not be written.
+    pub(crate) fn refuse(&mut self, batch: u64, account: Option<usize>) {
+        let is_hit = |need: &Need| account.map_or(need.id > 0, |account| account == need.account);
+        let failed = self.waiters.extract_if(.., |waiter| {
+            waiter.batch >= batch && waiter.needs.iter().any(is_hit)
+        });
+        failed.for_each(|waiter| waiter.ack.finish(AckOutcome::Refused));
+    }
+
+    /// Ends what has timed out. Returns whether anything is left that can.
+    pub(crate) fn expire(&mut self, now: Instant) -> bool {
+        for waiter in self.waiters.extract_if(.., |waiter| waiter.until <= now) {
+            self.overdue += 1;
+            waiter.ack.finish(AckOutcome::Refused);
+        }
+        for number in 0..self.accounts.len() {
+            let lost = self.accounts[number]
+                .doubts
+                .values()
+                .filter(|doubt| doubt.until <= now);
+            self.accounts[number].totals.late_expired +=
+                lost.map(|doubt| doubt.writes.keys.len() as u64).sum::<u64>();
+            self.end_doubts(number, |doubt| doubt.is_over(now));
+        }
+        !self.waiters.is_empty() || self.accounts.iter().any(|account| !account.doubts.is_empty())
+    }
+
+    pub(crate) const fn waiting(&self) -> usize {
+        self.waiters.len()
+    }
+}

@@ -1,0 +1,85 @@
+//! What the coordinator's client and the lookout share.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coordination::records::OnPartition;
+use coordination::store::{SESSION_TTL, Store};
+use servers::clock;
+
+use crate::exchange::Exchange;
+use crate::ledger::Ledger;
+use crate::statement::Statement;
+
+/// A router whose session was not renewed for this long puts its line on the servers. It then stands for two
+/// leases before the session ends.
+const OUT_OF_TOUCH_AFTER: Duration = Duration::from_millis(3300);
+
+/// The cluster that a router belongs to.
+pub struct Membership {
+    pub store: Arc<dyn Store>,
+    /// The key prefix of the cluster's records.
+    pub prefix: String,
+    /// The name of this process in `router/ID`. With `--state`, it begins with the router's id and a hyphen.
+    pub process: String,
+    pub on_partition: OnPartition,
+    pub lost_router_after: Duration,
+}
+
+pub(crate) struct Cluster {
+    pub ledger: Arc<Ledger>,
+    pub membership: Membership,
+    pub exchange: RefCell<Exchange>,
+    /// When the session was last renewed under which this router is a reader and has read the notices.
+    pub renewed: Cell<Option<Instant>>,
+    /// Whether the last request to the coordinator failed.
+    pub has_failed: Cell<bool>,
+    pub started: Instant,
+}
+
+impl Cluster {
+    pub(crate) fn new(ledger: Arc<Ledger>, membership: Membership) -> Self {
+        Self {
+            exchange: RefCell::new(Exchange::new(
+                membership.process.clone(),
+                ledger.router_id.clone(),
+            )),
+            ledger,
+            membership,
+            renewed: Cell::new(None),
+            has_failed: Cell::new(false),
+            started: clock::now(),
+        }
+    }
+
+    /// This router's current statement.
+    pub(crate) fn statement(&self) -> Arc<Statement> {
+        self.exchange
+            .borrow_mut()
+            .compose(&mut self.ledger.books.lock(), clock::now())
+    }
+
+    /// Until when the other routers wait for this one at the coordinator.
+    pub(crate) fn session_until(&self) -> Option<Instant> {
+        self.renewed.get().map(|renewed| renewed + SESSION_TTL)
+    }
+
+    pub(crate) fn is_out_of_touch(&self, now: Instant) -> bool {
+        let due = match self.renewed.get() {
+            Some(renewed) => renewed + OUT_OF_TOUCH_AFTER,
+            None => self.started + crate::looks::LEASE,
+        };
+        self.has_failed.get() || due <= now
+    }
+
+    /// Whether a process is this one, or an earlier one with the same `--state` folder.
+    pub(crate) fn is_own(&self, process: &str) -> bool {
+        let router = &self.ledger.router_id;
+        process == self.membership.process
+            || !router.is_empty()
+                && process
+                    .strip_prefix(router.as_str())
+                    .is_some_and(|rest| rest.starts_with('-'))
+    }
+}

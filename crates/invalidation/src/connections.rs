@@ -1,0 +1,417 @@
+//! Greets each new connection to a server, and ties late writes to their connections.
+//!
+//! The first contact finds the server's kind on a connection of its own, because twemproxy closes one that sends
+//! `stats`. After that, each new connection to a `cache-node` or memcached begins like this:
+//!
+//! ```text
+//! hearth hello ROUTER RUN NUMBER     names the connection, so that any router can fence it (cache-node only)
+//! stats                              shows whether the server still has the contents that the router saw
+//! ```
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use servers::clock;
+use servers::plain::{self, Connection};
+use servers::server::Server;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::backlog::EVERYTHING;
+use crate::books::Books;
+use crate::contents::{Contents, Identity, Kind, Sighting, Stats, has_restarted};
+use crate::doubt::{Doubt, LATE_MAX, Link};
+use crate::gate::ServerBacklog;
+use crate::ledger::Ledger;
+use crate::statement::{ConnectionName, LateWrites, Text};
+
+/// How long the first connection waits until the server's kind is known.
+pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
+/// The read timeout of connections that list or copy keys.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The longest reply to a greeting.
+const GREETING_MAX_BYTES: usize = 64 * 1024;
+/// The error of a connection whose epoch the server refuses.
+pub(crate) const OUTDATED: io::ErrorKind = io::ErrorKind::PermissionDenied;
+
+/// The first requests of a connection, and their replies so far.
+#[derive(Debug)]
+pub struct Greeting {
+    connection: NamedConnection,
+    request: String,
+    asked_at: Instant,
+    awaits_hello: bool,
+    run: Option<String>,
+    stats: Stats,
+    bytes: usize,
+}
+
+impl Greeting {
+    /// The bytes to send. If there are none, no reply must be awaited.
+    pub fn request(&self) -> &[u8] {
+        self.request.as_bytes()
+    }
+
+    /// Takes a line of the reply, without its end. Returns whether it was the last one.
+    pub fn hear(&mut self, line: &[u8]) -> io::Result<bool> {
+        self.bytes += line.len() + 2;
+        let line = String::from_utf8_lossy(line);
+        match (std::mem::take(&mut self.awaits_hello), line.split_once(' ')) {
+            _ if self.bytes > GREETING_MAX_BYTES => {
+                return Err(self.failed("the reply to `stats` has no end"));
+            }
+            (true, Some(("HELLO", run))) => self.run = Some(run.to_owned()),
+            (true, None) if line == "ERROR" => {}
+            (false, Some(("STAT", stat))) => {
+                let (name, value) = stat.split_once(' ').unwrap_or((stat, ""));
+                self.stats.insert(name.to_owned(), value.to_owned());
+            }
+            (false, None) if line == "END" => return Ok(true),
+            _ => return Err(self.failed(&line)),
+        }
+        Ok(false)
+    }
+
+    /// Has the server's kind checked, because another program may have taken its place. Returns the error.
+    pub fn failed(&self, why: &str) -> io::Error {
+        let NamedConnection {
+            ledger, gate, server, ..
+        } = &self.connection;
+        ledger.books.lock().accounts[gate.number].to_identify = Some(Arc::clone(server));
+        ledger.wakers.supervisor.notify_one();
+        io::Error::other(format!("no greeting: {why}"))
+    }
+
+    /// Checks the server's contents. From now on, the connection may carry requests.
+    pub fn finish(self) -> io::Result<NamedConnection> {
+        let mut connection = self.connection;
+        if self.request.is_empty() {
+            return Ok(connection);
+        }
+        let (ledger, number) = (Arc::clone(&connection.ledger), connection.gate.number);
+        let mut books = ledger.books.lock();
+        let kind = Kind::of(&self.stats);
+        let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
+            // A node that is new at this address must get a `hello`. One that refuses it counts as another program.
+            let lacks_hello = kind == Kind::Node && !self.request.starts_with("hearth");
+            learn_kind(&mut books, number, if lacks_hello { kind } else { Kind::Other });
+            return if lacks_hello {
+                Err(io::Error::other("the server was replaced"))
+            } else {
+                Ok(connection)
+            };
+        };
+        sight(&mut books, number, &seen, self.asked_at)?;
+        learn_kind(&mut books, number, kind);
+        connection.must_empty = books.accounts[number].backlog.is_everything();
+        connection.identity = Some(seen.identity);
+        Ok(connection)
+    }
+}
+
+fn learn_kind(books: &mut Books, number: usize, kind: Kind) {
+    let account = &mut books.accounts[number];
+    account.kind = Some(kind);
+    account
+        .gate
+        .is_greeted
+        .store(kind.is_greeted(), Ordering::Release);
+    account.gate.changed.notify_waiters();
+    if kind == Kind::Other && account.contents.take().is_some() {
+        books.save_doubts();
+    }
+}
+
+/// Records a server's contents, and empties the server if they cannot be trusted.
+fn sight(books: &mut Books, number: usize, seen: &Sighting, asked_at: Instant) -> io::Result<()> {
+    let (account, seen_unix) = (&mut books.accounts[number], clock::unix().as_secs());
+    let is_new = account
+        .contents
+        .as_ref()
+        .is_none_or(|before| has_restarted(&before.identity, &seen.identity));
+    if is_new && account.replaced_at.is_some_and(|at| asked_at < at) {
+        return Err(io::Error::other(
+            "the reply is from a process that has ended since",
+        ));
+    }
+    let identity = seen.identity.clone();
+    let before = account.contents.replace(Contents { identity, seen_unix });
+    if is_new {
+        account.replaced_at = Some(clock::now());
+        if before.is_some_and(|before| !before.are_continued_by(seen, seen_unix))
+            && !host::without("contents")
+        {
+            warn!(
+                server = account.name,
+                "the server has other contents than before, for example from a snapshot: it is emptied before it is read"
+            );
+            account.totals.distrusted += 1;
+            books.add(number, EVERYTHING);
+        }
+        books.save_doubts();
+    }
+    let has_ended = |sent_to: &Identity| has_restarted(sent_to, &seen.identity);
+    books.end_doubts(number, |doubt| {
+        doubt.since <= asked_at && doubt.sent_to.as_ref().is_some_and(has_ended)
+    });
+    Ok(())
+}
+
+/// How a connection has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// The router has sent `quit`, and waits for the server to close it.
+    Abandoned,
+    /// The server has closed it after `quit`, so it has executed all requests.
+    Closed,
+    Reset,
+}
+
+/// A connection as the ledger knows it.
+#[derive(Debug)]
+pub struct NamedConnection {
+    ledger: Arc<Ledger>,
+    gate: Arc<ServerBacklog>,
+    server: Arc<Server>,
+    number: u64,
+    /// `None` if it got no greeting.
+    identity: Option<Identity>,
+    must_empty: bool,
+    /// Its late writes, and how many of them were answered since.
+    late: u64,
+    answered: u64,
+}
+
+impl NamedConnection {
+    fn name(&self) -> ConnectionName {
+        let Ledger { router_id, run, .. } = &*self.ledger;
+        let router = if router_id.is_empty() { run } else { router_id };
+        ConnectionName {
+            router: router.clone(),
+            run: run.clone(),
+            number: self.number,
+        }
+    }
+
+    pub const fn can_be_fenced(&self) -> bool {
+        matches!(self.identity, Some(Identity::Node { .. }))
+    }
+
+    /// Whether the server had to be emptied when the connection opened.
+    pub const fn found_unclean(&self) -> bool {
+        self.must_empty
+    }
+
+    /// Whether it opened before the server's kind was known, and should be replaced by a greeted one.
+    #[inline]
+    pub fn lacks_greeting(&self) -> bool {
+        self.identity.is_none() && self.gate.is_greeted.load(Ordering::Relaxed)
+    }
+
+    pub const fn has_late_writes(&self) -> bool {
+        self.late > self.answered
+    }
+
+    /// Records writes that were sent and got no reply in time, in the order in which they were sent.
+    pub fn timed_out(&mut self, keys: Vec<Arc<[u8]>>) {
+        self.late += keys.len() as u64;
+        if keys.is_empty() || host::without("late writes") {
+            return;
+        }
+        let now = clock::now();
+        let doubt = Doubt {
+            writes: LateWrites {
+                connection: self.can_be_fenced().then(|| self.name()),
+                keys: keys.into_iter().map(Text).collect(),
+            },
+            sent_to: self.identity.clone(),
+            place: Some((self.number, self.late)),
+            link: Link::Open,
+            since: now,
+            since_unix: clock::unix().as_secs(),
+            until: now + LATE_MAX,
+            told_in: None,
+        };
+        self.ledger.books.lock().add_doubt(self.gate.number, doubt);
+    }
+
+    /// Records the reply to the oldest of those writes.
+    pub fn answered_late(&mut self) {
+        self.answered += 1;
+        let is_answered = |(number, late): (u64, u64)| number == self.number && late <= self.answered;
+        let mut books = self.ledger.books.lock();
+        books.end_doubts(self.gate.number, |doubt| doubt.place.is_some_and(is_answered));
+    }
+
+    pub fn end(&self, ending: Ending) {
+        if !self.has_late_writes() {
+            return;
+        }
+        let is_its = |doubt: &Doubt| doubt.place.is_some_and(|(number, _)| number == self.number);
+        let (mut books, account) = (self.ledger.books.lock(), self.gate.number);
+        let link = match ending {
+            Ending::Closed => return books.end_doubts(account, is_its),
+            Ending::Abandoned => Link::Abandoned,
+            Ending::Reset => Link::Reset,
+        };
+        let doubts = books.accounts[account].doubts.values_mut();
+        doubts
+            .filter(|doubt| is_its(doubt))
+            .for_each(|doubt| doubt.link = link);
+        books.refresh(account);
+    }
+}
+
+impl Ledger {
+    /// The greeting for a worker's new connection. At the first contact, it waits for the server's kind, for at
+    /// most [`FIRST_CONTACT_MAX`]. It needs no timer of the caller's runtime.
+    pub async fn greeting(self: Arc<Self>, server: Arc<Server>) -> Greeting {
+        let gate = self.replica(&server);
+        if !self.kind(&gate).is_some_and(Kind::is_greeted) {
+            self.books.lock().accounts[gate.number].to_identify = Some(Arc::clone(&server));
+            self.wakers.supervisor.notify_one();
+        }
+        loop {
+            let changed = pin!(gate.changed.notified());
+            if let Some(kind) = self.kind(&gate) {
+                return self.greeting_for(server, kind);
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn kind(&self, gate: &ServerBacklog) -> Option<Kind> {
+        self.books.lock().accounts[gate.number].kind
+    }
+
+    fn greeting_for(self: &Arc<Self>, server: Arc<Server>, kind: Kind) -> Greeting {
+        let number = self.books.lock().new_id();
+        let connection = NamedConnection {
+            ledger: Arc::clone(self),
+            gate: self.replica(&server),
+            server,
+            number,
+            identity: None,
+            must_empty: false,
+            late: 0,
+            answered: 0,
+        };
+        let request = match kind {
+            Kind::Node => connection.name().command("hello") + "stats\r\n",
+            Kind::Memcached => "stats\r\n".to_owned(),
+            Kind::Other | Kind::Silent => String::new(),
+        };
+        Greeting {
+            connection,
+            request,
+            asked_at: clock::now(),
+            awaits_hello: kind == Kind::Node,
+            run: None,
+            stats: Stats::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Finds a server's kind. If that takes long, connections open without a greeting in the meantime.
+    pub(crate) async fn identify(&self, server: &Server) {
+        let number = self.replica(server).number;
+        let mut asking = pin!(self.ask_kind(server));
+        let mut found = timeout(FIRST_CONTACT_MAX.min(server.server_timeout / 2), &mut asking).await;
+        if !matches!(found, Ok(Ok(_))) {
+            let mut books = self.books.lock();
+            if books.accounts[number].kind.is_none() {
+                learn_kind(&mut books, number, Kind::Silent);
+            }
+        }
+        if found.is_err() {
+            found = Ok(asking.await);
+        }
+        if let Ok(Ok(kind)) = found {
+            learn_kind(&mut self.books.lock(), number, kind);
+        }
+    }
+
+    async fn ask_kind(&self, server: &Server) -> io::Result<Kind> {
+        let open = || plain::connection(server, &self.tls, SILENCE_MAX);
+        if let Some(kind) = kind_by_stats(&mut open().await?).await? {
+            return Ok(kind);
+        }
+        // A TCP proxy whose server is down closes connections too, but it answers nothing else either.
+        let mut connection = open().await?;
+        connection.ask_for_lines(b"get hearth.debts.lock\r\n").await?;
+        while !matches!(&connection.line().await?[..], b"END" | [b'S', b'E', ..]) {}
+        Ok(kind_by_stats(&mut connection).await?.unwrap_or(Kind::Other))
+    }
+
+    /// Opens a greeted connection. With an epoch, a `cache-node` closes it as soon as it learns of a newer one.
+    pub async fn connect(
+        self: &Arc<Self>,
+        server: &Server,
+        epoch: Option<(&str, u64)>,
+    ) -> io::Result<Connection> {
+        let (mut connection, kind) = self.open_connection(server, SILENCE_MAX).await?;
+        if let Some((scope, epoch)) = epoch.filter(|_| kind == Kind::Node && !host::without("epochs")) {
+            let is_word =
+                scope.len() <= 200 && !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
+            let scope = if is_word {
+                scope.to_owned()
+            } else {
+                format!("{:08x}", crc32fast::hash(scope.as_bytes()))
+            };
+            connection
+                .ask_for_lines(format!("hearth epoch {scope} {epoch}\r\n").as_bytes())
+                .await?;
+            match &connection.line().await?[..] {
+                b"OK" => {}
+                b"OLD" => {
+                    return Err(io::Error::new(
+                        OUTDATED,
+                        "the server knows a newer change of servers",
+                    ));
+                }
+                other => return Err(io::Error::other(String::from_utf8_lossy(other))),
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Opens a greeted connection with the read timeout `patience`.
+    pub(crate) async fn open_connection(
+        self: &Arc<Self>,
+        server: &Server,
+        patience: Duration,
+    ) -> io::Result<(Connection, Kind)> {
+        let mut connection = plain::connection(server, &self.tls, patience).await?;
+        let greeting = Arc::clone(self).greeting(Arc::new(server.clone()));
+        let mut greeting = timeout(patience, greeting).await?;
+        if !greeting.request().is_empty() {
+            connection.ask_for_lines(greeting.request()).await?;
+            loop {
+                let line = connection
+                    .line()
+                    .await
+                    .map_err(|error| greeting.failed(&error.to_string()))?;
+                if greeting.hear(&line)? {
+                    break;
+                }
+            }
+        }
+        let identity = greeting.finish()?.identity;
+        Ok((connection, identity.as_ref().map_or(Kind::Other, Identity::kind)))
+    }
+}
+
+/// Returns `None` if the server closes the connection.
+async fn kind_by_stats(connection: &mut Connection) -> io::Result<Option<Kind>> {
+    match connection.stats().await {
+        Ok(stats) => Ok(Some(Kind::of(&stats.into_iter().collect()))),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut || error.to_string().contains("Too many") => {
+            Err(error)
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(Kind::Other)),
+        Err(_) => Ok(None),
+    }
+}

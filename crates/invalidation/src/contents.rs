@@ -1,0 +1,210 @@
+//! Decides whether a server still has the contents that the router saw last. This module does no I/O.
+//!
+//! A `cache-node` reports a contents id and a generation. For memcached, the process id and the start time
+//! stand in. An item count proves nothing: a node with flash reports none right after its start.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The error of a start time that is computed from whole seconds. memcached overstates its uptime by 2 s.
+const START_ERROR_SECONDS: u64 = 4;
+
+/// What a server is, as far as its `stats` show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A `cache-node` that names and fences connections.
+    Node,
+    Memcached,
+    /// A proxy, an older `cache-node`, or another program.
+    Other,
+    /// It has not answered yet.
+    Silent,
+}
+
+impl Kind {
+    pub(crate) fn of(stats: &Stats) -> Self {
+        match (stats.contains_key("contents_id"), stats.contains_key("libevent")) {
+            (true, _) => Self::Node,
+            (false, true) => Self::Memcached,
+            (false, false) => Self::Other,
+        }
+    }
+
+    /// Whether each new connection asks the server for its contents.
+    pub(crate) const fn is_greeted(self) -> bool {
+        matches!(self, Self::Node | Self::Memcached)
+    }
+}
+
+pub(crate) type Stats = BTreeMap<String, String>;
+
+/// A server's process and the origin of its items.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Identity {
+    Node {
+        id: String,
+        generation: u64,
+        run: String,
+    },
+    /// `started` is by the server's clock. A warm restart (`memcached -e`) keeps it.
+    Memcached { pid: u64, started: u64 },
+}
+
+impl Identity {
+    pub(crate) const fn kind(&self) -> Kind {
+        match self {
+            Self::Node { .. } => Kind::Node,
+            Self::Memcached { .. } => Kind::Memcached,
+        }
+    }
+}
+
+/// A server's answer on a new connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Sighting {
+    pub identity: Identity,
+    pub is_restored: bool,
+    pub uptime_seconds: u64,
+}
+
+impl Sighting {
+    /// `run` is the reply to `hearth hello`.
+    pub(crate) fn read(stats: &Stats, run: Option<&str>) -> Option<Self> {
+        let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
+        let uptime_seconds = number("uptime")?;
+        let identity = match Kind::of(stats) {
+            Kind::Node => Identity::Node {
+                id: stats.get("contents_id")?.clone(),
+                generation: number("contents_generation")?,
+                run: run?.to_owned(),
+            },
+            Kind::Memcached => Identity::Memcached {
+                pid: number("pid")?,
+                started: number("time")?.saturating_sub(uptime_seconds),
+            },
+            Kind::Other | Kind::Silent => return None,
+        };
+        let is_restored = number("contents_restored") == Some(1);
+        Some(Self {
+            identity,
+            is_restored,
+            uptime_seconds,
+        })
+    }
+}
+
+/// The contents that the router saw last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Contents {
+    pub identity: Identity,
+    /// By the router's clock.
+    pub seen_unix: u64,
+}
+
+impl Contents {
+    /// Whether the server can hold nothing that was deleted through this router.
+    pub(crate) fn are_continued_by(&self, seen: &Sighting, now_unix: u64) -> bool {
+        let started_unix = now_unix.saturating_sub(seen.uptime_seconds);
+        let began_empty_since = !seen.is_restored && started_unix + START_ERROR_SECONDS >= self.seen_unix;
+        match (&self.identity, &seen.identity) {
+            (before, now) if before == now => true,
+            (
+                Identity::Node { id, generation, .. },
+                Identity::Node {
+                    id: same,
+                    generation: now,
+                    ..
+                },
+            ) if id == same => now > generation,
+            (Identity::Memcached { started, .. }, Identity::Memcached { started: now, .. }) => {
+                started.abs_diff(*now) <= START_ERROR_SECONDS || began_empty_since
+            }
+            _ => began_empty_since,
+        }
+    }
+}
+
+/// Whether the process `before` has certainly ended.
+pub(crate) fn has_restarted(before: &Identity, now: &Identity) -> bool {
+    match (before, now) {
+        (
+            Identity::Memcached { pid, started },
+            Identity::Memcached {
+                pid: other,
+                started: now,
+            },
+        ) => pid != other || started.abs_diff(*now) > START_ERROR_SECONDS,
+        _ => before != now,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Contents, Identity, Sighting, has_restarted};
+
+    fn node(id: &str, generation: u64, run: &str) -> Identity {
+        let (id, run) = (id.to_owned(), run.to_owned());
+        Identity::Node { id, generation, run }
+    }
+
+    const fn memcached(pid: u64, started: u64) -> Identity {
+        Identity::Memcached { pid, started }
+    }
+
+    #[test]
+    fn unknown_contents_are_not_trusted() {
+        let (a, m) = (node("a", 5, "r"), memcached(7, 500));
+        for (what, before, identity, is_restored, uptime_seconds, is_trusted) in [
+            ("the same process", &a, node("a", 5, "r"), true, 900, true),
+            ("a warm restart", &a, node("a", 7, "s"), true, 1, true),
+            ("a snapshot", &a, node("a", 3, "s"), true, 1, false),
+            ("the same snapshot again", &a, node("a", 5, "s"), true, 1, false),
+            ("an empty start", &a, node("b", 1, "s"), false, 50, true),
+            ("another drive", &a, node("b", 9, "s"), true, 1, false),
+            (
+                "a server that ran beside it",
+                &a,
+                node("b", 1, "s"),
+                false,
+                900,
+                false,
+            ),
+            ("the same memcached", &m, memcached(7, 501), false, 600, true),
+            ("memcached -e", &m, memcached(8, 500), false, 600, true),
+            ("a new memcached", &m, memcached(7, 1090), false, 10, true),
+            ("another memcached", &m, memcached(9, 200), false, 900, false),
+            (
+                "a node with items in its place",
+                &m,
+                node("a", 5, "r"),
+                true,
+                1,
+                false,
+            ),
+        ] {
+            let contents = Contents {
+                identity: before.clone(),
+                seen_unix: 1000,
+            };
+            let seen = Sighting {
+                identity,
+                is_restored,
+                uptime_seconds,
+            };
+            assert_eq!(contents.are_continued_by(&seen, 1100), is_trusted, "{what}");
+        }
+    }
+
+    #[test]
+    fn only_another_process_id_or_start_time_proves_a_restart() {
+        for (now, expected) in [
+            (memcached(1, 501), false),
+            (memcached(2, 500), true),
+            (memcached(1, 600), true),
+        ] {
+            assert_eq!(has_restarted(&memcached(1, 500), &now), expected, "{now:?}");
+        }
+    }
+}

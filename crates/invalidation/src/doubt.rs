@@ -1,0 +1,84 @@
+//! Keys that are in doubt because a write may still arrive. This module does no I/O.
+//!
+//! Deleting such a key is not enough, because the write can land after the delete. The key is not read until
+//! the write has arrived or never will. Then it becomes a pending delete.
+//!
+//! ```text
+//! Open ──reply, fence, or restart of the server──────────────────────▶ ended
+//!   ├──quit──▶ Abandoned ──the server closes it, or fence────────────▶ ended
+//!   └──reset─▶ Reset ──the server answers──▶ Quiet ──quiet period────▶ ended
+//! ```
+
+use std::time::{Duration, Instant};
+
+use crate::contents::Identity;
+use crate::statement::LateWrites;
+
+/// A write that has not arrived after this time counts as lost.
+pub(crate) const LATE_MAX: Duration = Duration::from_secs(300);
+/// How long a connection that is still in use may take to deliver its replies, before it is fenced.
+pub(crate) const FENCE_AFTER: Duration = Duration::from_secs(1);
+
+/// The state of the connection that carried the writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Link {
+    Open,
+    /// Nobody sends on it any more, but the server or a proxy may still hold its bytes.
+    Abandoned,
+    /// It was reset. The server may still execute what it has received.
+    Reset,
+    /// The server has answered since the reset, and has until this time to finish.
+    Quiet(Instant),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Doubt {
+    pub writes: LateWrites,
+    /// The server's process, if it is known.
+    pub sent_to: Option<Identity>,
+    /// The connection's number, and how many of its late writes must be answered to end the doubt. `None` for a
+    /// connection of another process.
+    pub place: Option<(u64, u64)>,
+    pub link: Link,
+    pub since: Instant,
+    pub since_unix: u64,
+    /// When the writes count as lost.
+    pub until: Instant,
+    /// The version of the first statement that covers it.
+    pub told_in: Option<u64>,
+}
+
+impl Doubt {
+    /// A doubt from the files or from the notice of an ended process.
+    pub(crate) fn inherited(writes: LateWrites, since_unix: u64, now: Instant, now_unix: u64) -> Self {
+        let age = Duration::from_secs(now_unix.saturating_sub(since_unix));
+        Self {
+            writes,
+            sent_to: None,
+            place: None,
+            link: Link::Abandoned,
+            since: now,
+            since_unix,
+            until: now + LATE_MAX.saturating_sub(age),
+            told_in: None,
+        }
+    }
+
+    /// When to fence the connection, if the server can do that.
+    pub(crate) fn fence_at(&self) -> Option<Instant> {
+        self.writes.connection.as_ref()?;
+        Some(match self.link {
+            Link::Open => self.since + FENCE_AFTER,
+            _ => self.since,
+        })
+    }
+
+    /// Whether its quiet period begins with the server's next answer.
+    pub(crate) fn awaits_answer(&self) -> bool {
+        self.link == Link::Reset && self.writes.connection.is_none()
+    }
+
+    pub(crate) fn is_over(&self, now: Instant) -> bool {
+        self.until <= now || matches!(self.link, Link::Quiet(until) if until <= now)
+    }
+}

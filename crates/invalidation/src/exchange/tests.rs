@@ -1,0 +1,195 @@
+//! Routers that pass their statements to each other by hand.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use servers::clock;
+use servers::server::Address;
+
+use super::Exchange;
+use crate::account::Job;
+use crate::ack::AckOutcome;
+use crate::books::{Books, Standing};
+use crate::doubt::Doubt;
+use crate::statement::{ConnectionName, LateWrites, Statement, Text};
+
+const DEAD_AFTER: Duration = Duration::from_secs(60);
+
+/// A router with one server, whose account has the number 0.
+struct Router {
+    books: Books,
+    exchange: Exchange,
+    now: Instant,
+}
+
+impl Router {
+    fn new(process: &str) -> Self {
+        let mut books = Books::new(1 << 20, AckOutcome::Durable);
+        books.standing = Some(Standing::default());
+        books.number(&Address::written("h:1"));
+        let router = process.split_once('-').map_or("", |(router, _)| router);
+        let exchange = Exchange::new(process.to_owned(), router.to_owned());
+        Self {
+            books,
+            exchange,
+            now: clock::now(),
+        }
+    }
+
+    fn says(&mut self) -> (String, Arc<Statement>) {
+        let statement = self.exchange.compose(&mut self.books, self.now);
+        self.exchange.published(statement.version);
+        (self.exchange.process.clone(), statement)
+    }
+
+    fn hears(&mut self, (process, statement): &(String, Arc<Statement>)) {
+        self.exchange
+            .hear(&mut self.books, [(process, &**statement)].into_iter(), self.now);
+    }
+
+    /// Which of the keys `a`, `b` and `c` it does not read.
+    fn refuses(&self) -> String {
+        let refused = ["a", "b", "c"].into_iter();
+        refused
+            .filter(|key| self.books.accounts[0].forbids(key.as_bytes()))
+            .collect()
+    }
+
+    /// Carries out all jobs that are due.
+    fn deletes(&mut self) {
+        while let Some(Job::Delete(_, owner, report) | Job::Fence(_, _, owner, report)) =
+            self.books.accounts[0].next_job(self.now)
+        {
+            self.books.carried_out(0, &owner, &report);
+        }
+    }
+
+    /// Misses a write of `a` and stalls until its notice is whole.
+    fn closes_the_server(&mut self) -> (String, Arc<Statement>) {
+        self.books.add(0, b"a");
+        self.says();
+        self.says();
+        self.now += Duration::from_secs(1);
+        self.says()
+    }
+
+    fn waits_alone(&mut self, time: Duration) {
+        let process = self.exchange.process.clone();
+        for passed in [Duration::ZERO, time] {
+            self.now += passed;
+            self.exchange
+                .bury(&mut self.books, &BTreeSet::from([&process]), DEAD_AFTER, self.now);
+        }
+    }
+
+    fn doubts(&mut self, key: &str, can_be_fenced: bool) {
+        let name = ConnectionName {
+            router: "r".to_owned(),
+            run: "1".to_owned(),
+            number: 1,
+        };
+        let keys = BTreeSet::from([Text(key.as_bytes().into())]);
+        let writes = LateWrites {
+            connection: can_be_fenced.then_some(name),
+            keys,
+        };
+        self.books.add_doubt(0, Doubt::inherited(writes, 1, self.now, 1));
+    }
+}
+
+#[test]
+fn the_report_of_one_router_settles_a_key_for_all() {
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(Router::new);
+    a.books.add(0, b"a");
+    let notice = a.says();
+    b.hears(&notice);
+    c.hears(&notice);
+    assert_eq!([&a, &b, &c].map(Router::refuses), ["a", "a", "a"]);
+    b.deletes();
+    let report = b.says();
+    a.hears(&report);
+    c.hears(&report);
+    assert_eq!([&a, &b, &c].map(Router::refuses), ["", "", ""]);
+}
+
+#[test]
+fn a_report_does_not_settle_a_write_that_was_missed_after_the_notice() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    a.books.add(0, b"a");
+    b.hears(&a.says());
+    b.deletes();
+    a.books.add(0, b"a");
+    a.hears(&b.says());
+    b.hears(&a.says());
+    assert_eq!([&a, &b].map(Router::refuses), ["a", "a"]);
+}
+
+#[test]
+fn only_a_fence_lets_another_router_end_a_doubt() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    a.doubts("a", true);
+    a.doubts("b", false);
+    b.hears(&a.says());
+    b.now += Duration::from_secs(1);
+    b.deletes();
+    a.hears(&b.says());
+    assert_eq!([&a, &b].map(Router::refuses), ["b", "b"]);
+}
+
+#[test]
+fn an_older_statement_changes_nothing() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    let whole = a.closes_the_server();
+    a.deletes();
+    b.hears(&a.says());
+    b.hears(&whole);
+    assert_eq!(b.refuses(), "");
+}
+
+#[test]
+fn a_router_that_dies_costs_its_keys_or_the_server_that_nobody_reached() {
+    for (is_whole, refused) in [(false, "ab"), (true, "abc")] {
+        let [mut a, mut b, mut c] = ["a", "b", "c"].map(Router::new);
+        a.doubts("b", false);
+        a.books.add(0, b"a");
+        let notice = if is_whole { a.closes_the_server() } else { a.says() };
+        b.hears(&notice);
+        c.hears(&notice);
+        b.waits_alone(DEAD_AFTER / 2);
+        assert!(!b.books.accounts[0].has_entries(), "it may come back");
+        b.waits_alone(DEAD_AFTER / 2);
+        c.hears(&b.says());
+        assert_eq!([&b, &c].map(Router::refuses), [refused; 2]);
+        b.deletes();
+        c.hears(&b.says());
+        assert_eq!(
+            [&b, &c].map(Router::refuses),
+            ["b"; 2],
+            "the late write may still arrive"
+        );
+    }
+}
+
+#[test]
+fn a_router_that_was_taken_for_dead_repeats_its_notice() {
+    let [mut a, mut b] = ["a", "b"].map(Router::new);
+    b.hears(&a.closes_the_server());
+    b.waits_alone(DEAD_AFTER);
+    b.deletes();
+    b.hears(&a.says());
+    assert_eq!(b.refuses(), "");
+    a.hears(&b.says());
+    b.hears(&a.says());
+    assert_eq!(b.refuses(), "abc");
+}
+
+#[test]
+fn a_restarted_router_replaces_its_statement_and_empties_nothing() {
+    let [mut first, mut second, mut b] = ["a-1", "a-2", "b"].map(Router::new);
+    let whole = first.closes_the_server();
+    b.hears(&whole);
+    second.hears(&whole);
+    b.hears(&second.says());
+    assert_eq!([&second, &b].map(Router::refuses), ["a", "a"]);
+}

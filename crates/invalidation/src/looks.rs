@@ -1,0 +1,198 @@
+//! What follows from a router's looks at the item on the servers. This module does no I/O.
+//!
+//! A router reads only within one [`LEASE`] of the start of its last look. So a notice that has stood on the
+//! servers for one lease is known to every router that reaches one of them. A look that fails counts as a look.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+pub(crate) const LEASE: Duration = Duration::from_secs(1);
+/// A line whose beat was not written for this long may have been taken for dead.
+const BEAT_GAP_MAX: Duration = Duration::from_secs(3);
+
+/// The end of a look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Failed,
+    /// The server answers, but does not store the item.
+    Refused,
+    Answered {
+        /// Whether this router's line was there.
+        had_line: bool,
+        /// The version of the statement in the line that the look has written.
+        wrote: Option<u64>,
+    },
+}
+
+/// One server that carries the item.
+#[derive(Debug, Default)]
+pub(crate) struct Post {
+    /// The start of the look that is under way.
+    asking_since: Option<Instant>,
+    /// The start and the outcome of the last finished look.
+    last: Option<(Instant, Outcome)>,
+    /// Since when this router's line has stood without a gap, and when it was last written.
+    line: Option<(Instant, Instant)>,
+    /// The versions that have not stood for one lease yet, with the times of their writes.
+    young: VecDeque<(u64, Instant)>,
+    stood: u64,
+}
+
+impl Post {
+    pub(crate) const fn begin(&mut self, now: Instant) {
+        self.asking_since = Some(now);
+    }
+
+    pub(crate) fn end(&mut self, outcome: Outcome, now: Instant) {
+        let began = self.asking_since.take().unwrap_or(now);
+        self.last = Some((began, outcome));
+        let (had_line, wrote) = match outcome {
+            Outcome::Answered { had_line, wrote } => (had_line, wrote),
+            Outcome::Failed | Outcome::Refused => (false, None),
+        };
+        if !had_line || self.line.is_some_and(|(_, written)| written + BEAT_GAP_MAX < now) {
+            (self.line, self.stood) = (None, 0);
+            self.young.clear();
+        }
+        while let Some((version, _)) = self.young.pop_front_if(|(_, written)| *written + LEASE <= began) {
+            self.stood = version;
+        }
+        if let Some(version) = wrote {
+            self.line = Some((self.line.map_or(now, |(since, _)| since), began));
+            self.young.push_back((version, now));
+        }
+    }
+
+    /// The start and the outcome of the last look. One that began before `overdue` counts as failed then.
+    fn latest(&self, overdue: Option<Instant>) -> Option<(Instant, Outcome)> {
+        let hung = overdue.filter(|overdue| self.asking_since.is_some_and(|since| since <= *overdue));
+        hung.map(|at| (at, Outcome::Failed)).or(self.last)
+    }
+}
+
+/// The conclusions from all posts.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    /// Until when no notice on the servers can be in force unseen.
+    pub lease_until: Option<Instant>,
+    /// The newest version that has stood for one lease on every server that answers.
+    pub known: u64,
+    /// Whether every router that reaches these servers knows of this one, or cannot.
+    pub is_seen: bool,
+    pub is_any_answering: bool,
+}
+
+pub(crate) fn judge<'a>(
+    posts: impl Iterator<Item = &'a Post>,
+    overdue: Option<Instant>,
+    now: Instant,
+) -> Verdict {
+    let mut verdict = Verdict {
+        lease_until: Some(now + LEASE),
+        ..Verdict::default()
+    };
+    let (mut known, mut is_any_refusing) = (None::<u64>, false);
+    for post in posts {
+        let latest = post.latest(overdue);
+        verdict.lease_until = verdict.lease_until.min(latest.map(|(began, _)| began + LEASE));
+        match latest.map(|(_, outcome)| outcome) {
+            Some(Outcome::Failed) => {}
+            Some(Outcome::Refused) => is_any_refusing = true,
+            None | Some(Outcome::Answered { .. }) => {
+                known = Some(known.map_or(post.stood, |known| known.min(post.stood)));
+                verdict.is_seen |= post
+                    .line
+                    .is_some_and(|(since, written)| since + 2 * LEASE <= now && now < written + BEAT_GAP_MAX);
+            }
+        }
+    }
+    verdict.known = known.unwrap_or(0);
+    verdict.is_any_answering = known.is_some();
+    verdict.is_seen |= is_any_refusing && known.is_none();
+    verdict
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Outcome, Post, Verdict, judge};
+
+    const FOUND: Outcome = Outcome::Answered {
+        had_line: true,
+        wrote: None,
+    };
+
+    const fn wrote(version: u64, had_line: bool) -> Outcome {
+        Outcome::Answered {
+            had_line,
+            wrote: Some(version),
+        }
+    }
+
+    struct Servers(Instant, [Post; 2]);
+
+    impl Servers {
+        fn new() -> Self {
+            Self(servers::clock::now(), Default::default())
+        }
+
+        fn at(&self, millis: u64) -> Instant {
+            self.0 + Duration::from_millis(millis)
+        }
+
+        fn look(&mut self, millis: u64, outcomes: [Outcome; 2]) -> Verdict {
+            let at = self.at(millis);
+            for (post, outcome) in self.1.iter_mut().zip(outcomes) {
+                post.begin(at);
+                post.end(outcome, at);
+            }
+            judge(self.1.iter(), None, at)
+        }
+    }
+
+    #[test]
+    fn a_version_is_known_after_one_lease_on_every_server_that_answers() {
+        let failed = Outcome::Failed;
+        for (what, second, third, known) in [
+            ("it stands", [FOUND; 2], [FOUND; 2], 1),
+            ("a newer one holds it too", [wrote(2, true); 2], [FOUND; 2], 1),
+            ("one server is down", [FOUND, failed], [FOUND, failed], 1),
+            ("one server was emptied", [FOUND, wrote(1, false)], [FOUND; 2], 0),
+            ("no server answers", [failed; 2], [failed; 2], 0),
+        ] {
+            let mut servers = Servers::new();
+            servers.look(0, [wrote(1, false); 2]);
+            assert_eq!(servers.look(999, second).known, 0, "{what}");
+            assert_eq!(servers.look(1000, third).known, known, "{what}");
+        }
+    }
+
+    #[test]
+    fn the_lease_runs_from_the_start_of_the_oldest_look() {
+        let mut servers = Servers::new();
+        assert_eq!(judge(servers.1.iter(), None, servers.at(0)).lease_until, None);
+        assert_eq!(
+            servers.look(0, [FOUND, Outcome::Failed]).lease_until,
+            Some(servers.at(1000))
+        );
+        let began = servers.at(200);
+        servers.1.iter_mut().for_each(|post| post.begin(began));
+        let after_pause = judge(servers.1.iter(), Some(servers.at(100)), servers.at(9000));
+        assert_eq!(
+            after_pause.lease_until,
+            Some(servers.at(1000)),
+            "a pause renews nothing"
+        );
+        let hung = judge(servers.1.iter(), Some(servers.at(9000)), servers.at(9300));
+        assert_eq!(hung.lease_until, Some(servers.at(10_000)));
+    }
+
+    #[test]
+    fn a_router_is_seen_after_two_leases_without_a_gap() {
+        let mut servers = Servers::new();
+        servers.look(0, [wrote(0, false); 2]);
+        let seen = [1999, 2000, 9000, 11_000].map(|at| servers.look(at, [wrote(0, true); 2]).is_seen);
+        assert_eq!(seen, [false, true, false, true]);
+    }
+}

@@ -1,0 +1,284 @@
+//! The lookout: exchanges statements through an item on a few servers, so that notices do not depend on the
+//! coordinator. The item exists only while some router has trouble.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use protocol::Exptime;
+use servers::clock;
+use servers::plain::Connection;
+use servers::server::Server;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout, timeout_at};
+use tracing::debug;
+
+use crate::cluster::Cluster;
+use crate::ledger::Peers;
+use crate::looks::{self, Outcome, Post};
+use crate::shared_item;
+use crate::statement::{Line, Lines, Statement};
+use crate::task::Task;
+
+/// The number of servers that carry the item.
+const POSTS_MAX: usize = 5;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The shortest pause between two looks, however often the statement changes.
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(40);
+const TICK: Duration = Duration::from_millis(100);
+/// A look that has taken so many ticks counts as failed. Ticks are counted because a paused process has none.
+const TICKS_UNTIL_OVERDUE: usize = 3;
+/// The read timeout of the lookout's connections.
+const PATIENCE: Duration = Duration::from_secs(1);
+const ITEM_MAX_BYTES: usize = 512 * 1024;
+/// The item expires when nobody has written it for this long.
+const ITEM_SECONDS: i64 = 60;
+
+/// What the lookout's tasks share.
+struct Lookout {
+    cluster: Rc<Cluster>,
+    key: String,
+    watchers: RefCell<Vec<Rc<Watcher>>>,
+    /// A look that began before this time counts as failed.
+    overdue: Cell<Option<Instant>>,
+}
+
+/// The looks at one server.
+struct Watcher {
+    server: Arc<Server>,
+    post: RefCell<Post>,
+    wake: Notify,
+}
+
+/// A connection, and whether the server has `me`, which finds an item without counting a miss.
+struct Link {
+    connection: Connection,
+    has_me: bool,
+}
+
+/// Keeps the read lease, and this router's line on the servers.
+pub(crate) async fn look_out(cluster: Rc<Cluster>) {
+    let key = format!(
+        "hearth.notices.{:08x}",
+        crc32fast::hash(cluster.membership.prefix.as_bytes())
+    );
+    let ledger = Arc::clone(&cluster.ledger);
+    let lookout = Rc::new(Lookout {
+        cluster,
+        key,
+        watchers: RefCell::default(),
+        overdue: Cell::new(None),
+    });
+    let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
+    loop {
+        lookout.choose_servers(&mut tasks);
+        lookout.conclude();
+        let due = ticks.back().map_or_else(clock::now, |last| *last + TICK);
+        if timeout_at(due.into(), ledger.wakers.lookout.notified())
+            .await
+            .is_ok()
+        {
+            lookout
+                .watchers
+                .borrow()
+                .iter()
+                .for_each(|watcher| watcher.wake.notify_one());
+        }
+        if due <= clock::now() {
+            ticks.push_back(clock::now());
+        }
+        if ticks.len() > TICKS_UNTIL_OVERDUE {
+            lookout.overdue.set(ticks.pop_front());
+        }
+    }
+}
+
+impl Lookout {
+    /// Starts a task for each server that carries the item. All routers choose by the same hash of the address.
+    fn choose_servers(self: &Rc<Self>, tasks: &mut Vec<(Rc<Watcher>, Task)>) {
+        let chosen: Vec<Arc<Server>> = {
+            let books = self.cluster.ledger.books.lock();
+            let in_use = books
+                .accounts
+                .iter()
+                .filter_map(|account| Some((&account.name, account.server.as_ref()?)));
+            let mut ranked: Vec<_> = in_use
+                .map(|(name, server)| ((crc32fast::hash(name.as_bytes()), name), server))
+                .collect();
+            ranked.sort_unstable_by_key(|(rank, _)| *rank);
+            ranked
+                .into_iter()
+                .take(POSTS_MAX)
+                .map(|(_, server)| Arc::clone(server))
+                .collect()
+        };
+        tasks.retain(|(watcher, task)| chosen.contains(&watcher.server) && task.is_running());
+        for server in chosen {
+            if tasks.iter().all(|(watcher, _)| watcher.server != server) {
+                let watcher = Rc::new(Watcher {
+                    server,
+                    post: RefCell::default(),
+                    wake: Notify::new(),
+                });
+                tasks.push((Rc::clone(&watcher), Task::spawn(Rc::clone(self).watch(watcher))));
+            }
+        }
+        *self.watchers.borrow_mut() = tasks.iter().map(|(watcher, _)| Rc::clone(watcher)).collect();
+    }
+
+    /// Renews the read lease, and finds out what the other routers know.
+    fn conclude(&self) {
+        let (cluster, now, watchers) = (&self.cluster, clock::now(), self.watchers.borrow());
+        let posts: Vec<_> = watchers.iter().map(|watcher| watcher.post.borrow()).collect();
+        let verdict = looks::judge(posts.iter().map(|post| &**post), self.overdue.get(), now);
+        let (exchange, mut books) = (cluster.exchange.borrow(), cluster.ledger.books.lock());
+        let until = match verdict.is_seen {
+            true => verdict.lease_until,
+            false => verdict.lease_until.min(cluster.session_until()),
+        };
+        let has_servers = !posts.is_empty() || books.accounts.iter().all(|account| account.server.is_none());
+        if let Some(standing) = books.standing.as_mut().filter(|_| has_servers) {
+            standing.reads_until = standing.reads_until.max(until);
+        }
+        books.check_lease(now);
+        exchange.known(&mut books, verdict.known);
+        drop(books);
+        let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
+        let peers = Peers {
+            out_of_touch: exchange.out_of_touch(now).cloned().collect(),
+            epochs: exchange.epochs(now),
+            has_looked: is_in_touch || verdict.is_seen || !verdict.is_any_answering && !posts.is_empty(),
+        };
+        cluster
+            .ledger
+            .peers
+            .send_if_modified(|known| std::mem::replace(known, peers.clone()) != peers);
+    }
+
+    async fn watch(self: Rc<Self>, watcher: Rc<Watcher>) {
+        let mut link = None;
+        loop {
+            watcher.post.borrow_mut().begin(clock::now());
+            let was_connected = link.is_some();
+            let mut looked = self.look(&watcher.server, &mut link).await;
+            if looked.is_err() && was_connected {
+                // The server may only have closed the connection.
+                looked = self.look(&watcher.server, &mut link).await;
+            }
+            let outcome = looked.unwrap_or_else(|error| {
+                debug!(server = %watcher.server.name, %error, "cannot look for notices");
+                if error.kind() == io::ErrorKind::Unsupported {
+                    Outcome::Refused
+                } else {
+                    Outcome::Failed
+                }
+            });
+            watcher.post.borrow_mut().end(outcome, clock::now());
+            self.conclude();
+            match outcome {
+                Outcome::Answered { .. } => {
+                    if timeout(LOOK_EVERY, watcher.wake.notified()).await.is_ok() {
+                        sleep(LOOK_PAUSE_MIN).await;
+                    }
+                }
+                Outcome::Failed | Outcome::Refused => sleep(LOOK_EVERY).await,
+            }
+        }
+    }
+
+    /// This router's line, if the others need it.
+    fn line(&self) -> Option<Line> {
+        let (cluster, now) = (&self.cluster, clock::now());
+        let (statement, is_out_of_touch) = (cluster.statement(), cluster.is_out_of_touch(now));
+        (is_out_of_touch || cluster.exchange.borrow().needs_line(now)).then(|| Line {
+            statement: Statement::clone(&statement),
+            beat: (now - cluster.started).as_secs(),
+            is_out_of_touch,
+            epochs: cluster.ledger.epochs.lock().clone(),
+        })
+    }
+
+    /// Makes one look. After an error, `kept` holds no connection.
+    async fn look(&self, server: &Server, kept: &mut Option<Link>) -> io::Result<Outcome> {
+        let mut link = match kept.take() {
+            Some(link) => link,
+            None => {
+                let (connection, kind) = self.cluster.ledger.open_connection(server, PATIENCE).await?;
+                Link {
+                    connection,
+                    has_me: kind.is_greeted(),
+                }
+            }
+        };
+        let outcome = match self.line().is_some() || self.may_have_item(&mut link).await? {
+            true => self.exchange_lines(&mut link.connection).await?,
+            false => Outcome::Answered {
+                had_line: false,
+                wrote: None,
+            },
+        };
+        *kept = Some(link);
+        Ok(outcome)
+    }
+
+    async fn may_have_item(&self, link: &mut Link) -> io::Result<bool> {
+        if !link.has_me {
+            return Ok(true);
+        }
+        link.connection
+            .ask_for_lines(format!("me {}\r\n", self.key).as_bytes())
+            .await?;
+        let reply = link.connection.line().await?;
+        link.has_me = reply.starts_with(b"ME ") || reply[..] == *b"EN";
+        Ok(reply[..] != *b"EN")
+    }
+
+    async fn exchange_lines(&self, connection: &mut Connection) -> io::Result<Outcome> {
+        let (cluster, mut had_line) = (&self.cluster, true);
+        let process = &cluster.membership.process;
+        for _ in 0..shared_item::TRIES {
+            let began = clock::now();
+            let found = shared_item::read(connection, &self.key).await?;
+            let parsed = found
+                .as_ref()
+                .and_then(|item| serde_json::from_str(&item.value).ok());
+            let mut lines: Lines = parsed.unwrap_or_default();
+            cluster
+                .exchange
+                .borrow_mut()
+                .hear_lines(&mut cluster.ledger.books.lock(), &lines, clock::now());
+            let (before, line) = (lines.remove(process), self.line());
+            had_line &= before.is_some();
+            if before == line {
+                break;
+            }
+            lines.retain(|process, _| cluster.exchange.borrow().keeps_line(process, began));
+            let wrote = line.as_ref().map(|line| line.statement.version);
+            lines.extend(line.map(|line| (process.clone(), line)));
+            let value = serde_json::to_string(&lines).expect("all keys of its maps are text or numbers");
+            if value.len() > ITEM_MAX_BYTES {
+                return Err(io::Error::new(
+                    io::ErrorKind::Unsupported,
+                    "the item of notices is full",
+                ));
+            }
+            // Unlike a delete, a write that expires at once can depend on the cas unique.
+            let exptime = Exptime(if lines.is_empty() { -1 } else { ITEM_SECONDS });
+            if shared_item::replace(connection, &self.key, found.as_ref(), &value, exptime).await? {
+                if let Some(version) = wrote {
+                    let mut exchange = cluster.exchange.borrow_mut();
+                    exchange.published(version);
+                    exchange.had_contact(&mut cluster.ledger.books.lock(), began);
+                }
+                return Ok(Outcome::Answered { had_line, wrote });
+            }
+        }
+        Ok(Outcome::Answered {
+            had_line,
+            wrote: None,
+        })
+    }
+}

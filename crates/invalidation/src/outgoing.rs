@@ -1,0 +1,278 @@
+//! Decides which pending deletes of a server go into this router's notice, and when the notice covers the
+//! whole server. This module does no I/O.
+//!
+//! A notice lists the oldest keys. Any router that reaches the server deletes them, and the list moves on. If
+//! nobody does so for [`STALLED_AFTER`], then nobody reaches the server, and closing it costs no hit. The notice
+//! then *covers* all entries, also later ones, so that writes no longer wait for the other routers. It stays
+//! `whole` until every covered entry is settled or listed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use crate::backlog::Backlog;
+use crate::statement::Text;
+
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// The most keys that a notice lists, and the most late keys.
+pub(crate) const KEYS_MAX: usize = 1000;
+/// The keys that a covering notice lists. They let another router show that it reaches the server.
+const SAMPLE_KEYS: usize = 16;
+
+/// The part of a notice that comes from the backlog.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Listing {
+    pub keys: BTreeSet<Text>,
+    pub upto: u64,
+    pub whole: bool,
+}
+
+/// What a listing depends on beside the backlog.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Terms {
+    /// The version that the statement gets if it changes.
+    pub version: u64,
+    /// The newest version that other routers can see.
+    pub published: u64,
+    pub reaches: bool,
+    pub room_bytes: usize,
+    pub now: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Outgoing {
+    /// The other routers must be kept from the entries up to this one, because clients may have their replies.
+    promised: u64,
+    /// The last listed entry of each recent version.
+    listed: VecDeque<(u64, u64)>,
+    /// The oldest entry, and since when other routers can see it.
+    front: Option<(u64, Instant)>,
+    /// The version since which the notice covers all entries.
+    covers_since: Option<u64>,
+    was_whole: bool,
+}
+
+impl Outgoing {
+    /// Makes the next notice list or cover the entries up to this one.
+    pub(crate) fn promise(&mut self, upto: u64) {
+        self.promised = self.promised.max(upto);
+    }
+
+    /// Whether a new entry leaves the notice as it is.
+    pub(crate) const fn covers_all(&self) -> bool {
+        self.covers_since.is_some()
+    }
+
+    /// Whether the statement of version `known` keeps the other routers from the entry `sequence`.
+    pub(crate) fn is_known(&self, sequence: u64, known: u64) -> bool {
+        self.covers_since.is_some_and(|since| since <= known)
+            || self
+                .listed
+                .iter()
+                .any(|(version, upto)| *version <= known && sequence <= *upto)
+    }
+
+    /// Whether an entry becomes known only with the statement `version`.
+    pub(crate) fn awaits(&self, version: u64) -> bool {
+        self.covers_since == Some(version) || self.listed.back().is_some_and(|(last, _)| *last == version)
+    }
+
+    /// Forgets the versions that a newer known version makes unnecessary.
+    pub(crate) fn prune(&mut self, known: u64) {
+        while self.listed.get(1).is_some_and(|(version, _)| *version <= known) {
+            self.listed.pop_front();
+        }
+    }
+
+    pub(crate) fn list(&mut self, backlog: &mut Backlog, terms: Terms) -> Listing {
+        let Some(first) = backlog.first() else {
+            *self = Self::default();
+            return Listing {
+                keys: BTreeSet::new(),
+                upto: 0,
+                whole: false,
+            };
+        };
+        self.watch_progress(first, backlog.last(), terms);
+        if self.covers_all() {
+            self.promise(backlog.last());
+        }
+        let keys_max = if self.covers_all() { SAMPLE_KEYS } else { KEYS_MAX };
+        // A list that grew shorter would close the server.
+        let kept = self
+            .listed
+            .back()
+            .filter(|_| !self.was_whole && !self.covers_all());
+        let kept = kept.map_or(0, |(_, upto)| *upto).max(first);
+        let (mut keys, mut upto, mut bytes, mut next) = (BTreeSet::new(), 0, 0, None);
+        for (sequence, key) in backlog.iter() {
+            bytes += Text::written_bytes(key);
+            if sequence > kept && (keys.len() >= keys_max || bytes > terms.room_bytes) {
+                next = Some(sequence);
+                break;
+            }
+            keys.insert(Text(key.clone()));
+            upto = sequence;
+        }
+        backlog.hand_out(upto);
+        self.promise(upto);
+        if self
+            .listed
+            .back()
+            .is_none_or(|(_, before)| *before < self.promised)
+            && !self.covers_all()
+        {
+            self.remember(terms.version);
+        }
+        self.was_whole = self.covers_all() || next.is_some_and(|next| next <= self.promised);
+        Listing {
+            keys,
+            upto,
+            whole: self.was_whole,
+        }
+    }
+
+    fn remember(&mut self, version: u64) {
+        // While nothing becomes known, the newest versions are merged. That only delays their entries.
+        if self.listed.len() >= KEYS_MAX {
+            self.listed.pop_back();
+        }
+        self.listed.push_back((version, self.promised));
+    }
+
+    fn watch_progress(&mut self, first: u64, last: u64, terms: Terms) {
+        if self.front.is_some_and(|(front, _)| front != first) {
+            self.front = None;
+            // Another router reaches the server, and must get it back soon.
+            if !terms.reaches && self.covers_since.take().is_some() {
+                self.promise(last);
+            }
+        }
+        if self.front.is_none() && self.is_known(first, terms.published) {
+            self.front = Some((first, terms.now));
+        }
+        if self
+            .front
+            .is_some_and(|(_, since)| since + STALLED_AFTER <= terms.now)
+        {
+            self.covers_since.get_or_insert(terms.version);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Outgoing, Terms};
+    use crate::backlog::Backlog;
+    use crate::backlog::tests::add;
+
+    struct Router {
+        backlog: Backlog,
+        outgoing: Outgoing,
+        terms: Terms,
+        start: Instant,
+        is_heard: bool,
+    }
+
+    impl Router {
+        fn with_keys(count: u64) -> Self {
+            let start = servers::clock::now();
+            let terms = Terms {
+                version: 0,
+                published: 0,
+                reaches: false,
+                room_bytes: 1 << 16,
+                now: start,
+            };
+            let (backlog, outgoing) = Default::default();
+            let mut router = Self {
+                backlog,
+                outgoing,
+                terms,
+                start,
+                is_heard: true,
+            };
+            router.miss(count);
+            router
+        }
+
+        fn miss(&mut self, count: u64) {
+            for _ in 0..count {
+                let key = format!("k{}", self.backlog.last());
+                add(&mut self.backlog, &key);
+            }
+        }
+
+        /// Writes a statement. Returns the number of listed keys, and whether the notice is whole.
+        fn at(&mut self, millis: u64) -> (usize, bool) {
+            self.terms.now = self.start + Duration::from_millis(millis);
+            self.terms.published = if self.is_heard { self.terms.version } else { 0 };
+            self.terms.version += 1;
+            let listing = self.outgoing.list(&mut self.backlog, self.terms);
+            (listing.keys.len(), listing.whole)
+        }
+    }
+
+    #[test]
+    fn a_server_that_another_router_reaches_is_never_closed() {
+        let mut router = Router::with_keys(5000);
+        for round in 0..10 {
+            assert_eq!(router.at(round * 1000), (1000, false));
+            assert_eq!(router.at(round * 1000 + 500), (1000, false));
+            router.backlog.settle((round + 1) * 1000);
+            router.miss(1000);
+        }
+    }
+
+    #[test]
+    fn a_server_that_nobody_reaches_is_closed_and_later_writes_do_not_wait() {
+        let mut router = Router::with_keys(20);
+        assert_eq!(
+            [0, 10, 1009, 1010].map(|at| router.at(at)),
+            [(20, false), (20, false), (20, false), (16, true)]
+        );
+        router.miss(1);
+        assert!(router.outgoing.is_known(20, 1) && !router.outgoing.is_known(21, 3));
+        assert!(router.outgoing.is_known(21, 4));
+    }
+
+    #[test]
+    fn a_notice_that_nobody_can_see_closes_nothing() {
+        let mut router = Router::with_keys(20);
+        router.is_heard = false;
+        assert_eq!([0, 10, 60_000].map(|at| router.at(at)), [(20, false); 3]);
+    }
+
+    #[test]
+    fn a_server_opens_when_the_covered_entries_fit() {
+        let mut router = Router::with_keys(20);
+        let _ = [0, 10, 1010].map(|at| router.at(at));
+        router.miss(1480);
+        router.backlog.settle(16);
+        assert_eq!(router.at(5000), (1000, true));
+        router.miss(5000);
+        assert!(
+            !router.outgoing.is_known(1501, u64::MAX),
+            "new entries are not covered"
+        );
+        router.backlog.settle(1016);
+        assert_eq!(router.at(5100), (1000, false));
+    }
+
+    #[test]
+    fn a_listed_key_stays_listed_when_the_room_shrinks() {
+        let mut router = Router::with_keys(500);
+        assert_eq!(router.at(0), (500, false));
+        router.terms.room_bytes = 10;
+        router.miss(10);
+        assert_eq!(router.at(10), (500, false));
+    }
+
+    #[test]
+    fn entries_of_an_earlier_process_that_do_not_fit_close_the_server() {
+        let mut router = Router::with_keys(1001);
+        router.outgoing.promise(1001);
+        assert_eq!(router.at(0), (1000, true));
+    }
+}

@@ -1,0 +1,186 @@
+//! The ledger's records at the coordinator, and the decisions that follow from them. This module does no I/O.
+//!
+//! ```text
+//! notice/PROCESS          the statement of that process
+//! reader/PROCESS          up to which revision it obeys the notices; deleted with its session
+//! pending/ROUTER/SERVER   a mark, which closes the whole server for the routers of older releases
+//! router/PROCESS          it belongs to the cluster, also for a while after its session has ended
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordination::store::{Revision, Snapshot, StoreError};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::statement::Statement;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reader {
+    /// Its new reads obey all notices and marks up to this revision.
+    pub heard: Revision,
+    /// False for a router of an older release, which knows only marks.
+    #[serde(default)]
+    pub notices: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    /// The process that has the pending deletes.
+    pub by: String,
+    /// Whether that process has a notice too, which says more.
+    #[serde(default)]
+    pub notice: bool,
+}
+
+/// Records of one kind by their names, each with the revision of its last write.
+pub(crate) type Found<T> = BTreeMap<String, (Revision, T)>;
+
+/// Parses the records under `prefix`.
+pub(crate) fn parse<T: DeserializeOwned>(prefix: &str, snapshot: &Snapshot) -> Result<Found<T>, StoreError> {
+    let records = snapshot.records.iter().map(|record| {
+        let value = serde_json::from_str(&record.value);
+        let value = value.map_err(|error| StoreError::Refused(format!("{}: {error}", record.key)))?;
+        let name = record.key.strip_prefix(prefix).unwrap_or_default();
+        Ok((name.to_owned(), (record.revision, value)))
+    });
+    records.collect()
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    /// The marks and statements are at least as new as this.
+    pub revision: Revision,
+    pub readers: Found<Reader>,
+    /// Whether `readers` has the other routers too.
+    pub has_all_readers: bool,
+    pub marks: Found<Mark>,
+    pub statements: Found<Statement>,
+    pub members: BTreeSet<String>,
+}
+
+impl Records {
+    /// The marks, as router, server, revision and record.
+    pub(crate) fn marks(&self) -> impl Iterator<Item = (&str, &str, Revision, &Mark)> {
+        self.marks.iter().filter_map(|(name, (revision, mark))| {
+            let (router, server) = name.split_once('/')?;
+            Some((router, server, *revision, mark))
+        })
+    }
+
+    /// The revision that `process` must acknowledge, because another router may wait for that.
+    pub(crate) fn to_acknowledge(&self, process: &str) -> Revision {
+        let statements = self
+            .statements
+            .iter()
+            .filter(|(by, (_, statement))| *by != process && !statement.notices.is_empty());
+        let marks = self.marks.values().filter(|(_, mark)| !mark.notice);
+        let statements = statements.map(|(_, (revision, _))| *revision);
+        statements
+            .chain(marks.map(|(revision, _)| *revision))
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// The revision up to which the routers that know notices obey them. `out_of_touch` are further processes that
+    /// read servers. `is_own` selects this process and its predecessors.
+    pub(crate) fn heard_by_all<'a>(
+        &'a self,
+        out_of_touch: impl Iterator<Item = &'a String>,
+        is_own: impl Fn(&str) -> bool,
+    ) -> Revision {
+        let all = self.members.iter().chain(self.readers.keys()).chain(out_of_touch);
+        let heard = all
+            .filter(|process| !is_own(process))
+            .map(|process| match self.readers.get(process) {
+                Some((_, reader)) if reader.notices => reader.heard,
+                Some(_) => Revision::MAX,
+                None => 0,
+            });
+        heard.min().unwrap_or(Revision::MAX)
+    }
+
+    /// The revision up to which the routers of older releases obey the marks. `None` if there is no such router.
+    pub(crate) fn heard_by_old_routers(&self, is_own: impl Fn(&str) -> bool) -> Option<Revision> {
+        let old = self
+            .readers
+            .iter()
+            .filter(|(process, (_, reader))| !reader.notices && !is_own(process));
+        old.map(|(_, (_, reader))| reader.heard).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Mark, Reader, Records};
+
+    #[test]
+    fn a_notice_is_known_when_every_router_that_may_read_has_acknowledged_it() {
+        let new = |heard| Reader { heard, notices: true };
+        let old = |heard| Reader {
+            heard,
+            notices: false,
+        };
+        for (what, readers, members, out_of_touch, expected) in [
+            ("alone", vec![], vec![], vec![], (u64::MAX, None)),
+            (
+                "the slowest counts",
+                vec![("b", new(7)), ("c", new(5))],
+                vec!["b"],
+                vec![],
+                (5, None),
+            ),
+            (
+                "a lost router may still read",
+                vec![("b", new(7))],
+                vec!["b", "c"],
+                vec![],
+                (0, None),
+            ),
+            (
+                "so may one on the servers",
+                vec![("b", new(7))],
+                vec!["b"],
+                vec!["c"],
+                (0, None),
+            ),
+            (
+                "a predecessor has ended",
+                vec![("a-1", old(1))],
+                vec!["a-1"],
+                vec![],
+                (u64::MAX, None),
+            ),
+            (
+                "old routers hear marks",
+                vec![("b", new(7)), ("c", old(3))],
+                vec!["c"],
+                vec![],
+                (7, Some(3)),
+            ),
+        ] {
+            let records = Records {
+                readers: readers
+                    .into_iter()
+                    .map(|(name, reader)| (name.to_owned(), (1, reader)))
+                    .collect(),
+                members: members.into_iter().map(str::to_owned).collect(),
+                ..Records::default()
+            };
+            let out_of_touch: Vec<String> = out_of_touch.into_iter().map(str::to_owned).collect();
+            let is_own = |process: &str| process.starts_with("a-");
+            let heard = (
+                records.heard_by_all(out_of_touch.iter(), is_own),
+                records.heard_by_old_routers(is_own),
+            );
+            assert_eq!(heard, expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn the_records_of_older_releases_are_told_apart() {
+        let reader: Reader = serde_json::from_str(r#"{"heard":4}"#).expect("a reader");
+        let mark: Mark = serde_json::from_str(r#"{"by":"p"}"#).expect("a mark");
+        assert!(!reader.notices && !mark.notice);
+    }
+}

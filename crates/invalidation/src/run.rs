@@ -1,0 +1,167 @@
+//! Runs the ledger: starts a task for each server that has work, writes the journal, and takes part in the
+//! cluster.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use host::disk::Disk;
+use parking_lot::Mutex;
+use servers::clock;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::at_coordinator::Announcer;
+use crate::cluster::{Cluster, Membership};
+use crate::deleter::Deleter;
+use crate::flagger::Flagger;
+use crate::ledger::{Ledger, ReplicatedPool};
+use crate::on_servers::look_out;
+use crate::storage::{Batch, Storage};
+use crate::task::Task;
+
+/// How often deadlines are checked while there are any.
+const TICK: Duration = Duration::from_millis(50);
+/// How long the router tries to tell the coordinator that it ends.
+const LEAVE_MAX: Duration = Duration::from_secs(1);
+/// The pause after the journal could not be written.
+const DISK_REST: Duration = Duration::from_millis(50);
+
+/// The kinds of task. A server has at most one of each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Identify,
+    Delete,
+    Sweep,
+}
+
+impl Ledger {
+    /// Does all the ledger's work until `ended` is true. It needs a runtime with local tasks. At the end, it saves
+    /// what is left and unlocks the folder.
+    pub async fn run(self: Arc<Self>, cluster: Option<Membership>, mut ended: watch::Receiver<bool>) {
+        let writer = self
+            .storage
+            .lock()
+            .take()
+            .zip(self.state_disk().cloned())
+            .map(|(storage, disk)| Writer {
+                storage: Arc::new(Mutex::new(storage)),
+                disk,
+            });
+        let cluster = cluster.map(|membership| Rc::new(Cluster::new(Arc::clone(&self), membership)));
+        let mut announcer = cluster.clone().map(Announcer::new);
+        let gutter_keys = self.gutter_keys();
+        tokio::select! {
+            biased;
+            // An error means that the sender is gone, which is an end too.
+            _ = ended.wait_for(|ended| *ended) => {}
+            () = self.supervise() => {}
+            _ = gutter_keys.run() => {}
+            () = optional(writer.as_ref().map(|writer| writer.run(&self))) => {}
+            () = optional(announcer.as_mut().map(Announcer::run)) => {}
+            () = optional(cluster.map(look_out)) => {}
+        }
+        if let Some(writer) = &writer {
+            writer.write_batch(&self).await;
+            // A batch that was under way holds the folder's lock until it is through.
+            writer.disk.run(|_| ()).await;
+        }
+        if let Some(announcer) = &mut announcer {
+            // If this fails, the others find out when the session ends.
+            let _ = timeout(LEAVE_MAX, announcer.leave()).await;
+        }
+    }
+
+    async fn supervise(self: &Arc<Self>) {
+        let mut tasks = BTreeMap::new();
+        let mut flaggers: Vec<(ReplicatedPool, Vec<Task>)> = Vec::new();
+        loop {
+            let has_deadlines = self.books.lock().expire(clock::now());
+            self.start_tasks(&mut tasks);
+            let pools = self.flagged_pools.lock().clone();
+            flaggers.retain(|(pool, _)| pools.contains(pool));
+            for (pool, lease) in pools.into_iter().zip(self.limits.lease.into_iter().cycle()) {
+                if flaggers.iter().all(|(known, _)| *known != pool) {
+                    let tasks = Flagger::for_pool(self, &pool, lease)
+                        .into_iter()
+                        .map(|flagger| Task::spawn(flagger.run()));
+                    flaggers.push((pool, tasks.collect()));
+                }
+            }
+            let news = self.wakers.supervisor.notified();
+            if has_deadlines {
+                let _ = timeout(TICK, news).await;
+            } else {
+                news.await;
+            }
+        }
+    }
+
+    fn start_tasks(self: &Arc<Self>, tasks: &mut BTreeMap<(usize, Role), Task>) {
+        tasks.retain(|_, task| task.is_running());
+        for (number, account) in self.books.lock().accounts.iter_mut().enumerate() {
+            if let Some(server) = account.to_identify.take() {
+                let ledger = Arc::clone(self);
+                tasks
+                    .entry((number, Role::Identify))
+                    .or_insert_with(|| Task::spawn(async move { ledger.identify(&server).await }));
+            }
+            let deleter = || Deleter {
+                ledger: Arc::clone(self),
+                gate: Arc::clone(&account.gate),
+            };
+            if account.server.is_some() && account.has_job() {
+                tasks
+                    .entry((number, Role::Delete))
+                    .or_insert_with(|| Task::spawn(deleter().delete_keys()));
+            }
+            if account.server.is_some() && account.next_sweep().is_some() {
+                tasks
+                    .entry((number, Role::Sweep))
+                    .or_insert_with(|| Task::spawn(deleter().sweep()));
+            }
+        }
+    }
+}
+
+/// Runs `work`, or waits forever if there is none.
+async fn optional(work: Option<impl Future<Output = ()>>) {
+    match work {
+        Some(work) => work.await,
+        None => pending().await,
+    }
+}
+
+/// Writes everything that waits as one batch, so that a slow disk delays only the requests that need it.
+struct Writer {
+    storage: Arc<Mutex<Storage>>,
+    disk: Disk,
+}
+
+impl Writer {
+    async fn run(&self, ledger: &Ledger) {
+        loop {
+            if !self.write_batch(ledger).await {
+                ledger.wakers.writer.notified().await;
+            } else if ledger.disk().1.is_some() {
+                sleep(DISK_REST).await;
+            }
+        }
+    }
+
+    /// Returns false if there was nothing to write.
+    async fn write_batch(&self, ledger: &Ledger) -> bool {
+        let Some(batch) = Batch::take(&mut ledger.books.lock()) else {
+            return false;
+        };
+        let storage = Arc::clone(&self.storage);
+        let written = self
+            .disk
+            .run(move |files| storage.lock().write(files, batch))
+            .await;
+        written.apply(&mut ledger.books.lock());
+        true
+    }
+}

@@ -1,0 +1,186 @@
+//! What a router tells the other routers of its cluster, as JSON.
+//!
+//! Each router process has one [`Statement`]. It stands at the coordinator under `notice/PROCESS`, and in a
+//! [`Line`] of an item on some servers. A reader keeps the highest version that it has seen.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::scope::Pattern;
+
+/// The bytes of a key that are written as `%XX`, beside those above 127.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ').add(b'"').add(b'\\');
+
+/// A key, or a part of one. It may hold any bytes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Text(pub Arc<[u8]>);
+
+impl Text {
+    /// The length in JSON, with quotes and a comma.
+    pub(crate) fn written_bytes(key: &[u8]) -> usize {
+        percent_encode(key, ESCAPED).map(str::len).sum::<usize>() + 3
+    }
+}
+
+impl std::borrow::Borrow<[u8]> for Text {
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&percent_encode(&self.0, ESCAPED))
+    }
+}
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let written = String::deserialize(deserializer)?;
+        Ok(Self(percent_decode_str(&written).collect()))
+    }
+}
+
+impl Serialize for Pattern {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|part| Text(part.as_slice().into())))
+    }
+}
+
+impl<'de> Deserialize<'de> for Pattern {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let parts = Vec::<Text>::deserialize(deserializer)?;
+        Ok(Self(parts.iter().map(|part| part.0.to_vec()).collect()))
+    }
+}
+
+/// The name that a connection got with `hearth hello`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConnectionName {
+    pub router: String,
+    pub run: String,
+    pub number: u64,
+}
+
+impl ConnectionName {
+    /// The line `hearth VERB ROUTER RUN NUMBER`.
+    pub(crate) fn command(&self, verb: &str) -> String {
+        let Self { router, run, number } = self;
+        let [router, run] = [router, run].map(|word| percent_encode(word.as_bytes(), ESCAPED));
+        format!("hearth {verb} {router} {run} {number}\r\n")
+    }
+}
+
+/// Writes that were sent on one connection and not answered. The server may still execute them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LateWrites {
+    /// `None` if the server cannot fence connections.
+    pub connection: Option<ConnectionName>,
+    /// The empty key stands for all keys.
+    pub keys: BTreeSet<Text>,
+}
+
+impl LateWrites {
+    pub(crate) fn have(&self, key: &[u8]) -> bool {
+        self.keys.contains(key) || self.keys.first().is_some_and(|first| first.0.is_empty())
+    }
+}
+
+/// What one router says that one server must forget.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notice {
+    /// The router has more entries than it lists. Nobody may read the server.
+    pub whole: bool,
+    /// The router reaches the server, so the others leave the sweeps to it.
+    pub reaches: bool,
+    /// The keys of its oldest entries. The empty key stands for all keys.
+    pub keys: BTreeSet<Text>,
+    /// The sequence number of the last of these entries.
+    pub upto: u64,
+    /// By their ids, which are unique in the process.
+    pub late: BTreeMap<u64, LateWrites>,
+    pub matching: BTreeMap<u64, Vec<Pattern>>,
+}
+
+impl Notice {
+    pub(crate) fn is_of_all(&self) -> bool {
+        self.keys.first().is_some_and(|first| first.0.is_empty())
+    }
+}
+
+/// The parts of a notice that were carried out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub upto: u64,
+    pub ids: BTreeSet<u64>,
+}
+
+impl Report {
+    pub(crate) fn of_keys(upto: u64) -> Self {
+        Self {
+            upto,
+            ids: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn of_id(id: u64) -> Self {
+        Self {
+            upto: 0,
+            ids: BTreeSet::from([id]),
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.upto = self.upto.max(other.upto);
+        self.ids.extend(&other.ids);
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Statement {
+    /// The id in the router's `--state` folder, which its next process has too. Empty without a folder.
+    pub router: String,
+    pub version: u64,
+    /// By the address of the server.
+    #[serde(default)]
+    pub notices: BTreeMap<String, Notice>,
+    /// By the process whose notice was carried out, and the address of the server.
+    #[serde(default)]
+    pub reports: BTreeMap<String, BTreeMap<String, Report>>,
+    /// The statements of ended processes that this one has taken over, with their versions.
+    #[serde(default)]
+    pub replaces: BTreeMap<String, u64>,
+}
+
+/// What one process keeps in the item on the servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Line {
+    pub statement: Statement,
+    /// It grows every second while the process runs.
+    pub beat: u64,
+    pub is_out_of_touch: bool,
+    /// By pool, the epoch that the process uses.
+    #[serde(default)]
+    pub epochs: BTreeMap<String, u64>,
+}
+
+/// The value of the item on the servers: the lines, by process.
+pub(crate) type Lines = BTreeMap<String, Line>;
+
+#[cfg(test)]
+mod tests {
+    use super::Text;
+
+    #[test]
+    fn a_key_of_any_bytes_survives_json() {
+        let key = Text((0..=255).collect());
+        let json = serde_json::to_string(&key).expect("text");
+        assert_eq!(json.len() + 1, Text::written_bytes(&key.0));
+        assert_eq!(serde_json::from_str::<Text>(&json).expect("a key"), key);
+    }
+}

@@ -1,0 +1,338 @@
+//! Loads the ledger from the `--state` folder, and writes its journal there. The functions that take [`Files`]
+//! block.
+//!
+//! Pending deletes are in the segments of [`crate::spool`]. Late writes, patterns and the contents that were seen
+//! last are in one JSON file, `doubts.json`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use host::disk::{Files, Survives};
+use serde::{Deserialize, Serialize};
+use servers::clock;
+use servers::server::Address;
+use tracing::{error, info, warn};
+
+use crate::account::Wide;
+use crate::backlog::EVERYTHING;
+use crate::books::{Books, Change};
+use crate::contents::{Contents, Identity};
+use crate::doubt::Doubt;
+use crate::record::Record;
+use crate::scope::Pattern;
+use crate::spool::{self, Recovered, Segments, Spool, SpoolError, SyncPolicy};
+use crate::statement::LateWrites;
+
+const DOUBTS_FILE: &str = "doubts.json";
+const DOUBTS_FORMAT: u32 = 1;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct SavedDoubts {
+    format: u32,
+    /// By address.
+    servers: BTreeMap<String, SavedServer>,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct SavedServer {
+    contents: Option<Contents>,
+    late: Vec<SavedDoubt>,
+    matching: Vec<Vec<Pattern>>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct SavedDoubt {
+    writes: LateWrites,
+    sent_to: Option<Identity>,
+    since_unix: u64,
+}
+
+/// What the folder had for servers that only a configuration can name.
+#[derive(Debug, Default)]
+pub(crate) struct Unassigned {
+    /// Files of format 1 know a server by its pool and its name.
+    pub format_1: Vec<Recovered>,
+    /// `doubts.json` was damaged, so any server may hold old values.
+    pub is_damaged: bool,
+}
+
+/// One server's part of a batch.
+#[derive(Debug, Default)]
+struct Part {
+    server: String,
+    bytes: Vec<u8>,
+    added: Vec<u64>,
+    settled: u64,
+}
+
+/// A batch of the journal.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    number: u64,
+    parts: BTreeMap<usize, Part>,
+    converted: Vec<PathBuf>,
+    doubts: Option<SavedDoubts>,
+}
+
+impl Batch {
+    /// Takes everything that waits to be saved.
+    pub(crate) fn take(books: &mut Books) -> Option<Self> {
+        if books.journal.is_empty() {
+            return None;
+        }
+        books.journal.taken += 1;
+        let mut batch = Self {
+            number: books.journal.taken,
+            ..Self::default()
+        };
+        for change in std::mem::take(&mut books.journal.changes) {
+            match change {
+                Change::Added {
+                    account,
+                    sequence,
+                    since_unix,
+                    key,
+                } => {
+                    let part = batch.parts.entry(account).or_default();
+                    let key = &key;
+                    Record::Enqueued {
+                        sequence,
+                        since_unix,
+                        key,
+                    }
+                    .write(&mut part.bytes);
+                    part.added.push(sequence);
+                }
+                Change::Settled { account, upto } => {
+                    let part = batch.parts.entry(account).or_default();
+                    Record::Replayed { sequence: upto }.write(&mut part.bytes);
+                    part.settled = part.settled.max(upto);
+                }
+                Change::Converted { folder } => batch.converted.push(folder),
+            }
+        }
+        for (account, part) in &mut batch.parts {
+            part.server.clone_from(&books.accounts[*account].name);
+        }
+        batch.doubts = std::mem::take(&mut books.journal.has_doubts).then(|| saved_doubts(books));
+        Some(batch)
+    }
+}
+
+fn saved_doubts(books: &Books) -> SavedDoubts {
+    let servers = books.accounts.iter().map(|account| {
+        let late = account.doubts.values().map(|doubt| SavedDoubt {
+            writes: doubt.writes.clone(),
+            sent_to: doubt.sent_to.clone(),
+            since_unix: doubt.since_unix,
+        });
+        let matching = account.wide.values().filter_map(|entry| match &entry.keys {
+            Wide::Matching(patterns) => Some(patterns.clone()),
+            Wide::NotOwned(_) => None,
+        });
+        let saved = SavedServer {
+            // In a cluster, the other routers follow the server's restarts while this one is away.
+            contents: account.contents.clone().filter(|_| books.standing.is_none()),
+            late: late.collect(),
+            matching: matching.collect(),
+        };
+        (account.name.clone(), saved)
+    });
+    let servers = servers.filter(|(_, saved)| *saved != SavedServer::default());
+    SavedDoubts {
+        format: DOUBTS_FORMAT,
+        servers: servers.collect(),
+    }
+}
+
+/// The outcome of a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Written {
+    number: u64,
+    /// The sequence numbers that are not saved, by account.
+    failed: Vec<(usize, Vec<u64>)>,
+    lacks_doubts: bool,
+    error: Option<String>,
+    disk_bytes: u64,
+}
+
+impl Written {
+    /// Finishes the requests that waited for the batch.
+    pub(crate) fn apply(self, books: &mut Books) {
+        if self.error.is_some() && books.journal.error.is_none() {
+            warn!(
+                error = self.error,
+                "cannot write to the --state folder: deletes that miss a server fail until this is repaired. Check its free space and permissions"
+            );
+        }
+        for (number, sequences) in self.failed {
+            let account = &mut books.accounts[number];
+            account.totals.refused += sequences.len() as u64;
+            sequences
+                .into_iter()
+                .for_each(|sequence| account.backlog.not_saved(sequence));
+            books.refuse(self.number, Some(number));
+        }
+        if self.lacks_doubts {
+            books.refuse(self.number, None);
+            books.journal.has_doubts = true;
+        }
+        let journal = &mut books.journal;
+        (journal.written, journal.disk_bytes, journal.error) = (self.number, self.disk_bytes, self.error);
+        books.release();
+    }
+}
+
+/// The locked folder and its files.
+#[derive(Debug)]
+pub(crate) struct Storage {
+    spool: Spool,
+    survives: Survives,
+    /// By account.
+    segments: BTreeMap<usize, Segments>,
+    pub router_id: String,
+}
+
+impl Storage {
+    pub(crate) fn open(
+        files: &dyn Files,
+        folder: &Path,
+        sync: SyncPolicy,
+        books: &mut Books,
+    ) -> Result<(Self, Unassigned), SpoolError> {
+        let spool = Spool::open(files, folder)?;
+        let mut storage = Self {
+            router_id: spool.router_id(files, host::random::u64())?,
+            survives: match sync {
+                SyncPolicy::Off => Survives::ProcessCrash,
+                SyncPolicy::Each => Survives::PowerFailure,
+            },
+            segments: BTreeMap::new(),
+            spool,
+        };
+        books.journal.is_saved = true;
+        let mut unassigned = Unassigned::default();
+        for (recovered, segments) in storage.spool.load(files)? {
+            if recovered.named_in_format_1().is_some() {
+                unassigned.format_1.push(recovered);
+                continue;
+            }
+            books.journal.disk_bytes += segments.disk_bytes();
+            storage.segments.insert(restore(books, recovered), segments);
+        }
+        let path = folder.join(DOUBTS_FILE);
+        match read_doubts(files, &path).map_err(spool::at(&path))? {
+            Some(saved) => restore_doubts(books, saved),
+            None => {
+                error!(path = %path.display(), "a file in the --state folder is damaged: all servers will be emptied, because they may hold old values");
+                unassigned.is_damaged = true;
+            }
+        }
+        Ok((storage, unassigned))
+    }
+
+    pub(crate) fn write(&mut self, files: &dyn Files, batch: Batch) -> Written {
+        let mut written = Written {
+            number: batch.number,
+            ..Written::default()
+        };
+        // Converted files are removed, so their successors must be on the disk.
+        let survives = if batch.converted.is_empty() {
+            self.survives
+        } else {
+            Survives::PowerFailure
+        };
+        for (account, part) in batch.parts {
+            let segments = self
+                .segments
+                .entry(account)
+                .or_insert_with(|| self.spool.segments(&part.server));
+            let highest = part.added.iter().copied().max().unwrap_or(0);
+            if highest.max(segments.highest()) > part.settled
+                && let Err(error) = segments.append(files, &part.bytes, highest, survives)
+            {
+                written.error = Some(error.to_string());
+                written.failed.push((account, part.added));
+            }
+            // If this is lost, the deletes are repeated after a restart.
+            segments.replayed(files, part.settled);
+        }
+        // A doubt that has ended stays in the file until the pending deletes of its keys are saved.
+        if let (Some(doubts), None) = (&batch.doubts, &written.error) {
+            let json = serde_json::to_vec(doubts).expect("all keys of its maps are text");
+            let saved = files.replace(&self.spool.folder.join(DOUBTS_FILE), &json, self.survives);
+            written.error = saved.err().map(|error| error.to_string());
+        }
+        written.lacks_doubts = batch.doubts.is_some() && written.error.is_some();
+        for folder in batch.converted.iter().filter(|_| written.error.is_none()) {
+            if let Err(error) = files.remove_folder(folder) {
+                warn!(path = %folder.display(), %error, "cannot remove old files from the --state folder");
+            }
+        }
+        written.disk_bytes = self.segments.values().map(Segments::disk_bytes).sum();
+        written
+    }
+}
+
+/// Puts a server's pending deletes into its account, and returns the account's number.
+fn restore(books: &mut Books, recovered: Recovered) -> usize {
+    let (server, invalidations) = (&recovered.server, recovered.enqueued.len());
+    info!(%server, invalidations, "pending deletes loaded from the --state folder");
+    let number = books.number(&Address::written(server));
+    books.with_backlog(number, |account| {
+        for (sequence, since_unix, key) in recovered.enqueued {
+            account.backlog.restore(sequence, key.into(), since_unix);
+        }
+        account.backlog.continue_after(recovered.last_sequence);
+        account.outgoing.promise(recovered.last_sequence);
+    });
+    if recovered.damaged {
+        books.carry_over(number, EVERYTHING);
+    }
+    books.refresh(number);
+    number
+}
+
+/// Returns `None` if the file is damaged.
+fn read_doubts(files: &dyn Files, path: &Path) -> io::Result<Option<SavedDoubts>> {
+    let bytes = match files.read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(SavedDoubts::default())),
+        bytes => bytes?,
+    };
+    let Ok(json) = serde_json::from_slice::<serde_json::Value>(&bytes) else {
+        return Ok(None);
+    };
+    match json["format"]
+        .as_u64()
+        .filter(|format| *format > DOUBTS_FORMAT.into())
+    {
+        Some(format) => Err(io::Error::other(format!(
+            "format {format} is not known: a newer router wrote it"
+        ))),
+        None => Ok(serde_json::from_value(json).ok()),
+    }
+}
+
+fn restore_doubts(books: &mut Books, saved: SavedDoubts) {
+    let (now, now_unix) = (clock::now(), clock::unix().as_secs());
+    for (server, saved) in saved.servers {
+        let number = books.number(&Address::written(&server));
+        let contents = saved.contents.filter(|_| books.standing.is_none());
+        books.accounts[number].kind = contents.as_ref().map(|contents| contents.identity.kind());
+        books.accounts[number].contents = contents;
+        for SavedDoubt {
+            writes,
+            sent_to,
+            since_unix,
+        } in saved.late
+        {
+            let doubt = Doubt::inherited(writes, since_unix, now, now_unix);
+            books.add_doubt(number, Doubt { sent_to, ..doubt });
+        }
+        for patterns in saved.matching {
+            books.add_wide(number, Wide::Matching(patterns));
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! What a ledger finds in its folder, also after a restart and from earlier releases.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use host::disk::Disk;
+use servers::server::Server;
+use servers::tls::Tls;
+use tempfile::TempDir;
+use tokio::runtime::{Builder, LocalOptions};
+
+use crate::record::Record;
+use crate::{
+    BacklogConfig, Ledger, LedgerConfig, OwnKeys, Pattern, Recipients, ReplicatedPool, Scope, SpoolError,
+    SyncPolicy,
+};
+
+fn try_open(folder: &Path) -> Result<Arc<Ledger>, SpoolError> {
+    Ledger::open(LedgerConfig {
+        limits: BacklogConfig {
+            limit_bytes: 1 << 20,
+            replay_rate: 1,
+            quiet_period: Duration::ZERO,
+            lease: None,
+            marks: None,
+        },
+        own_keys: OwnKeys::default(),
+        tls: Tls::default(),
+        sync: SyncPolicy::Off,
+        folder: Some(folder.to_owned()),
+        disk: Disk::start().expect("a thread"),
+    })
+}
+
+/// Opens a ledger whose replicated pool `main` has these servers.
+fn open(folder: &Path, servers: &[&str]) -> Arc<Ledger> {
+    let ledger = try_open(folder).expect("a usable folder");
+    let servers = servers.iter().map(|server| Server::for_tests(server)).collect();
+    let replicated = vec![ReplicatedPool {
+        name: "main".to_owned(),
+        servers,
+    }];
+    ledger.configure(Recipients {
+        replicated,
+        ..Recipients::default()
+    });
+    ledger
+}
+
+/// Saves the entries and unlocks the folder, without contacting a server.
+fn close(ledger: Arc<Ledger>) {
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default());
+    let (_sender, ended) = tokio::sync::watch::channel(true);
+    runtime.expect("a runtime").block_on(ledger.run(None, ended));
+}
+
+fn pending(ledger: &Ledger, server: &str) -> BTreeSet<String> {
+    let number = ledger.replica(&Server::for_tests(server)).number;
+    let books = ledger.books.lock();
+    books.accounts[number]
+        .backlog
+        .iter()
+        .map(|(_, key)| String::from_utf8_lossy(key).into_owned())
+        .collect()
+}
+
+fn may_read(ledger: &Ledger, server: &str, key: &str) -> bool {
+    ledger.may_read(&Server::for_tests(server), key.as_bytes())
+}
+
+/// Writes one server's file in format 1.
+fn write_format_1(folder: &Path, server: &str, keys: &[&str]) {
+    let (mut bytes, replica) = (Vec::new(), server.as_bytes());
+    Record::Of { replica }.write(&mut bytes);
+    for (sequence, key) in (1..).zip(keys) {
+        let (since_unix, key) = (1, key.as_bytes());
+        Record::Enqueued {
+            sequence,
+            since_unix,
+            key,
+        }
+        .write(&mut bytes);
+    }
+    let folder = folder.join(server.replace('\0', "."));
+    fs::create_dir_all(&folder).expect("a folder");
+    fs::write(folder.join("00000001.debt"), bytes).expect("written");
+}
+
+/// A copy of what a release stored: see `tests/stored/router/README.md`.
+fn stored(name: &str) -> TempDir {
+    let folder = TempDir::new().expect("a scratch folder");
+    copy(
+        &Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../tests/stored/router")
+            .join(name),
+        folder.path(),
+    );
+    folder
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a folder");
+    for entry in fs::read_dir(from).expect("there") {
+        let path = entry.expect("an entry").path();
+        let to = to.join(path.file_name().expect("a name"));
+        match path.is_dir() {
+            true => copy(&path, &to),
+            false => drop(fs::copy(&path, &to).expect("room")),
+        }
+    }
+}
+
+#[test]
+fn keys_patterns_and_all_are_there_after_a_restart() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let ledger = open(folder.path(), &["h:1", "h:2"]);
+    let (first, second) = (Server::for_tests("h:1"), Server::for_tests("h:2"));
+    drop(ledger.record(&first, Scope::Key(b"k".as_slice().into())));
+    drop(ledger.record(
+        &first,
+        Scope::Matching(vec![Pattern(vec![b"user:".to_vec(), Vec::new()])]),
+    ));
+    drop(ledger.record(&second, Scope::All));
+    close(ledger);
+    let ledger = open(folder.path(), &["h:1", "h:2"]);
+    assert_eq!(
+        ["k", "user:1", "other"].map(|key| may_read(&ledger, "h:1", key)),
+        [false, false, true]
+    );
+    assert!(!may_read(&ledger, "h:2", "other"));
+}
+
+#[test]
+fn a_damaged_file_of_doubts_empties_the_servers_once_and_a_newer_one_is_refused() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let path = folder.path().join("doubts.json");
+    fs::write(&path, r#"{"format":1,"serv"#).expect("written");
+    close(open(folder.path(), &["h:1"]));
+    let ledger = open(folder.path(), &["h:1", "h:2"]);
+    assert_eq!(
+        ["h:1", "h:2"].map(|server| may_read(&ledger, server, "k")),
+        [false, true]
+    );
+    close(ledger);
+    fs::write(&path, r#"{"format":2}"#).expect("written");
+    let error = try_open(folder.path()).expect_err("it is not known");
+    assert!(error.to_string().contains("format 2"), "{error}");
+}
+
+#[test]
+fn pending_deletes_of_format_1_are_converted_when_their_server_is_in_a_pool() {
+    let folder = TempDir::new().expect("a scratch folder");
+    write_format_1(folder.path(), "main\0b", &["k1", "k2", "k3"]);
+    write_format_1(folder.path(), "main\0gone", &["k4"]);
+    for start in 1..3 {
+        let ledger = open(folder.path(), &["a=h:1", "b=h:2"]);
+        assert_eq!(
+            ["h:1", "h:2"].map(|server| pending(&ledger, server).len()),
+            [0, 3],
+            "start {start}"
+        );
+        close(ledger);
+        assert!(!folder.path().join("main.b").exists(), "converted");
+        assert!(folder.path().join("main.gone").exists(), "it may come back");
+    }
+    assert_eq!(
+        pending(&open(folder.path(), &["a=h:1", "gone=h:3"]), "h:3").len(),
+        1
+    );
+}
+
+#[test]
+fn files_of_format_1_stay_while_the_new_ones_cannot_be_written() {
+    let folder = TempDir::new().expect("a scratch folder");
+    write_format_1(folder.path(), "main\0b", &["k1"]);
+    // A file takes the place of the server's folder.
+    fs::write(folder.path().join(crate::spool::folder_name("h:2")), "").expect("written");
+    close(open(folder.path(), &["a=h:1", "b=h:2"]));
+    assert!(folder.path().join("main.b").exists());
+}
+
+#[test]
+fn what_earlier_releases_stored_opens_whole() {
+    for name in ["format-1", "format-2", "coordinator-records-1"] {
+        let folder = stored(name);
+        let id = fs::read_to_string(folder.path().join("router-id")).expect("there");
+        for start in 1..3 {
+            let ledger = open(folder.path(), &["a=127.0.0.1:26001", "b=127.0.0.1:26002"]);
+            assert_eq!(ledger.router_id, id, "{name}");
+            let expected = [
+                BTreeSet::new(),
+                (0..20).map(|number| format!("user:{number}")).collect(),
+            ];
+            let found = ["127.0.0.1:26001", "127.0.0.1:26002"].map(|server| pending(&ledger, server));
+            assert_eq!(found, expected, "{name}, start {start}");
+            close(ledger);
+        }
+    }
+}
+
+#[test]
+fn stored_doubts_open_whole() {
+    let folder = stored("doubts-1");
+    for start in 1..3 {
+        let ledger = open(folder.path(), &[]);
+        for server in ["127.0.0.1:26001", "127.0.0.1:26002"] {
+            let number = ledger.replica(&Server::for_tests(server)).number;
+            let books = ledger.books.lock();
+            let account = &books.accounts[number];
+            assert!(
+                account.contents.is_some() && account.late_keys() == 1,
+                "{server}, start {start}"
+            );
+            assert!(
+                account.forbids(b"user:7") && !account.forbids(b"other"),
+                "{server}, start {start}"
+            );
+        }
+        close(ledger);
+    }
+}

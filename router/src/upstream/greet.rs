@@ -1,0 +1,71 @@
+//! Sends the ledger's greeting on a new connection, before any request.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use invalidation::{Greeting, Ledger, NamedConnection};
+use servers::server::Server;
+
+use crate::net::socket::{Read, Socket};
+
+/// The size of one read, and the longest line of the reply.
+const LINE_MAX_BYTES: usize = 4096;
+
+/// Names the connection and checks the server's contents, as far as the server can do that.
+pub(super) async fn greet(
+    mut socket: Socket,
+    ledger: Arc<Ledger>,
+    server: Arc<Server>,
+) -> io::Result<(Socket, NamedConnection)> {
+    let mut greeting = ledger.greeting(server).await;
+    if !greeting.request().is_empty() {
+        let (mut sent, mut input) = (0, Vec::new());
+        poll_fn(
+            |cx| match exchange(&mut socket, cx, &mut greeting, (&mut sent, &mut input)) {
+                Ok(false) => Poll::Pending,
+                done => Poll::Ready(done),
+            },
+        )
+        .await?;
+    }
+    Ok((socket, greeting.finish()?))
+}
+
+/// Sends and reads as much as possible. Returns whether the reply is complete.
+fn exchange(
+    socket: &mut Socket,
+    cx: &mut Context<'_>,
+    greeting: &mut Greeting,
+    (sent, input): (&mut usize, &mut Vec<u8>),
+) -> io::Result<bool> {
+    *sent += socket.write(cx, &greeting.request()[*sent..])?;
+    let mut buffer = [0; LINE_MAX_BYTES];
+    loop {
+        let (length, is_drained) = match socket.read(cx, &mut buffer) {
+            Ok(Read::Pending) => return Ok(false),
+            Ok(Read::Full(length)) => (length, false),
+            Ok(Read::Drained(length)) => (length, true),
+            Ok(Read::Eof) | Err(_) => return Err(greeting.failed("the server has closed the connection")),
+        };
+        input.extend_from_slice(&buffer[..length]);
+        let mut used = 0;
+        for line in input
+            .split_inclusive(|byte| *byte == b'\n')
+            .filter(|line| line.ends_with(b"\n"))
+        {
+            used += line.len();
+            if greeting.hear(line.trim_ascii_end())? {
+                return Ok(true);
+            }
+        }
+        input.drain(..used);
+        if input.len() > LINE_MAX_BYTES {
+            return Err(greeting.failed("a line without end"));
+        }
+        if is_drained {
+            return Ok(false);
+        }
+    }
+}
