@@ -6,9 +6,9 @@
 //! /hearth/CLUSTER/routes/SHAPE    the routers with these routes switch to others together
 //! /hearth/CLUSTER/router/ID       a router that uses the rings, and which revision it knows
 //! /hearth/CLUSTER/alive/SESSION   deleted when that session ends
-//! /hearth/CLUSTER/pending/ROUTER/SERVER   that router has pending deletes for that server; outlives sessions
-//! /hearth/CLUSTER/reader/ID       a router that reads servers, and which marks it knows; deleted with its session
 //! ```
+//!
+//! The crate `invalidation` keeps its own records under the same prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -212,19 +212,6 @@ pub struct Delay {
     pub needs_force: bool,
 }
 
-/// A notice that a router has pending deletes for a server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
-    /// The reader ID of the process that will replay the deletes.
-    pub by: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reader {
-    /// The router's new reads respect all marks up to this revision.
-    pub heard: Revision,
-}
-
 /// A record of the coordination store, with the revision at which it was last written.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Seen<T> {
@@ -244,9 +231,6 @@ pub struct View {
     pub switches: BTreeMap<String, Seen<Switch>>,
     pub routers: BTreeMap<String, Seen<Router>>,
     pub alive: BTreeSet<SessionId>,
-    /// The notices of pending deletes, keyed by `ROUTER/SERVER`.
-    pub pending: BTreeMap<String, Seen<Mark>>,
-    pub readers: BTreeMap<String, Seen<Reader>>,
 }
 
 /// A record that this release cannot parse. Coordination stops until an operator fixes it.
@@ -276,9 +260,7 @@ impl View {
                 "routes" => put(&mut view.switches, name, record).map_err(unreadable)?,
                 "router" => put(&mut view.routers, name, record).map_err(unreadable)?,
                 "alive" => view.alive.extend(name.parse().map(SessionId)),
-                "pending" => put(&mut view.pending, name, record).map_err(unreadable)?,
-                "reader" => put(&mut view.readers, name, record).map_err(unreadable)?,
-                // Ignore unknown records, which come from a later version or were written by hand.
+                // Other records belong to the crate `invalidation` or to a later version.
                 _ => {}
             }
         }

@@ -300,6 +300,5 @@ async fn the_records_that_an_earlier_release_stored_are_understood() {
         .map(|server| server.name.as_str())
         .collect();
     assert_eq!(servers, ["c", "d"]);
-    assert!(view.pending.keys().all(|mark| mark.ends_with("/127.0.0.1:26002")));
-    assert_eq!((view.pending.len(), view.routers.len()), (1, 1));
+    assert_eq!(view.routers.len(), 1);
 }

@@ -24,7 +24,6 @@
 
 pub use host::clock;
 
-pub mod run_all;
 pub mod stream;
 pub mod tls;
 

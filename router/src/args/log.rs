@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn a_module_is_found_by_its_former_name() {
         for (filter, module, is_logged) in [
-            ("router::reload=debug", "router::control::plan", true),
+            ("router::reload=debug", "router::control::builder", true),
             (
                 "router::invalidation::replayer=debug",
                 "invalidation::deleter",

@@ -264,7 +264,7 @@ impl ServerConnection {
     /// necessary.
     #[inline]
     pub(crate) fn commit(&mut self, asked: PendingRequest, now: Micros) {
-        self.has_watchers |= asked.watcher != Watcher::NOBODY;
+        self.has_watchers |= asked.watcher != Watcher::NONE;
         self.flight.push(asked, now);
         self.counters.requests.add(1);
         if matches!(self.link, ConnectionState::Idle) {
@@ -381,7 +381,7 @@ impl ServerConnection {
                     op: Op::Get,
                     expect: ReplyFormat::Version,
                     quiet: false,
-                    watcher: Watcher::NOBODY,
+                    watcher: Watcher::NONE,
                     keys: 0,
                 };
                 self.flight.push(probe, now);

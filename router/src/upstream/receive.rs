@@ -194,7 +194,7 @@ impl ServerConnection {
         // A single-key hit has no misses to report.
         let may_lack = |asked: &PendingRequest| {
             let is_single = asked.keys == 1 && !matches!(asked.to, ReplyTo::Line { .. });
-            asked.watcher != Watcher::NOBODY && !(is_single && input.first() == Some(&b'V'))
+            asked.watcher != Watcher::NONE && !(is_single && input.first() == Some(&b'V'))
         };
         if self.flight.head_tag().is_some_and(may_lack)
             && let Some((_, keys)) = self.flight.head()

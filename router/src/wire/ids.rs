@@ -51,6 +51,4 @@ pub(crate) struct Watcher(pub u8);
 impl Watcher {
     /// No handle watches the request.
     pub(crate) const NONE: Self = Self(0);
-    /// The name that `upstream` uses for [`Watcher::NONE`].
-    pub(crate) const NOBODY: Self = Self::NONE;
 }
