@@ -353,6 +353,11 @@ impl Ledger {
         let _ = timeout(FIRST_LOOK_MAX, looked).await;
     }
 
+    /// Whether the notices of the other routers are known. Until then, no key is read from any server.
+    pub fn is_informed(&self) -> bool {
+        !self.books.lock().is_blind(clock::now())
+    }
+
     /// The handle of a server's account.
     pub fn replica(&self, server: &Server) -> Arc<ServerBacklog> {
         let mut books = self.books.lock();
