@@ -133,6 +133,17 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Why the load balancer should not send clients here, or `None` if it should.
+    pub(crate) fn why_unready(&self) -> Option<&'static str> {
+        if !self.gate.is_ready() {
+            Some("the list of servers is unknown or may be outdated: see \"trouble\" in GET /change")
+        } else if !self.invalidations.is_informed() {
+            Some("the pending deletes of the other routers are not known yet")
+        } else {
+            None
+        }
+    }
+
     /// Deletes the keys of changed rows through the worker that `open` connects to, until the router stops.
     pub(crate) async fn run_database(self: Arc<Self>, open: Connect) {
         let Some(database) = self.database.clone() else {

@@ -353,9 +353,14 @@ impl Ledger {
         let _ = timeout(FIRST_LOOK_MAX, looked).await;
     }
 
-    /// Whether the notices of the other routers are known. Until then, no key is read from any server.
+    /// Whether this process has learned once which deletes the other routers have pending. Until then, no key is
+    /// read from any server.
     pub fn is_informed(&self) -> bool {
-        !self.books.lock().is_blind(clock::now())
+        let books = self.books.lock();
+        books
+            .standing
+            .as_ref()
+            .is_none_or(|standing| standing.reads_until.is_some())
     }
 
     /// The handle of a server's account.

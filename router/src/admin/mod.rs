@@ -117,9 +117,8 @@ const PATHS: [&str; 23] = [
 async fn readyz(State(admin): State<Admin>) -> Response {
     if admin.draining.load(Ordering::Relaxed) {
         (StatusCode::SERVICE_UNAVAILABLE, "draining\n").into_response()
-    } else if !admin.shared.gate.is_ready() {
-        let why = "the list of servers is unknown or may be outdated: see \"trouble\" in GET /change\n";
-        (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+    } else if let Some(why) = admin.shared.why_unready() {
+        (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
     } else {
         "ready\n".into_response()
     }

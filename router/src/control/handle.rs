@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use servers::tls::ReloadMode;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::driver::{Driver, report_failure, resolve};
@@ -22,6 +22,8 @@ use crate::worker::WorkerHandle;
 
 /// How many orders wait for the driver. Further callers wait for room.
 const ORDERS_MAX: usize = 64;
+/// How often a starting router checks whether it knows the pending deletes of the other routers.
+const INFORMED_POLL: Duration = Duration::from_millis(10);
 /// How long a starting router waits for its coordinator, before it reports that it has started.
 const MEET_MAX: Duration = Duration::from_secs(5);
 
@@ -67,7 +69,14 @@ impl Control {
     /// Waits until the router serves, or for a few seconds.
     pub(crate) async fn started(&self) {
         let mut progress = self.shared.change.progress.subscribe();
-        let serves = progress.wait_for(|progress| progress.since.is_some() && self.shared.gate.is_open());
+        let serves = async {
+            let _ = progress
+                .wait_for(|progress| progress.since.is_some() && self.shared.gate.is_open())
+                .await;
+            while !self.shared.invalidations.is_informed() {
+                sleep(INFORMED_POLL).await;
+            }
+        };
         if timeout(MEET_MAX, serves).await.is_err() && !self.shared.gate.is_open() {
             warn!(
                 "this router does not have its cluster's list of servers yet: gets are misses and writes fail until it does"

@@ -41,7 +41,7 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
             "Times the router deleted old values of moved keys from a server";
         gauge "router_servers_unclean" = progress.unclean,
             "Servers that may still hold old values of moved keys. Clients do not read these values";
-        gauge "router_ready" = u8::from(shared.gate.is_ready()),
+        gauge "router_ready" = u8::from(shared.why_unready().is_none()),
             "1 if the router serves, 0 while its list of servers is unknown or may be outdated";
         gauge "router_differing_routers" = shared.server_lists.differing_routers(),
             "Routers that use the same servers with another server list, for longer than --rollout-time";

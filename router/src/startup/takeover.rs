@@ -10,6 +10,8 @@ use servers::clock;
 use service::admin::Token;
 use service::admin::client::{RequestError, request};
 
+use super::error::StartError;
+
 /// Extra time, beyond its drain timeout, that the old router gets to exit during a takeover.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
 /// Poll interval while waiting for the old router to exit.
@@ -29,14 +31,26 @@ pub(crate) fn ask_to_leave(predecessor: &str, token: Option<&Token>) -> Result<(
     }
 }
 
-/// Retries `attempt` until it succeeds or the timeout `patience` has passed.
-pub(crate) fn patiently<T, E>(patience: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+/// Retries `attempt` while the old router may still hold what it needs, for at most `patience`.
+pub(crate) fn patiently<T>(
+    patience: Duration,
+    mut attempt: impl FnMut() -> Result<T, StartError>,
+) -> Result<T, StartError> {
     let deadline = clock::now() + patience;
     loop {
         match attempt() {
-            Err(_) if clock::now() < deadline => std::thread::park_timeout(LOOK_EVERY),
+            Err(error) if may_pass(&error) && clock::now() < deadline => {
+                std::thread::park_timeout(LOOK_EVERY)
+            }
             outcome => return outcome,
         }
+    }
+}
+
+fn may_pass(error: &StartError) -> bool {
+    match error {
+        StartError::Spool(error) => error.is_retryable(),
+        _ => true,
     }
 }
 
