@@ -11,7 +11,7 @@ use crate::prefixes::group;
 use crate::reuse::Forecast;
 use crate::store::{ScanCursor, Seconds};
 
-/// Sample size. It makes the share of a prefix accurate to one percent.
+/// Number of items sampled for the memory report. It makes the share of a key prefix accurate to one percent.
 const ITEMS_MAX: usize = 20_000;
 /// Maximum number of prefixes listed. The rest are summed into one entry.
 const PREFIXES_SHOWN: usize = 10;
@@ -30,7 +30,7 @@ pub(crate) struct Class {
     pub up_to: Option<u64>,
     /// The fraction of all items that fall into this class.
     pub items: f64,
-    /// The fraction of all memory that they use.
+    /// The fraction of all item memory that the items in this bucket use.
     pub memory: f64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct PrefixShare {
     pub unread: f64,
 }
 
-/// Distributions over the sampled items.
+/// Statistics from a sample of the stored items, such as their sizes, TTLs and key prefixes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Contents {
     pub sizes: Vec<Class>,
@@ -65,7 +65,7 @@ pub(crate) struct MemoryReport {
     pub limit_bytes: u64,
     /// Memory limits to forecast: a smaller one, the current one, a larger one, and double.
     pub limits_bytes: Vec<u64>,
-    /// The forecast for each of these limits, once enough requests have been sampled.
+    /// The hit rate forecast for each memory limit in `limits_bytes`, once enough requests have been sampled.
     pub forecast: Option<Forecast>,
 }
 

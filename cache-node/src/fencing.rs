@@ -11,16 +11,19 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::UnixSeconds;
 
-/// How long the node remembers the highest epoch of a scope after it was last named.
+/// How long the node remembers the highest epoch number of a scope after a router last sent it with `hearth
+/// epoch`.
 const EPOCH_SECONDS: u64 = 600;
-/// Most scopes with a remembered epoch.
+/// Maximum number of scopes (the first argument of `hearth epoch`) for which the node remembers an epoch
+/// number.
 pub(crate) const SCOPES_MAX: usize = 1024;
-/// Most scopes that one connection may name.
+/// Maximum number of different scopes for which one connection may send `hearth epoch`.
 pub(crate) const CONNECTION_SCOPES_MAX: usize = 16;
-/// How many runs of routers, and how many fenced names, the node remembers. The oldest goes first.
+/// How many router processes, and how many names of fenced connections, the node remembers. The oldest entry is
+/// dropped first.
 const REMEMBERED_MAX: usize = 1024;
 
-/// One process of a router.
+/// Identifies one router process: the router's name, and an id that changes when the router restarts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) router: Box<[u8]>,
@@ -34,7 +37,8 @@ pub(crate) struct Name {
     pub(crate) run: Run,
 }
 
-/// Where the network layer finds a connection.
+/// Identifies a client connection by its worker thread and file descriptor, so that another thread can close
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) worker: usize,
@@ -48,29 +52,34 @@ pub(crate) enum Gate {
     Fenced,
 }
 
-/// Why a connection must execute nothing more.
+/// Why the node refuses a router's `hearth` command and executes no more requests from that connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The connection or its name was fenced.
+    /// This connection, or the name that it sent, was fenced: a router has ordered the node to execute no more
+    /// of its requests.
     Fenced,
-    /// A higher epoch of the scope is known.
+    /// The epoch number in `hearth epoch` is outdated: the node has already seen a higher one for the same
+    /// scope.
     OldEpoch,
-    /// The node or the connection has reached its limit of scopes.
+    /// `hearth epoch` named a new scope, but the node or the connection already tracks the maximum number of
+    /// scopes.
     TooManyScopes,
 }
 
-/// The connections that have sent a `hearth` command.
+/// The registry of router connections that have sent a `hearth` command. The node uses it to find the
+/// connections to fence.
 #[derive(Debug, Default)]
 pub(crate) struct Registry(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Names this process of the node. It is drawn at the first greeting.
+    /// A random id of this node process, chosen at the first `hearth hello`. It changes when the node restarts.
     own_run: Option<u64>,
     next_serial: u64,
     connections: BTreeMap<u64, Entry>,
     runs: VecDeque<Run>,
-    /// A greeting can arrive after the fence for its name.
+    /// Names of recently fenced connections. They are kept because a connection's `hearth hello` can arrive
+    /// after the `hearth fence` for it.
     fenced_names: VecDeque<Name>,
     epochs: BTreeMap<Box<[u8]>, Epoch>,
 }
@@ -117,21 +126,24 @@ impl Registry {
         }
     }
 
-    /// The number that tells this process of the node from its former ones.
+    /// Returns the random id of this node process, by which routers detect a restart. `draw` generates it on
+    /// first use.
     pub(crate) fn own_run(&self, draw: impl FnOnce() -> u64) -> u64 {
         *self.0.lock().own_run.get_or_insert_with(draw)
     }
 }
 
-/// Each command calls `close` for every other connection that it fences.
+/// The `hearth` commands of a router connection. Each calls `close` for every other connection that it fences
+/// (stops from executing requests).
 impl Registration {
-    /// Locks the gate. A fence waits until the guard is dropped.
+    /// Locks the flag that says whether this connection may execute requests. Fencing the connection waits
+    /// until the guard is dropped.
     pub(crate) fn gate(&self) -> MutexGuard<'_, Gate> {
         self.gate.lock()
     }
 
-    /// Names the connection. A run that the node has not seen fences the router's other runs. A known run
-    /// fences nothing: its greeting may be late, or its process may still drain beside its successor.
+    /// Executes `hearth hello`, which names the connection. A new router process fences that router's other
+    /// processes. A known one does not: it may be an old process that is still draining.
     pub(crate) fn hello(&self, name: Name, close: impl Fn(Place)) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.fenced_names.contains(&name) || !state.connections.contains_key(&self.serial) {
@@ -149,7 +161,8 @@ impl Registration {
         Ok(())
     }
 
-    /// Fences the connections with this name, and one that takes the name later.
+    /// Executes `hearth fence`: connections with this name execute no more requests, including one that sends
+    /// the name later.
     pub(crate) fn fence(&self, name: Name, close: impl Fn(Place)) {
         let mut state = self.state.lock();
         state.fence(self.serial, |entry| entry.name.as_ref() == Some(&name), close);
@@ -158,7 +171,8 @@ impl Registration {
         }
     }
 
-    /// Ties the connection to an epoch of `scope`, and fences the connections of lower epochs.
+    /// Executes `hearth epoch`: records the connection's epoch number for `scope`, and fences the connections
+    /// that sent a lower number.
     pub(crate) fn epoch(
         &self,
         scope: &[u8],
@@ -197,8 +211,8 @@ impl State {
         self.connections.get_mut(&serial).ok_or(Refusal::Fenced)
     }
 
-    /// Waits for the running batch of each chosen connection. The connection `asker` closes by itself, after
-    /// its reply.
+    /// Fences and closes the chosen connections, once each has finished its current batch of requests. The
+    /// requesting connection `asker` closes itself after its reply.
     fn fence(&mut self, asker: u64, is_chosen: impl Fn(&Entry) -> bool, close: impl Fn(Place)) {
         self.connections.retain(|serial, entry| {
             if !is_chosen(entry) {

@@ -40,7 +40,7 @@ impl Fetches {
         true
     }
 
-    /// Whether the last request must wait for items to be read from flash.
+    /// Whether the connection's current request must wait for items to be read from flash.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.wanted.borrow().is_empty()
     }
@@ -85,7 +85,7 @@ impl Fetches {
         }
     }
 
-    /// Clears the list of tried keys once the waiting requests have been served.
+    /// Forgets which keys were already read from flash, once the waiting requests have been served.
     pub(crate) fn forget(&mut self) {
         self.tried.clear();
     }

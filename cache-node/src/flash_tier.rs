@@ -17,9 +17,10 @@ const READS_WAITING_MAX: usize = 1024;
 /// The flash write buffer gets the memory limit divided by this number, clamped to `WRITE_BUFFER_BYTES`.
 const WRITE_BUFFER_SHARE: u64 = 16;
 const WRITE_BUFFER_BYTES: (u64, u64) = (4 << 20, 64 << 20);
-/// The flash index may use the memory limit divided by this.
+/// The index of the items on flash may use at most the memory limit divided by this number.
 const INDEX_SHARE: u64 = 2;
-/// Items needed to trust the mean item size, and the size assumed until then.
+/// Minimum number of items from which the mean item size is computed. With fewer items, `USUAL_ITEM_BYTES` is
+/// assumed.
 const ITEMS_KNOWN: u64 = 1000;
 const USUAL_ITEM_BYTES: u64 = 1024;
 /// Bytes of index memory per item on flash.

@@ -24,9 +24,9 @@ pub(crate) fn batches_until_sample(batches: u16, took: Duration) -> u16 {
         .clamp(1, SAMPLE_BATCHES_MAX)
 }
 
-/// The histograms count in steps of this many nanoseconds.
+/// The resolution of the latency histograms, in nanoseconds.
 const STEP_NANOS: u64 = 250;
-/// The number of buckets in `/metrics`. Their bounds double from one step to 0.5 s.
+/// The number of latency histogram buckets in `/metrics`. Their upper bounds double from 250 ns to about 0.5 s.
 const BUCKETS: u32 = 22;
 
 /// The command type of a request, judged by its first bytes.
@@ -83,7 +83,8 @@ pub(crate) struct Latency {
 
 #[derive(Debug, Default)]
 struct Samples {
-    /// A sample counts as `n` if it took more than `n` steps, and at most `n + 1`.
+    /// The latency histogram, in units of `STEP_NANOS`. A latency above `n` units and up to `n + 1` is recorded
+    /// as `n`.
     steps: Histogram,
     nanos: Counter,
 }
@@ -114,7 +115,8 @@ pub(crate) fn sampled<'l>(threads: impl Iterator<Item = &'l Latency>) -> Sampled
     totals(threads.flat_map(|thread| &thread.kinds))
 }
 
-/// The `share` quantile, in seconds, of the samples between two snapshots. It is the end of a bucket.
+/// Returns the latency quantile `share`, in seconds, of the samples between two snapshots. It is rounded up to
+/// a histogram bucket's upper bound.
 pub(crate) fn quantile(now: &Sampled, before: &Sampled, share: f64) -> Option<f64> {
     let new = now.since(before);
     (new.count() > 0).then(|| seconds(new.quantile(share) + 1))

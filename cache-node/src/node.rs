@@ -37,9 +37,9 @@ pub(crate) struct Node {
     pub(crate) flash: Option<Arc<Flash>>,
     /// The `--persist` folder, where the store survives a restart.
     pub(crate) folder: Option<PersistDir>,
-    /// The contents id and the generation.
+    /// Identifies the cache contents across restarts. Routers read the id and generation from `stats`.
     pub(crate) identity: Identity,
-    /// Read only by [`Node::refresh_clock`]. Other code uses the cached time.
+    /// The time source. Only [`Node::refresh_clock`] reads it, and other code uses the cached time.
     clock: Clock,
     now: AtomicU64,
     pub(crate) started: UnixSeconds,
@@ -53,7 +53,7 @@ pub(crate) struct Node {
     pub(crate) membership: OnceLock<Membership>,
     /// State for `config get cluster`.
     pub(crate) discovery: Discovery,
-    /// The connections of routers, for `hearth fence` and `hearth epoch`.
+    /// The registry of router connections, which `hearth fence` and `hearth epoch` use to close outdated ones.
     pub(crate) routers: Registry,
     /// The listening sockets.
     pub(crate) listeners: Vec<Listener>,
@@ -99,7 +99,7 @@ pub(crate) struct Listener {
 /// Why a file or folder named in the configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// A TLS certificate or key file.
+    /// A TLS certificate or key file cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The file of user accounts (`-Y`) cannot be loaded.
@@ -107,7 +107,7 @@ pub enum NodeError {
     Users {
         /// The path of the user accounts file.
         path: PathBuf,
-        /// The cause.
+        /// Why the user accounts file could not be loaded.
         source: io::Error,
     },
     /// The file with the cluster's shared secret cannot be loaded.
@@ -186,7 +186,7 @@ impl Node {
             evict: config.evict,
             threads: config.threads,
         };
-        // This must be the last step that can fail, because restoring consumes the saved store.
+        // Restore the saved items last. They can be loaded only once, so a later startup error would lose them.
         let Opened {
             mut store,
             flash,
@@ -261,15 +261,15 @@ impl Node {
         if let Some(flash) = &self.flash {
             let bytes = self.memory_limit_bytes.load(Ordering::Relaxed);
             let limit = flash_tier::store_limit(flash, &self.store.counters(), bytes);
-            // Skip small changes: they are not worth the cost.
+            // Changing the store's memory limit has a cost, so skip changes of less than 1/128.
             if self.store.memory_limit().abs_diff(limit) > limit / 128 {
                 self.store.set_memory_limit(limit);
             }
         }
     }
 
-    /// Forecasts the hit rate for multiples of the current memory limit. The more items are on flash, the
-    /// smaller the effect.
+    /// Forecasts the hit rate for multiples of the current memory limit. Items on flash count as cache
+    /// capacity, so they reduce the effect of a memory change.
     #[expect(clippy::cast_precision_loss, reason = "ratios")]
     pub(crate) fn forecast(&self, factors: &[f64]) -> Option<Forecast> {
         let memory = self.memory_limit_bytes.load(Ordering::Relaxed).max(1) as f64;
@@ -344,8 +344,8 @@ impl Node {
         self.prefixes.reset();
     }
 
-    /// Parks the buffered data of a waiting connection, or records that it has none. Closes connections if
-    /// the total exceeds the connection memory limit.
+    /// Stores the buffers of a waiting connection, or records that it has none. Closes connections if the total
+    /// exceeds the connection memory limit.
     pub(crate) fn hold_for(&self, client: &Client, kept: Option<ParkedBuffers>) {
         if self.connection_memory.hold(client, kept) {
             let clients = self.workers.iter().map(|worker| &worker.clients);

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use parking_lot::Mutex;
 
-/// Further prefixes are not counted. So many prefixes suggest a wrong delimiter.
+/// Maximum number of key prefixes that `stats detail` counts. So many prefixes suggest that the delimiter is
+/// wrong.
 const PREFIXES_MAX: usize = 10_000;
 
 /// Request counts per prefix, and whether counting is enabled.

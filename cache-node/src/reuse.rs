@@ -19,11 +19,12 @@ use crate::prefixes::group;
 
 /// Maximum number of sampled keys. Each takes about 70 bytes, including its part of the tree.
 const SAMPLES_MAX: usize = 8192;
-/// Accesses to sampled keys before the tree positions are renumbered.
+/// Number of positions in the tree that orders sampled keys by last access. Each access takes a new position,
+/// and when they run out the keys are renumbered.
 const PLACES: usize = 2 * SAMPLES_MAX;
 /// The initial sampling rate is one key in this many.
 const FIRST_SHARE: u32 = 256;
-/// Maximum number of prefixes with their own curve. New prefixes replace rare ones.
+/// Maximum number of key prefixes that get their own hit rate forecast. New prefixes replace rare ones.
 const PREFIXES_MAX: usize = 16;
 /// Maximum length in bytes of a key prefix that gets its own hit rate curve.
 const PREFIX_LEN_MAX: usize = 64;
@@ -31,7 +32,8 @@ const PREFIX_LEN_MAX: usize = 64;
 const BUCKETS: usize = 400;
 const BUCKETS_PER_DOUBLING: f64 = 8.0;
 const FIRST_DISTANCE: f64 = 1024.0;
-/// Keys are forgotten once a cache of this multiple of the current size would have evicted them.
+/// The hit rate forecast stops tracking a key once a cache of this multiple of the current size would have
+/// evicted it.
 const HORIZON: f64 = 8.0;
 /// Half-life of a sample's weight: a read from an hour ago counts a quarter.
 const HALF_LIFE_SECONDS: u64 = 1800;
@@ -59,7 +61,7 @@ pub(crate) struct Reuse {
 
 #[derive(Debug)]
 struct Sampled {
-    /// The tree position of each key's last access, and the item size.
+    /// For each sampled key's hash: the position of its last access in `tree`, and its item's size.
     keys: HashMap<u64, (usize, u32), ahash::RandomState>,
     /// A binary indexed tree of item sizes, ordered by the time of each key's last access.
     tree: Vec<u64>,
@@ -68,7 +70,8 @@ struct Sampled {
     capacity_bytes: f64,
     all: Curve,
     prefixes: Vec<(Box<[u8]>, Curve)>,
-    /// Elapsed time, gets and hits of the whole node. They decay at the same rate as the curves.
+    /// The whole node's elapsed time, gets and hits. Old values fade with the same half-life as the sampled
+    /// histograms.
     seconds: f64,
     gets: f64,
     hits: f64,
@@ -153,7 +156,7 @@ impl Curve {
         enough.next().unwrap_or(capacity)
     }
 
-    /// The additional hits with the memory multiplied by each factor.
+    /// Predicts the additional hits if the memory limit were multiplied by each of the factors.
     fn gained(&self, capacity: f64, factors: &[f64]) -> Vec<f64> {
         let capacity = self.equal_capacity(capacity);
         let gained = |factor: &f64| self.hits(capacity * factor) - self.hits(capacity);
@@ -165,7 +168,8 @@ impl Curve {
 }
 
 impl Reuse {
-    /// Sampling is disabled unless a dashboard shows the result.
+    /// Creates the key sampler for the hit rate forecast. It samples nothing unless `is_shown` says that a
+    /// dashboard shows the result.
     pub(crate) fn new(is_shown: bool) -> Self {
         let bound = if is_shown { u32::MAX / FIRST_SHARE } else { 0 };
         Self {
@@ -359,7 +363,8 @@ impl Sampled {
         self.keys.insert(hash, (place, bytes));
     }
 
-    /// Renumbers the tree positions. Drops keys beyond the largest forecast cache size, unless `share` is 0.
+    /// Renumbers the sampled keys in order of last access. Drops keys that even the largest forecast cache
+    /// would have evicted, unless `share` is 0.
     fn renumber(&mut self, share: f64) {
         let mut keys: Vec<(u64, usize, u32)> = self
             .keys

@@ -21,18 +21,18 @@ use crate::ttl::Jitter;
 const MEMORY_BYTES: u64 = 2 << 20;
 const ITEM_BYTES_MAX: u64 = 64 << 10;
 
-/// One process of a node.
+/// A simulated cache node, from its start to its stop or crash.
 pub struct Process {
     node: Node,
     clock: Clock,
     rng: SmallRng,
 }
 
-/// What an orderly stop leaves in the `--persist` folder.
+/// The items that a simulated node saved at a clean shutdown, in place of a `--persist` folder.
 #[derive(Debug, Clone)]
 pub struct Saved {
     identity: Identity,
-    /// The commands that store the items again.
+    /// The saved items, encoded as storage commands that are replayed at the next start.
     items: Vec<u8>,
 }
 
@@ -43,7 +43,7 @@ pub struct Connection(Session);
 /// The result of [`Process::serve`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Served {
-    /// The input may hold another request.
+    /// The connection stays open, and its input may hold another request.
     More,
     NeedsInput,
     /// The node closes the connection after the replies.

@@ -17,7 +17,8 @@ impl Input {
         }
     }
 
-    /// An exact-size copy of `bytes`, used to park a partial request.
+    /// Copies `bytes` into a buffer of exactly that size, which holds a partial request while its connection
+    /// waits.
     pub(crate) fn copy_of(bytes: &[u8]) -> Self {
         Self {
             bytes: bytes.to_vec(),

@@ -42,13 +42,14 @@ impl ParkedBuffers {
     }
 }
 
-/// A client's parked buffers and their accounting.
+/// The buffers of a waiting client connection, and the memory that is charged to the client for them.
 #[derive(Debug, Default)]
 pub(super) struct Holding {
     kept: Option<ParkedBuffers>,
     /// Bytes charged to the client, also while the connection is using the buffers.
     bytes: usize,
-    /// The value of the change counter since which this client's usage has not shrunk.
+    /// When this client began to hold buffer memory or last reduced it, as a value of the node's counter of
+    /// usage changes.
     since: u64,
 }
 
@@ -56,7 +57,8 @@ pub(super) struct Holding {
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
     limit_bytes: usize,
-    /// The remaining budget. Negative until clients are closed to free memory.
+    /// Bytes left of the connection memory limit. A negative value means that clients must be closed to free
+    /// memory.
     left_bytes: AtomicIsize,
     /// Counts usage changes of all clients. This logical clock measures how long a client holds memory. Wall
     /// time would penalise clients that are only delayed by a busy machine.
@@ -89,8 +91,8 @@ impl ConnectionMemory {
         self.limit_bytes.saturating_add_signed(left.saturating_neg())
     }
 
-    /// Parks the buffers of a waiting connection. A closing connection passes `None`. Returns `true` if the
-    /// budget is exceeded.
+    /// Stores the buffers of a waiting connection and charges them to it. A closing connection passes `None`.
+    /// Returns `true` if the connection memory limit is exceeded.
     pub(crate) fn hold(&self, client: &Client, kept: Option<ParkedBuffers>) -> bool {
         let bytes = kept.as_ref().map_or(0, ParkedBuffers::allocated_bytes);
         let mut holding = client.holding.lock();
@@ -104,7 +106,8 @@ impl ConnectionMemory {
         self.left_bytes.fetch_sub(more, Ordering::Relaxed) < more
     }
 
-    /// Returns a connection's parked buffers, or `None` if they were dropped to free memory.
+    /// Returns the buffers that a connection stored while it waited, or `None` if they were dropped to free
+    /// memory.
     pub(crate) fn take_back(client: &Client) -> Option<ParkedBuffers> {
         client.holding.lock().kept.take()
     }
@@ -153,7 +156,7 @@ impl ConnectionMemory {
             .sum()
     }
 
-    /// Drops a client's parked buffers. Buffers in use are freed when the connection closes.
+    /// Frees the buffers that a waiting client has stored. Buffers in use are freed when the connection closes.
     fn free(&self, client: &Client) {
         let mut holding = client.holding.lock();
         if holding.kept.take().is_some() {

@@ -38,7 +38,7 @@ pub(crate) struct Client {
     peer: Peer,
     state: AtomicU8,
     last_request_at: AtomicU32,
-    /// This client's part of the [`ConnectionMemory`].
+    /// This client's stored buffers, and the bytes that they count towards the limit of [`ConnectionMemory`].
     holding: Mutex<Holding>,
     /// The client id shown to operators: its file descriptor.
     number: i32,
@@ -133,7 +133,7 @@ impl Client {
         self.last_request_at.store(now.0, Ordering::Relaxed);
     }
 
-    /// Records the slot that [`Clients::insert`] returned.
+    /// Records the client's index in its worker's registry, which [`Clients::insert`] returned.
     pub(crate) fn set_slot(&self, slot: usize) {
         self.slot.store(slot, Ordering::Relaxed);
     }

@@ -230,7 +230,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// A node inside another program: one thread, any free port of the loopback, nothing else.
+    /// The configuration for a node that runs inside another program: one thread, listening on any free
+    /// loopback port.
     pub fn embedded() -> Self {
         Self {
             listen: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0).into()],

@@ -430,8 +430,8 @@ impl Settings {
     fn check_gossip(&self, config: &Config) -> Result<Option<Gossip>, ConfigError> {
         let leave_timeout = match &self.leave_timeout {
             Some(text) => amount::time(text).map_err(|why| bad("leave-timeout", why))?,
-            // The node need not wait for routers to copy its items: it reloads them at the next start, or the
-            // announced server keeps running.
+            // Shut down without waiting for routers to copy the items. With `--persist` they are reloaded at
+            // the next start, and with `--announce` their server keeps running.
             None if self.persist.is_some() || self.announce.is_some() => Duration::ZERO,
             None => LEAVE_TIMEOUT,
         };

@@ -34,7 +34,7 @@ pub(super) fn check(config: &Config) -> Result<(), StartError> {
     if let Some(flash) = &config.flash
         && let Err(error) = may_write_in(&flash.path)
     {
-        // Only logged: a real start also continues without flash.
+        // A flash error is only logged, because a real start would also continue without flash.
         error!(%error, "no flash tier: the node would keep items in memory only");
     }
     Ok(())

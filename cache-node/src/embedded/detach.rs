@@ -52,7 +52,7 @@ pub(super) fn leave_session() {
 pub(super) enum Keep {
     /// Keep standard error open for the log (`-v`), as memcached does.
     Log,
-    /// None, so that a caller waiting for end of output can continue.
+    /// No output stream stays open, so that a caller waiting for end of output can continue.
     Nothing,
 }
 
@@ -61,7 +61,8 @@ pub(super) fn release_streams(keep: Keep) {
     let Ok(nothing) = OpenOptions::new().write(true).open("/dev/null") else {
         return;
     };
-    // On failure the streams stay open, and the caller may wait longer.
+    // If redirecting to `/dev/null` fails, the streams stay open, and a caller that waits for end of output
+    // waits longer.
     let _stays = dup2_stdout(&nothing);
     if keep == Keep::Nothing {
         let _stays = dup2_stderr(&nothing);

@@ -23,7 +23,7 @@ pub(super) fn become_user(user: &str) -> Result<(), StartError> {
         .map_err(|error| StartError::system(format!("run as user {user} (-u)"), error))
 }
 
-/// Must be called before other threads start.
+/// Switches the process to this user and group. Must be called before other threads start.
 #[cfg(target_os = "linux")]
 fn become_ids(uid: Uid, gid: Gid) -> io::Result<()> {
     rustix::thread::set_thread_groups(&[])?;

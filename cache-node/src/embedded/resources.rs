@@ -23,7 +23,8 @@ pub(super) fn allow_locked_memory() {
 pub(super) fn lock_memory() {
     let limit = getrlimit(Resource::Memlock).current;
     if let Some(bytes) = limit {
-        // With a finite limit, later allocations would fail and the store could not reach its memory limit.
+        // If locked memory is limited, later allocations would fail and the store could not reach its memory
+        // limit.
         warn!(
             bytes,
             "-k has no effect: the limit of locked memory is too low; remove it with `ulimit -l unlimited` or LimitMEMLOCK=infinity"

@@ -27,8 +27,8 @@ pub(crate) fn count_gets(cx: &Context<'_>, keys: usize, hits: u64) {
     cx.counters.get_misses.add(keys - hits);
 }
 
-/// Sets a new expiry and passes the item to `visit`. If the outcome is out of memory, the caller must discard
-/// what `visit` produced.
+/// Sets an item's new expiry and passes the item to `visit`. If the store runs out of memory, the caller must
+/// discard what `visit` produced.
 pub(crate) fn touch(
     cx: &Context<'_>,
     key: &[u8],

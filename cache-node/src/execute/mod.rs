@@ -67,7 +67,8 @@ pub(crate) enum Status {
     NotFound,
     /// The item's cas unique differs from the one in the request.
     Exists,
-    /// The condition failed: the item exists but must not, or is missing but must exist.
+    /// The item was not stored because the command's condition failed, such as `add` on an existing key or
+    /// `replace` on a missing one.
     NotStored,
     /// The value to increment or decrement is not a number.
     NonNumeric,

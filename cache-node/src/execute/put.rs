@@ -158,7 +158,8 @@ fn compared<'a>(request: &Put<'a>, unique: u64, item: &Item<'_>, whole: NewItem<
         return (Change::Put(whole), Status::Done);
     }
     if request.invalidate && unique < item.cas() {
-        // The write is outdated but newer than the stored value. Store it with the old expiry, marked stale.
+        // The request has the `I` flag and an older cas unique than the item. Store the value anyway, marked
+        // stale and with the old expiry.
         let stale = NewItem {
             expires: item.expires,
             stale: true,

@@ -22,20 +22,22 @@ use crate::store::{Store, StoreConfig};
 use stamp::{Folder, Saved, Stamp, Stop, Unreadable};
 use trust::{Files, Found, Trust};
 
-/// Which items a node holds.
+/// Identifies a node's cache contents, so that routers can tell whether a restarted node has the same items, an
+/// older snapshot or none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// Random, and never zero.
+    /// The contents id: a random number, never zero, that changes whenever the node starts without its previous
+    /// items.
     pub(crate) id: u64,
     pub(crate) generation: u64,
-    /// Whether this process took over saved items.
+    /// Whether the node restored saved items at startup.
     pub(crate) is_restored: bool,
 }
 
-/// Why a folder cannot be used.
+/// Why the node cannot use its `--persist` folder or flash file.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// The node cannot record that it uses the folder.
+    /// The node cannot write the stamp file, which records that it is using the folder.
     #[error("{path}: cannot write the contents id: {source}")]
     Stamp {
         /// The `--persist` folder or the flash file.
@@ -45,7 +47,8 @@ pub enum FolderError {
     },
 }
 
-/// A node's items when it starts.
+/// The node's storage after startup: the store with any restored items, the flash tier, the `--persist` folder
+/// and the contents id.
 pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) flash: Option<Arc<Flash>>,
@@ -71,7 +74,8 @@ impl Folder {
                 Err(_unclean) => Files::Unsaved,
             },
             Self::Flash(path) => match flash::saved_mark(path) {
-                // Earlier releases mark the index with the time.
+                // Earlier releases wrote the shutdown time, not a random number, as the marker of the saved
+                // flash index.
                 Some(mark) if u32::try_from(mark).is_ok() => Files::Saved {
                     fingerprint: mark,
                     saved_at: Some(mark),
@@ -116,7 +120,7 @@ fn folders_of(config: &Config) -> (Option<Folder>, Option<Folder>) {
     )
 }
 
-/// Opens the node's folders, and takes over the saved items that are still valid.
+/// Opens the `--persist` folder and the flash file, and restores the saved items if they cannot be outdated.
 pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     config: &Config,
     store_config: &StoreConfig,
@@ -187,7 +191,8 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
 ) -> Result<(), E> {
     let (store, flash, persist) = items;
     let (in_memory, on_flash) = folders_of(config);
-    // The highest bit tells the number from a time.
+    // Set the top bit, so that this random marker cannot be mistaken for the Unix time that earlier releases
+    // saved.
     let nonce = rand::random::<u64>() | 1 << 63;
     let mut folders = Vec::new();
     if let Some(flash) = flash {

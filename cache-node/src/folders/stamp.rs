@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 const FORMAT: u32 = 1;
-/// Longer files are not read. This fits the paths of all drives.
+/// Maximum number of bytes read from a stamp file. It is enough for the paths of all flash drives.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// A place where a node saves items.
@@ -33,29 +33,34 @@ impl Folder {
     }
 }
 
-/// What a node writes into each of its folders when it starts, and again when it stops.
+/// The stamp file, which identifies the cache contents in a `--persist` or flash folder. A node writes it at
+/// startup and again at a clean shutdown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     pub(super) id: u64,
     pub(super) generation: u64,
-    /// `None` while the node serves, and so after a crash.
+    /// The record of the clean shutdown that saved the folder. It is `None` while the node runs, and therefore
+    /// also after a crash.
     pub(super) saved: Option<Saved>,
 }
 
-/// One folder's part of an orderly stop.
+/// The record that a clean shutdown leaves in the stamp file of each folder to which it saved items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Saved {
-    /// Identifies the saved files. An earlier release replaces them and leaves the stamp.
+    /// A fingerprint of the saved files. It detects that an earlier release has replaced them without updating
+    /// the stamp file.
     pub(super) fingerprint: u64,
-    /// This folder's place in `stop.folders`.
+    /// This folder's index in `stop.folders`, the list of folders that were saved together.
     pub(super) member: usize,
     pub(super) stop: Stop,
 }
 
-/// An orderly stop. All folders that it saved have the same.
+/// Identifies one clean shutdown and lists the folders that it saved. Each of these folders stores the same
+/// record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stop {
-    /// A random number. Two copies of a folder can reach the same generation, but not the same stop.
+    /// A random id of the shutdown. It distinguishes two copies of a folder that were restarted equally often
+    /// and so have the same generation.
     pub(super) nonce: u64,
     pub(super) folders: Vec<Folder>,
 }
@@ -68,7 +73,7 @@ struct Sealed {
     stamp: Stamp,
 }
 
-/// A stamp that exists, but is damaged or has a later format.
+/// The error for a stamp file that exists, but is damaged or was written in a newer format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Unreadable;
 

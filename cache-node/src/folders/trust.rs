@@ -5,14 +5,16 @@
 
 use super::stamp::{Folder, Saved, Stamp, Stop};
 
-/// What a folder holds when the node starts.
+/// The state of a `--persist` or flash folder at startup, judged from its stamp file and its saved files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Found {
     /// No node has used the folder.
     Blank,
-    /// A node has used the folder, and it has no saved items: there was a crash, or the stop did not save it.
+    /// A node has used the folder but left no saved items: it crashed, or its shutdown did not save this
+    /// folder.
     Used(Option<(u64, u64)>),
-    /// Items of a release that wrote no stamps, with the time of its stop.
+    /// The folder has items saved by an earlier release that wrote no stamp file. The value is the time of that
+    /// shutdown.
     Unstamped(Option<u64>),
     Stamped {
         id: u64,
@@ -21,16 +23,18 @@ pub(super) enum Found {
     },
 }
 
-/// The saved files of a folder, as far as they can be told without loading them.
+/// Whether a folder contains saved items, judged without loading them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Files {
-    /// The folder has no files of a node.
+    /// The folder contains no files written by a cache node.
     None,
-    /// The folder has files of a node, but not those of an orderly stop.
+    /// The folder contains a cache node's files, but they were not saved by a clean shutdown.
     Unsaved,
-    /// `fingerprint` identifies the files. `saved_at` is the time of the stop in Unix seconds, if it is readable.
+    /// A clean shutdown saved items in the folder. `fingerprint` identifies the files, and `saved_at` is the
+    /// Unix time of the shutdown, if it is readable.
     Saved { fingerprint: u64, saved_at: Option<u64> },
-    /// As `Saved`, in a format that no release writes without a stamp.
+    /// The folder has saved items in the current format, which are valid only together with a matching stamp
+    /// file.
     NeedStamp { fingerprint: u64 },
 }
 
@@ -61,7 +65,8 @@ impl Found {
         }
     }
 
-    /// Whether the folder was last used by these contents, before this generation.
+    /// Whether the folder is unused, or was last used by an earlier generation of the cache contents with this
+    /// `id`.
     fn is_before(&self, id: u64, generation: u64) -> bool {
         match *self {
             Self::Stamped {
@@ -76,16 +81,16 @@ impl Found {
     }
 }
 
-/// Which saved items may be served.
+/// The decision at startup about which saved items are still current and may be restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// There are none.
+    /// No folder has saved items, so the node starts empty.
     Nothing,
-    /// None, because a node may have served since they were saved.
+    /// No saved items are restored, because a node may have changed or deleted items after they were saved.
     Doubt(Doubt),
-    /// Those of an earlier release.
+    /// Restore the items that an earlier release saved without a stamp file.
     Unstamped,
-    /// Those of this stop.
+    /// Restore the items that this clean shutdown saved.
     Stop { id: u64, generation: u64, stop: Stop },
 }
 
@@ -99,7 +104,8 @@ pub(super) enum Doubt {
 }
 
 impl Trust {
-    /// `found` has the node's folders. `vouches` is asked about each other folder of the last stop, with its number.
+    /// Decides which saved items to restore from the folders in `found`. `vouches` checks that a folder that
+    /// was saved with them, but is no longer configured, is unchanged.
     pub(super) fn decide(found: &[Found], vouches: impl Fn(&Stop, usize) -> bool) -> Self {
         let stamped = found.iter().filter_map(|found| match found {
             Found::Stamped {
@@ -147,7 +153,7 @@ impl Trust {
     }
 }
 
-/// Whether a folder that the node does not use any more still is as `stop` left it.
+/// Whether a folder that is no longer configured is unchanged since the clean shutdown `stop` saved it.
 pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
     found.member_of(stop) == Some(member)
 }

@@ -59,8 +59,8 @@ pub(crate) fn bind(
 fn bind_tcp(config: &Config) -> Result<(Vec<Vec<BoundListener>>, Vec<Listen>), StartError> {
     let mut tcp: Vec<Vec<BoundListener>> = (0..config.threads).map(|_| Vec::new()).collect();
     let mut listen = Vec::new();
-    // The workers share each port, so their sockets would also share it with another node. A socket that does not share
-    // finds that node. All addresses are tried before the first is bound, because they may overlap each other.
+    // Test each address with an exclusive bind first, because `SO_REUSEPORT` would silently share the port with
+    // another node. Test all before binding any, because they may overlap.
     for wanted in usable(&config.listen, try_bind)? {
         let Listen {
             mut address,

@@ -22,7 +22,7 @@ use crate::recorder::Recorder;
 
 /// Interval at which the control loop refreshes the cached time and runs store maintenance.
 const TICK: Duration = Duration::from_millis(100);
-/// Items per step of store maintenance, and steps per tick.
+/// How many items one step of store maintenance examines, and how many steps run per tick of the control loop.
 const TICK_ITEMS: usize = 256;
 const TICK_BITES: usize = 64;
 /// Interval of the check for idle clients.

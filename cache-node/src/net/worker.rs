@@ -48,7 +48,8 @@ pub(super) struct Worker {
     pub(super) stop: Arc<Notify>,
     /// Notified periodically, so that workers retry after a failed accept.
     pub(super) retry_accept: Arc<Notify>,
-    /// Notified when any client disconnects, if clients over the connection limit wait.
+    /// Wakes paused listeners when a client disconnects. Used only if clients over the connection limit wait
+    /// instead of being refused.
     pub(super) room: Arc<Notify>,
 }
 
@@ -237,7 +238,8 @@ impl Shared {
         }
     }
 
-    /// If clients over the connection limit wait, returns when a slot may be free. Otherwise returns at once.
+    /// At the connection limit, waits until a client may have disconnected. Returns at once if the node refuses
+    /// clients over the limit instead.
     async fn room(&self) {
         if self.node.config.over_limit == OverLimit::Refuse || self.has_room() {
             return;
@@ -246,7 +248,8 @@ impl Shared {
         let _shut = AcceptPause::new(self);
         loop {
             let mut told = pin!(self.room.notified());
-            // Register before checking, so that no disconnect is missed.
+            // Register for the disconnect notification before checking the connection count, so that no
+            // disconnect is missed.
             told.as_mut().enable();
             if self.has_room() {
                 return;

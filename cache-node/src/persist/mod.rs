@@ -162,11 +162,12 @@ impl Refusal {
     }
 }
 
-/// What the caller knows about the saved store.
+/// Whether the items saved in the `--persist` folder are still current and may be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Saved {
     Valid,
-    /// A node may have served since the store was saved.
+    /// The saved items must not be restored, because a node may have changed or deleted items after they were
+    /// saved.
     Outdated,
 }
 
@@ -229,8 +230,8 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
         .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
 }
 
-/// Reads a folder's superblock and its time without using up the saved store. Returns `None` if no node has used
-/// the folder.
+/// Reads the superblock and the save time from a `--persist` folder, without invalidating the saved store.
+/// Returns `None` if no node has used the folder.
 pub(crate) fn peek(path: &Path) -> Result<Option<(Vec<u8>, Option<UnixSeconds>)>, Refusal> {
     Ok(superblock_bytes(&Dir::open(path)?)?.map(|bytes| {
         let saved_at = Superblock::from_bytes(&bytes).ok().map(|found| found.saved_at);
@@ -276,7 +277,8 @@ impl PersistDir {
             });
         }
         let in_memory = is_in_memory(dir.handle()).map_err(failed("read the type of its file system"))?;
-        // A node that cannot save must not use up the saved store.
+        // Check that the folder is writable first. Restoring invalidates the saved store, and a node that
+        // cannot save again would lose it.
         let probed = dir.create(SUPERBLOCK_NEW);
         let probed = probed.and_then(|_file| dir.remove(SUPERBLOCK_NEW));
         probed.map_err(failed("write to the folder"))?;
@@ -418,7 +420,8 @@ impl PersistDir {
         self.dir.remove(SUPERBLOCK)?;
         self.dir.remove(OPENING)?;
         self.dir.handle().sync_all()?;
-        // The file only distinguishes a crash from a first start, so a full disk must not prevent startup.
+        // Only warn if the marker file cannot be created, as on a full disk. It merely lets the next start
+        // distinguish a crash from a first start.
         if let Err(error) = self.dir.create(SERVING) {
             warn!(path = %self.path.display(), %error, "cannot create the file `serving` in the folder");
         }

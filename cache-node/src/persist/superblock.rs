@@ -21,7 +21,8 @@ const MAGIC: u64 = u64::from_le_bytes(*b"HEARTHSB");
 /// Maximum superblock size. It fits more shards than a store can have.
 pub(super) const BYTES_MAX: u64 = 4 << 20;
 
-/// Length and checksum of a shard's two files. Only frames in use are included.
+/// The lengths and checksums of the two files of a saved shard. They cover only the memory frames that are in
+/// use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ShardEntry {
     pub(super) tables_bytes: u64,

@@ -52,7 +52,7 @@ impl BinarySession {
         }
     }
 
-    /// Handles one decoder step. Returning `Some` ends the batch.
+    /// Handles one result of the binary request decoder. Returning `Some` ends the batch of requests.
     fn step(
         &mut self,
         cx: &mut Context<'_>,
@@ -204,7 +204,7 @@ impl BinarySession {
     fn log_in(&mut self, cx: &Context<'_>, tag: Tag, command: &Command<'_>, out: &mut BytesMut) {
         let accepts_any = cx.node.config.accept_any_login;
         if cx.node.users.is_none() && !accepts_any {
-            // Log only once, because the fix is the same for every client.
+            // Log this login problem only once, because the fix is the same for every client.
             static LOGGED: Once = Once::new();
             LOGGED.call_once(|| warn!(client = ?cx.node.peer(cx.client), "{}", login::UNEXPECTED));
             return encode::error(out, tag, Reply::UnknownCommand);

@@ -35,7 +35,7 @@ pub(super) fn general(node: &Node, out: &mut BytesMut) {
         super::flash::flash(flash, lines.out());
     }
     lines
-        // Hearth's own fields.
+        // The following statistics are specific to Hearth and do not exist in memcached.
         .line("contents_id", node.identity.id)
         .line("contents_generation", node.identity.generation)
         .line("contents_restored", u8::from(node.identity.is_restored))

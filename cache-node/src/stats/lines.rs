@@ -34,7 +34,7 @@ impl<'o> Lines<'o> {
         }
     }
 
-    /// The output buffer, for other writers.
+    /// Returns the reply buffer, so that other code can append to it directly.
     pub(super) fn out(&mut self) -> &mut BytesMut {
         self.out
     }

@@ -52,12 +52,12 @@ pub struct Lookup<'k> {
 pub enum Read {
     /// A normal access: raises the item's read count, marks it fetched and updates its access time.
     Plain,
-    /// Like `Plain`, and the cas unique is sent to the client, so it must stay stable until the item changes.
-    /// In [`update`](super::Store::update), this applies to the cas unique in the result.
+    /// A normal access whose cas unique is sent to the client and must stay stable until the item changes. In
+    /// [`update`](super::Store::update), this applies to the resulting cas unique.
     WithCas,
-    /// Does not count as an access (`me`, `mg` with `u`).
+    /// A read that does not count as an access to the item (`me`, or `mg` with the `u` flag).
     Peek,
-    /// Like `Peek`, but the cas unique is sent to the client.
+    /// A read that does not count as an access, but whose cas unique is sent to the client.
     PeekWithCas,
 }
 
@@ -162,7 +162,7 @@ pub enum CasPatch {
 /// The result of an [`update`](super::Store::update).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Updated<R> {
-    /// The result that `decide` returned.
+    /// The value that the update's `decide` callback returned.
     pub result: R,
     /// The item's cas unique after the update, or zero if there is no item. It may be sent to a client only
     /// if the update used [`Read::WithCas`].

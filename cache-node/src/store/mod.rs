@@ -44,19 +44,20 @@ const SHARD_BIT: u32 = 26;
 /// of one in a billion. They grow with the bytes written. They fit the 32 bits that some clients read
 /// (meta-memcache 4.3) for the first 12 GiB written to a shard, and always fit JavaScript's 53 bits.
 const CAS_START_BITS: u32 = 30;
-/// The store's epoch is this many seconds before its creation, so that zero can mean "never".
+/// The store's clock starts this many seconds before the store is created, so that time zero can mean "never".
 const EPOCH_LEAD: u64 = 2;
-/// Attempts to concatenate two values outside the lock, before doing it under the lock.
+/// How often an append or prepend tries to build a long value without holding the shard lock, before it does so
+/// under the lock.
 const JOIN_ATTEMPTS: usize = 3;
-/// Maximum number of cells or index buckets that background work and scans process before they release a
-/// shard's lock.
+/// Maximum number of stored records or index buckets that background work and scans process before they release
+/// a shard's lock.
 const BITE: usize = 64;
 
 /// The in-memory item store, with a memory limit. Threads share it by reference.
 pub struct Store {
     shards: Box<[Padded]>,
     config: StoreConfig,
-    /// The hasher's seeds.
+    /// The seeds of the store's key hash function.
     seeds: [u64; 4],
     hasher: ahash::RandomState,
     epoch: UnixSeconds,

@@ -31,12 +31,12 @@ impl Drop for Pin<'_> {
 pub(super) struct Staging<'s> {
     lock: &'s Mutex<Shard>,
     row: u32,
-    /// Whether this staging still owns the row and must free it on drop.
+    /// Whether no item has taken over the large value yet, so that it must be freed on drop.
     ours: bool,
 }
 
 impl<'s> Staging<'s> {
-    /// Stages a complete value.
+    /// Writes a complete large value to the shard, ahead of the update that stores its item.
     pub(super) fn write(
         lock: &'s Mutex<Shard>,
         key: Lookup<'_>,
@@ -60,7 +60,7 @@ impl<'s> Staging<'s> {
         self.lock.lock().write_piece(self.row, rest, now.0)
     }
 
-    /// Runs the update that may store the staged value `incoming`.
+    /// Runs the update that may attach `incoming`, the large value written in advance, to an item.
     pub(super) fn update<'c, R>(
         self,
         key: Lookup<'_>,
@@ -87,7 +87,8 @@ impl<'s> Staging<'s> {
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
         let updated = shard.update(key, now, read, Some(staged), decide);
-        // Do this under the lock: afterwards another thread may reuse the row.
+        // Free an unused large value while the shard is still locked, because another thread may reuse its
+        // table row afterwards.
         shard.abandon_if_staged(self.row);
         self.ours = false;
         updated
@@ -120,8 +121,8 @@ pub(super) struct Concatenation<'s, 'c> {
 }
 
 impl<'s, 'c> Concatenation<'s, 'c> {
-    /// Stages the concatenated value. Returns `None` if the item is missing, or the result is short or too
-    /// large.
+    /// Writes the result of an append or prepend to the shard in advance. Returns `None` if the item is
+    /// missing, or the result is short or too large.
     pub(super) fn write(
         lock: &'s Mutex<Shard>,
         key: Lookup<'_>,
@@ -235,7 +236,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
     }
 }
 
-/// Buffers bytes for a staging, so that it writes full pieces.
+/// Buffers the bytes of a large value that is being written, so that they reach the shard in full pieces.
 struct StagingWriter<'a, 's> {
     staging: &'a Staging<'s>,
     now: Seconds,

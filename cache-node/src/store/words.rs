@@ -1,6 +1,6 @@
 //! The numbers and lists of a saved store, and the reasons why a saved store is refused.
 
-/// Why an image is incompatible with the current configuration.
+/// Why a saved store cannot be restored with the current configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ImageError {
     #[error("the largest item size (-I) was {was} bytes when the items were saved, and is {is} bytes now")]
@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, part }
     }
 
-    /// Sets the part name for later errors.
+    /// Records which part of the file is being read, for later error messages.
     pub(crate) fn part(&mut self, part: &'static str) -> &mut Self {
         self.part = part;
         self

@@ -26,17 +26,17 @@ pub(crate) struct EventKinds(u32);
 impl EventKinds {
     /// The `watch` events for item lookups.
     pub(crate) const FETCHERS: Self = Self(1);
-    /// Every attempt to store an item.
+    /// The `watch` events for attempts to store an item.
     pub(crate) const MUTATIONS: Self = Self(2);
-    /// Evicted items.
+    /// The `watch` events for evicted items.
     pub(crate) const EVICTIONS: Self = Self(4);
-    /// Client connects and disconnects.
+    /// The `watch` events for clients that connect or disconnect.
     pub(crate) const CONNEVENTS: Self = Self(8);
     /// The `watch` events for items that a client deleted.
     pub(crate) const DELETIONS: Self = Self(16);
     /// memcached event kinds that never occur here, such as proxy events.
     const NONE: Self = Self(0);
-    /// The event kinds that require requests to be observed individually.
+    /// The `watch` event kinds that report single requests: fetches, mutations and deletions.
     const OF_REQUESTS: Self = Self(1 | 2 | 16);
 
     /// Parses the event kinds of a `watch` command. Returns `None` if one is unknown. Without arguments it
@@ -89,7 +89,7 @@ struct Watcher {
 #[derive(Debug, Default)]
 struct Queue {
     text: BytesMut,
-    /// Lines dropped since the last line that was buffered.
+    /// Number of event lines dropped because the watcher's buffer was full, since the last line that fitted.
     skipped: u64,
     waker: Option<Waker>,
 }

@@ -22,7 +22,7 @@ const SETTINGS_MAX: usize = 300;
 /// The meaning of a setting name that is not a flag name.
 #[derive(Clone, Copy)]
 enum Meaning {
-    /// An alias of a flag.
+    /// The setting is another name for this command line flag.
     Flag(&'static str),
     /// A boolean setting that is the negation of the named flag.
     Not(&'static str),
@@ -30,9 +30,9 @@ enum Meaning {
     Extended(&'static str),
     /// A boolean that selects one of two `-o` options: on or off.
     Either(&'static str, &'static str),
-    /// A string of command line flags.
+    /// The setting's value is a string of command line flags.
     Flags,
-    /// Ignored, for the given reason.
+    /// The setting is accepted but ignored, for the given reason.
     Nothing(&'static str),
 }
 

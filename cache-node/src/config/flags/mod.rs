@@ -33,7 +33,7 @@ pub enum Invocation {
     Print(String),
     /// `--check-config`: open every file and port that a start opens, and report errors.
     Check(Box<Config>),
-    /// A check of the configuration found no error. [`parse_args`] returns [`Self::Check`] instead.
+    /// Deprecated: the configuration check found no error. [`parse_args`] now returns [`Self::Check`] instead.
     #[deprecated(note = "match `Invocation::Check`")]
     Checked,
 }

@@ -61,8 +61,8 @@ where
 
 /// The size of one socket read. It is large enough for a deep pipeline of requests.
 const READ_BYTES: usize = 64 << 10;
-/// A partial request up to this size is copied out of the thread's buffer. A longer one takes the buffer with
-/// it.
+/// A partial request up to this size is copied from the thread's read buffer to the connection. For a longer
+/// one, the connection takes over the whole buffer.
 const REST_COPY_BYTES: usize = 4 << 10;
 /// A reply buffer that has grown beyond this size is freed instead of reused.
 const WRITE_KEEP_BYTES: usize = 512 << 10;
@@ -87,7 +87,7 @@ pub(crate) struct Connection<'n, S: Socket> {
     session: Session,
     /// The streaming reply in progress, if any.
     feed: Option<Box<ReplyStream<'n>>>,
-    /// Whether buffers are parked in the node's connection memory.
+    /// Whether the waiting connection has stored buffers that count against the node's connection memory limit.
     is_kept: bool,
     doing: AfterFlush,
     /// Number of requests served since the connection last waited or yielded.
@@ -151,7 +151,8 @@ impl<S: Socket> Future for Connection<'_, S> {
 }
 
 impl<S: Socket> Connection<'_, S> {
-    /// Retrieves the parked buffers. Returns `false` if they were dropped to free memory.
+    /// Takes back the buffers that the connection stored before it waited. Returns `false` if they were dropped
+    /// to free memory.
     #[inline]
     fn take_back(&self, scratch: &mut Buffers) -> bool {
         if !self.is_kept {
@@ -163,7 +164,7 @@ impl<S: Socket> Connection<'_, S> {
         is_here
     }
 
-    /// Parks the partial request and unsent replies before waiting.
+    /// Stores the connection's partial request and unsent replies before it waits for the socket.
     #[inline]
     fn leave(&mut self, scratch: &mut Buffers) {
         let holds = scratch.kept.allocated_bytes() > 0;
@@ -356,7 +357,7 @@ impl<S: Socket> Connection<'_, S> {
         }
         let written = match self.stream.poll_send(task, output) {
             Poll::Ready(written) => written?,
-            // The waker is registered. Polling again in `send_unsent` is harmless.
+            // The socket is full, so nothing was written. It is harmless that `send_unsent` polls it again.
             Poll::Pending => 0,
         };
         self.counters.bytes_written.add(written as u64);
@@ -488,9 +489,10 @@ struct Buffers {
     /// The connection's own partial request and unsent replies.
     kept: ParkedBuffers,
     rng: SmallRng,
-    /// Batches until the next latency sample.
+    /// Number of request batches to serve before the next one whose latency is measured.
     until_sample: u16,
-    /// The value of `until_sample` at the last sample, and the time since.
+    /// The number of request batches between the last latency sample and the next, and a stopwatch started at
+    /// the last sample.
     last_sample: (u16, Stopwatch),
 }
 

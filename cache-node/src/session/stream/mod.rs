@@ -38,11 +38,12 @@ pub(crate) enum ReplyStream<'n> {
 /// The state of a streaming reply after one piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamProgress {
-    /// More is ready. Call again after sending this piece and yielding.
+    /// The next piece of the streaming reply is ready. Call again after sending this piece and yielding.
     More,
-    /// More is being read. The waker fires when it is ready.
+    /// The next piece of the streaming reply is being read. The task is woken when it is ready.
     Soon,
-    /// Waiting indefinitely for an event, which fires the waker. Client input is ignored meanwhile.
+    /// The `watch` stream has no events now. The task is woken by the next event, and client input is ignored
+    /// meanwhile.
     Later,
     /// The reply is complete.
     Done,
@@ -50,7 +51,7 @@ pub(crate) enum StreamProgress {
 
 /// Number of store scan steps per piece of a streaming reply. Each step locks a shard for some tens of items.
 const PIECE_STEPS: usize = 16;
-/// A piece ends once it reaches this size.
+/// The size in bytes at which one piece of a streaming reply, such as a key dump, ends and is sent.
 const PIECE_BYTES: usize = 64 << 10;
 
 impl<'n> ReplyStream<'n> {

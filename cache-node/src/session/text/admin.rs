@@ -18,7 +18,7 @@ use crate::store::{ScanCursor, Seconds};
 use crate::watch::EventKinds;
 use crate::{log, stats};
 
-/// Executes a command that is not about a single item. Returning `Some` ends the run.
+/// Executes a command that is not about a single item. Returning `Some` ends the batch of requests.
 pub(super) fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Option<Next> {
     let before = out.len();
     let mut next = None;

@@ -12,7 +12,7 @@ use crate::execute::Context;
 use crate::fencing::{Gate, Name, Place, Refusal, Registration, Run};
 use crate::session::Next;
 
-/// The longest router name, run or scope, in bytes.
+/// Maximum length in bytes of one argument of a `hearth` command, such as a router name.
 const WORD_BYTES_MAX: usize = 250;
 
 const USAGE: &[u8] = b"usage: hearth hello|fence ROUTER RUN NUMBER, or hearth epoch SCOPE NUMBER; \
@@ -27,7 +27,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// Returns `None` if the line is another command.
+    /// Parses a `hearth hello`, `hearth fence` or `hearth epoch` line. Returns `None` for any other command.
     #[cold]
     pub(super) fn parse(line: &[u8]) -> Option<Box<Self>> {
         let mut words = line.trim_ascii_end().split(|byte| *byte == b' ');
@@ -62,8 +62,8 @@ impl Command {
         }
     }
 
-    /// The caller must not hold the connection's gate. After any failure the connection closes, so that the
-    /// requests behind the command are not executed without their name or epoch.
+    /// Executes a `hearth` command. The caller must not hold the connection's gate lock. A failure closes the
+    /// connection, so that later requests cannot escape fencing.
     #[cold]
     pub(super) fn execute(
         self,
@@ -106,7 +106,8 @@ impl Command {
     }
 }
 
-/// A client's number is its file descriptor, which another worker may get as soon as the socket closes.
+/// Identifies the current connection by worker and file descriptor. The descriptor alone is ambiguous: another
+/// worker may reuse it as soon as the socket closes.
 fn place(cx: &Context<'_>) -> Place {
     let mut workers = cx.node.workers.iter();
     let worker = workers.position(|worker| std::ptr::eq(&raw const worker.counters, cx.counters));

@@ -42,7 +42,8 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
     });
     report(cx, lease.key, || Action::Get, &outcome);
     match outcome.status {
-        // The item was created by `N`. Its reported TTL follows the `N` and `T` flags in request order.
+        // The `N` flag created the item on a miss. If the request also has `T`, the later of the two flags sets
+        // the reported TTL.
         Status::Done if outcome.found.is_none() => hit(cx, out, request, None, outcome.cas, true),
         Status::Done => {}
         Status::NotFound if request.flags.quiet() => {}
@@ -104,7 +105,7 @@ fn hit(
     for flag in request.flags.iter() {
         match flag.letter {
             b'T' => expires = request.touch.map_or(expires, |exptime| cx.expires(exptime)),
-            // `N` does not affect an existing item.
+            // The `N` flag (create on a miss) sets the TTL only of a new item, not of an existing one.
             b'N' if item.is_none() => expires = request.vivify.map_or(expires, |exptime| cx.expires(exptime)),
             b's' => encode::flag_number(out, b's', len as u64),
             b't' => encode::flag_signed(out, b't', seconds_left(expires, cx.at)),

@@ -28,9 +28,9 @@ pub(super) struct TextSession {
     keys_answered: usize,
     /// Whether the client still has to authenticate.
     must_log_in: bool,
-    /// Set by the connection's first `hearth` command.
+    /// The connection's entry in the registry of router connections. Its first `hearth` command creates it.
     registration: Option<Box<Registration>>,
-    /// The `hearth` command that ended the batch.
+    /// A parsed `hearth` command, which is executed after the current batch of requests.
     command: Option<Box<hearth::Command>>,
 }
 
@@ -66,7 +66,7 @@ impl TextSession {
         served
     }
 
-    /// Serves a connection that another one can fence.
+    /// Serves a router's connection under its gate lock, or closes it if another connection has fenced it.
     fn serve_behind_gate(
         &mut self,
         cx: &mut Context<'_>,
@@ -76,7 +76,7 @@ impl TextSession {
         let registration = self.registration.take();
         let served = match registration.as_deref().map(Registration::gate).as_deref() {
             Some(Gate::Fenced) => run.served(Next::Close),
-            // The guard lives until the end of the `match`.
+            // The gate stays locked until the end of the `match`, so fencing waits for this batch of requests.
             _open => self.serve_batch(cx, run, out),
         };
         self.registration = registration;
@@ -154,8 +154,8 @@ impl TextSession {
         (run.at == run.input.len()).then_some(Next::Read { additional: 1 })
     }
 
-    /// Serves a plain get of `consumed` bytes and the gets that directly follow it. They are looked up as a
-    /// batch, so their CPU cache misses overlap. Returning `Some` ends the run.
+    /// Serves a plain get of `consumed` bytes and the gets that directly follow it. They are looked up
+    /// together, so their CPU cache misses overlap. Returning `Some` ends the batch.
     #[inline]
     fn retrieve<'a>(
         &mut self,
@@ -213,7 +213,7 @@ impl TextSession {
         }
     }
 
-    /// Handles one decoder step of any kind. Returning `Some` ends the run.
+    /// Handles one result of the text request decoder. Returning `Some` ends the batch of requests.
     #[inline(always)]
     fn step(
         &mut self,

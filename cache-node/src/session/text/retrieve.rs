@@ -132,8 +132,8 @@ impl<'a> GetBatch<'a> {
             cx.sample(*lookup, Touch::Get);
         }
         count_gets(cx, done, hits);
-        // Count the answered keys of the unfinished request. Keys from earlier batches count only if it is
-        // this batch's first request.
+        // Count the answered keys of the unfinished get. If it is this batch's first request, add the keys that
+        // earlier batches answered.
         let skipped = if request_start == 0 { self.skipped } else { 0 };
         let keys = skipped + done - request_start;
         self.answered = answered;

@@ -6,7 +6,7 @@ use super::super::StoreConfig;
 use super::super::geometry::Geometry;
 use super::super::words::ImageError;
 
-/// The store-wide metadata of a saved store: its layout, hash seeds and epoch.
+/// The store-wide metadata of a saved store: its memory layout, hash seeds and the start time of its clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) shards: u32,
@@ -14,14 +14,15 @@ pub(crate) struct Head {
     pub(crate) item_size_max_bytes: u64,
     /// The seeds of the key hash.
     pub(crate) seeds: [u64; 4],
-    /// A test hash with these seeds. It detects a build or machine that hashes differently.
+    /// The hash of fixed test keys under the saved seeds. It detects a build or machine that hashes keys
+    /// differently.
     pub(crate) hash_check: u64,
     /// The Unix time at which store time is zero.
     pub(crate) epoch: UnixSeconds,
 }
 
-/// The maximum age of a restored epoch. Expiries have one-second precision only for slightly longer than
-/// this.
+/// Maximum age of a saved store's clock at which it can still be restored. Soon after this age, expiry times
+/// lose their one-second precision.
 const AGE_MAX_SECONDS: u64 = 4 * 365 * 86_400;
 /// The range of segments per shard in which a layout made for another memory limit still works well.
 const SEGMENTS_PER_SHARD: std::ops::RangeInclusive<u32> = 64..=65_536;

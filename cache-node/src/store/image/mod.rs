@@ -18,8 +18,8 @@ pub(crate) use head::Head;
 pub(super) use head::hasher;
 
 impl Store {
-    /// The metadata needed to restore the shard images. `drift` is how many seconds the wall clock is ahead
-    /// of the node's clock. The epoch is shifted by it, so that remaining TTLs are preserved.
+    /// Returns the store-wide metadata for saving. `drift` is how many seconds the wall clock is ahead of the
+    /// node's clock. Store time is shifted by it to preserve remaining TTLs.
     pub(crate) fn head(&self, drift: i64) -> Head {
         Head {
             shards: u32::try_from(self.shards.len()).unwrap_or(u32::MAX),

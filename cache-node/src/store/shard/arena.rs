@@ -10,7 +10,8 @@ use prefetch_index::prefetch_index;
 /// The size and alignment of a CPU cache line.
 pub(super) const LINE_BYTES: usize = 64;
 
-/// A cell's position in four-byte units from the start of the arena, plus one. Zero means none.
+/// The address of a stored record (cell): its offset in the shard's memory in units of four bytes, plus one.
+/// Zero means none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Location(pub(super) u32);
 
@@ -45,7 +46,8 @@ pub(super) struct Arena {
     file: Option<MappedFile>,
     frame_shift: u32,
     extent_shift: u32,
-    /// The mask that extracts a position's offset within its extent.
+    /// The bit mask that gives a byte position's offset within its extent, a block of memory that was mapped at
+    /// once.
     extent_mask: usize,
     /// Freed frames. They are reused before new frames, which are not resident yet.
     pub(super) free: Vec<u32>,
@@ -53,7 +55,8 @@ pub(super) struct Arena {
     pub(super) made: u32,
     /// The maximum number of frames in use at a time.
     limit: u32,
-    /// The number of frames obtained before the system refused more memory.
+    /// An upper limit on the number of memory frames. It is lowered to the number already allocated if the
+    /// system refuses more memory.
     ceiling: u32,
 }
 
@@ -151,7 +154,7 @@ impl Arena {
         }
     }
 
-    /// Maps the next extent.
+    /// Maps the next extent, a block of memory that holds one or more frames.
     pub(super) fn new_extent(&mut self) -> io::Result<Region> {
         let len_bytes = 1 << self.extent_shift;
         match &mut self.file {

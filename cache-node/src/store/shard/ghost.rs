@@ -34,7 +34,7 @@ impl Ghosts {
         self.pages.len()
     }
 
-    /// Ensures that `bucket` has a ghost page. Returns `false` if no frame is free.
+    /// Ensures that the eviction history has memory for this index bucket. Returns `false` if no frame is free.
     pub(super) fn reach(&mut self, arena: &mut Arena, bucket: usize) -> bool {
         if bucket >> self.page_shift == self.pages.len() {
             match arena.take() {
@@ -45,7 +45,7 @@ impl Ghosts {
         true
     }
 
-    /// Whether the ghost pages cover this number of buckets.
+    /// Whether the eviction history has enough pages for this number of index buckets.
     pub(super) fn reaches(&self, buckets: usize) -> bool {
         buckets.div_ceil(1 << self.page_shift) <= self.pages.len()
     }
@@ -84,7 +84,8 @@ impl Ghosts {
         self.write(arena, bucket, 0);
     }
 
-    /// Copies all ghosts to the new bucket, because a fingerprint does not show which half it belongs to.
+    /// When an index bucket splits, copies its whole eviction history to the new bucket. A key fingerprint does
+    /// not show which of the two it belongs to.
     pub(super) fn split(&self, arena: &mut Arena, old: usize, new: usize) {
         let ghosts = self.read(arena, old);
         self.write(arena, new, ghosts);
@@ -115,13 +116,14 @@ impl Ghosts {
         true
     }
 
-    /// The lane that holds this hash's fingerprint, if any.
+    /// Returns which of a bucket's eight eviction history slots holds the fingerprint of this key hash, if any.
     #[inline]
     fn lane(ghosts: u128, hash: u64) -> Option<u32> {
         const LOW: u128 = 0x0001_0001_0001_0001_0001_0001_0001_0001;
         const TOP: u128 = LOW << 15;
         let differ = ghosts ^ (u128::from(fingerprint(hash)) * LOW);
-        // A borrow can cause false matches only above a true match, so the lowest match is exact.
+        // This subtraction compares all fingerprints at once. Its borrow can cause false matches only above a
+        // true match, so the lowest match is exact.
         let equal = differ.wrapping_sub(LOW) & !differ & TOP;
         (equal != 0).then(|| equal.trailing_zeros() / 16)
     }

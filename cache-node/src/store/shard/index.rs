@@ -19,7 +19,8 @@ pub(super) struct Slot {
     slot: usize,
 }
 
-/// An index entry with a matching tag. Valid as long as its slot is.
+/// An index entry whose hash tag matches the key being looked up. It is valid only until the next insertion,
+/// removal or merge in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) struct IndexHit {
     pub(super) slot: Slot,

@@ -23,18 +23,18 @@ pub(super) const WORD_BYTES: usize = 4;
 /// large item's own cell.
 pub(super) const HANDLE_BYTES: usize = 8;
 
-/// The cell stores client flags.
+/// Header bit: the item's record includes client flags.
 pub(super) const FLAGS: u64 = 1 << 8;
-/// The cell stores an explicit cas unique.
+/// Header bit: the item's record includes an explicit cas unique, instead of one derived from its position.
 pub(super) const CAS: u64 = 1 << 9;
-/// The cas unique has been sent to a client.
+/// Header bit: the item's cas unique has been sent to a client.
 pub(super) const OBSERVED: u64 = 1 << 10;
 pub(super) const STALE: u64 = 1 << 11;
 pub(super) const WIN_SENT: u64 = 1 << 12;
 pub(super) const FETCHED: u64 = 1 << 13;
 /// Header bit: the value is large, and is stored in separate pieces.
 pub(super) const LARGE: u64 = 1 << 14;
-/// The cell is no longer referenced.
+/// Header bit: the record is no longer in use, so its memory can be reclaimed.
 pub(super) const DEAD: u64 = 1 << 15;
 
 /// The position and mask of the expiry in the header.
@@ -42,7 +42,8 @@ const EXPIRY_SHIFT: u32 = 32;
 const EXPIRY_MASK: u32 = (1 << 28) - 1;
 /// Expiries up to this store time, about four years, have one-second precision.
 const EXPIRY_EXACT: u32 = 1 << 27;
-/// Later expiries are rounded down to steps of this many seconds, which covers the full 32-bit range.
+/// Expiry times beyond about four years of store time are rounded down to a multiple of this many seconds, so
+/// that any 32-bit time fits in the header.
 const EXPIRY_STEP: u32 = 32;
 const ACCESS_BITS: u32 = 20;
 const ACCESS_MASK: u32 = (1 << ACCESS_BITS) - 1;

@@ -8,20 +8,23 @@ use super::item::{DEAD, HANDLE_BYTES, HEADER_BYTES, Handle, Header, LARGE, Recor
 use super::ttl_class::CLASSES;
 use crate::store::api::{Lookup, StoreError};
 
-/// Maximum size of a piece, and of a cell with an inline value. It bounds a single copy.
+/// Maximum size of one record in a segment: an item with its value, or one piece of a large value. It limits
+/// how much is copied at once.
 pub(in crate::store) const CELL_BYTES_MAX: usize = 16 << 10;
-/// If less than this is left in a segment, the next piece starts a new segment.
+/// If a segment has fewer free bytes than this, the next piece of a large value goes into a new segment.
 const PIECE_BYTES_MIN: usize = 1 << 10;
 /// The maximum length of a large value. Lengths must fit in 32 bits, and `-I` allows only 1 GiB anyway.
 const LARGE_BYTES_MAX: usize = 2 << 30;
-/// The largest value, in eighths of a shard, excluding piece headers. An item may be half of all memory, and
-/// such a store has only one shard.
+/// Maximum size of one value, in eighths of a shard's memory, excluding piece headers. It exceeds four because
+/// `-I` may be half of `-m`, in which case there is only one shard.
 const VALUE_EIGHTHS: usize = 5;
-/// Limit on pinned memory, in eighths of a shard: values being written, or deleted but still being read.
+/// Limit on the memory of large values that cannot be evicted, in eighths of a shard. These are values being
+/// written, or deleted but still being read.
 const PINNED_EIGHTHS: usize = 6;
 /// The bytes of header and handle that precede the data in each piece of a large value.
 const PIECE_FRONT_BYTES: usize = HEADER_BYTES + HANDLE_BYTES;
-/// The TTL class of segments with pieces. A piece is written before its item's TTL is known.
+/// The TTL class of the segments that hold pieces of large values. It is the longest, because a piece is
+/// written before its item's TTL is known.
 const PIECE_CLASS: usize = CLASSES - 1;
 
 /// The table of a shard's large values, which are stored in pieces.
@@ -143,7 +146,8 @@ impl Shard {
         self.large.add(key.hash, len).ok_or(StoreError::OutOfMemory)
     }
 
-    /// Writes the next piece of a staged value. Returns how many bytes of `rest` were written.
+    /// Writes the next piece of a large value that has no item yet. Returns how many bytes of `rest` were
+    /// written.
     ///
     /// # Errors
     /// If no memory is free, even after eviction.
@@ -216,7 +220,7 @@ impl Shard {
         self.large.pinned_bytes -= len;
     }
 
-    /// Frees a staged value that was not attached to an item.
+    /// Frees a large value that was written in advance but never attached to an item.
     pub(in crate::store) fn abandon_if_staged(&mut self, row: u32) {
         if self.large.row(row).staged {
             self.free_pieces(row);
@@ -234,7 +238,7 @@ impl Shard {
         }
     }
 
-    /// Frees a value that belongs to no item, even if it is staged or pinned.
+    /// Frees a large value that belongs to no item, even if it is still marked as being written or read.
     pub(super) fn free_if_ownerless(&mut self, row: u32) {
         let value = self.large.row(row);
         if value.head.is_none() && (value.staged || !value.pieces.is_empty()) {

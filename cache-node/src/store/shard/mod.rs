@@ -155,8 +155,8 @@ impl Shard {
         }
     }
 
-    /// Like `find_alive`, from a prefetched position: the bucket at `line` and its first tag match `near`. No
-    /// flush may be due.
+    /// Finds a live item like `find_alive`, using a prefetched index bucket `line` and its first tag match
+    /// `near`. The caller must ensure that no delayed flush is due.
     #[inline(always)]
     pub(super) fn seek(
         &mut self,

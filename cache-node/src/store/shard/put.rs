@@ -25,9 +25,10 @@ enum CellValue<'a> {
 /// data that it came from.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::store) enum Staged<'c> {
-    /// The staged pieces hold the request's complete value.
+    /// The large value that was written in advance is the request's complete value.
     Value { value: &'c [u8], row: u32 },
-    /// The item's value with `more` appended or prepended, `len` bytes in total.
+    /// The large value that was written in advance is the item's old value with `more` appended or prepended,
+    /// `len` bytes in total.
     Sum {
         more: &'c [u8],
         end: End,
@@ -37,7 +38,7 @@ pub(in crate::store) enum Staged<'c> {
 }
 
 impl Staged<'_> {
-    /// The staged row, if it holds exactly `value`.
+    /// Returns the table row of the large value that was written in advance, if that value is exactly `value`.
     fn of_value(self, value: &[u8]) -> Option<u32> {
         match self {
             Self::Value { value: same, row } if std::ptr::eq(same, value) => Some(row),
@@ -45,7 +46,8 @@ impl Staged<'_> {
         }
     }
 
-    /// The staged handle, if it holds the result of this append or prepend.
+    /// Returns the handle of the large value that was written in advance, if it is the result of this append or
+    /// prepend.
     fn of_sum(self, body: NewValue<'_>) -> Option<Handle> {
         let wanted = match body {
             NewValue::Replace(_) => return None,

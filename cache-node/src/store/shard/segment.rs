@@ -8,8 +8,8 @@ use super::item::{DEAD, Header};
 use super::queue::{Fifo, Linked, Links, NONE};
 use super::ttl_class::CLASSES;
 
-/// Cas uniques from this value up can only be client-assigned, and the store does not advance past them.
-/// Otherwise one client could exhaust the range that all others can represent.
+/// Only clients can assign cas uniques this large, and the store ignores them when it generates new ones.
+/// Otherwise one client could make all later cas uniques too large for others.
 const CHOSEN_MIN: u64 = 1 << 62;
 
 /// The life cycle of a memory frame that is used as a log segment.
@@ -26,7 +26,8 @@ pub(super) enum State {
     Active,
     /// The segment takes no more cells, and waits in its eviction queue.
     Sealed,
-    /// Removed from its queue: being emptied, or fully expired and waiting to be emptied.
+    /// The segment has left its eviction queue. It is being emptied, or all its items have expired and it waits
+    /// to be emptied.
     Leaving,
 }
 
@@ -284,8 +285,8 @@ impl Log {
         (row.queue, usize::from(row.class))
     }
 
-    /// The implicit cas unique of the cell at `pos`: its offset in the whole history of the log. It is unique
-    /// because a position is overwritten only if no client has seen its cas unique.
+    /// Returns the cas unique derived from the record's position: its offset in all bytes ever written to the
+    /// log. It is unique, because a record is overwritten only if no client has seen it.
     #[inline]
     pub(super) fn cas_at(&self, arena: &Arena, pos: usize) -> u64 {
         let frame = arena.frame_of(pos);
@@ -309,13 +310,14 @@ impl Log {
         }
     }
 
-    /// After a restart, assumes that every cas unique below the next segment was sent to a client.
+    /// After a restart, treats the cas uniques of all existing segments as already sent to clients, so that new
+    /// writes get larger ones.
     pub(super) fn assume_all_cas_sent(&mut self, arena: &Arena) {
         self.told = self.cas_of(arena, self.next_seq, 0).wrapping_sub(1);
     }
 
-    /// The explicit cas unique that a new cell needs. Returns `None` if its implicit one already exceeds
-    /// `old` and all cas uniques sent to clients.
+    /// Returns the cas unique to store explicitly in a new record. Returns `None` if the one derived from its
+    /// position already exceeds `old` and all that clients have seen.
     #[inline]
     pub(super) fn fresh_cas(
         &self,

@@ -19,7 +19,8 @@ pub(crate) fn was_read(attributes: &Attributes) -> bool {
     attributes.marks & FETCHED != 0
 }
 
-/// The flash tier and the store's epoch. Flash uses Unix time, because its items outlive the store.
+/// The flash tier, and the Unix time at which the store's clock started. Items on flash use Unix time, because
+/// they outlive the store.
 #[derive(Clone)]
 pub(in crate::store) struct Tier {
     pub(in crate::store) flash: Arc<Flash>,

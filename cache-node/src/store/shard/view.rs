@@ -30,7 +30,7 @@ pub struct Item<'a> {
 /// The source of the cas unique and the size, which are computed only on demand.
 #[derive(Clone, Copy)]
 pub(in crate::store) enum Source<'a> {
-    /// The locked shard.
+    /// The cas unique and size are read on demand from the shard, which is still locked.
     Shard(&'a Shard, FoundItem),
     /// The cas unique and size, copied from the shard before its lock was released.
     Detached { cas: u64, size_bytes: u32 },

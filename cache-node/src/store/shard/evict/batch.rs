@@ -6,7 +6,7 @@ use super::super::arena::Location;
 use super::super::item::{Handle, Record};
 use super::Cursor;
 
-/// The maximum number of cells that memory reclaim processes in one batch.
+/// The maximum number of stored records (cells) that memory reclaim processes in one batch.
 pub(super) const BATCH: usize = 16;
 
 /// A batch of live cells from a segment that is being emptied, each with its position and key hash.

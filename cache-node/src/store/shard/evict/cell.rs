@@ -109,7 +109,8 @@ impl Shard {
         let bytes = header.cell_bytes();
         let class = ttl_class::CLASSES - 1;
         let Some(pos) = self.log.append(&mut self.arena, to, class, 0, bytes) else {
-            // No frame is free. A value that is being written or read stays, and so does its segment.
+            // There is no free memory to move this piece to, so evict its item if allowed. A value that is
+            // being written or read stays, and its segment cannot be freed.
             if let Some(owner) = owner
                 && self.evict
             {
@@ -122,7 +123,8 @@ impl Shard {
         self.log.kill(&mut self.arena, loc.pos(), header);
     }
 
-    /// The item that owns a large value, or `None` if the value is staged or its item was removed.
+    /// Returns the item that a large value belongs to, or `None` if the value is still being written or its
+    /// item was removed.
     fn owner_of(&self, row: u32, hash: u64) -> Option<FoundItem> {
         let loc = self.large.row(row).head;
         if loc.is_none() {

@@ -12,11 +12,14 @@ use eviction::Queue;
 
 use super::Shard;
 
-/// Cells examined per write while memory is short, plus more in proportion to the write's size.
+/// Minimum number of stored records that each write examines to free memory when it is short. Larger writes
+/// examine proportionally more.
 const CELLS_PER_WRITE: usize = 16;
-/// Bytes examined per write while memory is short, plus more in proportion to the write's size.
+/// Minimum number of stored bytes that each write examines to free memory when it is short. Larger writes
+/// examine proportionally more.
 const BYTES_PER_WRITE: usize = 16 << 10;
-/// The reserve of free frames: one frame in this many, within the bounds below.
+/// A shard keeps one in this many memory frames free for new writes. `RESERVE` gives the minimum and maximum
+/// number.
 const RESERVE_SHARE: u32 = 128;
 const RESERVE: (u32, u32) = (3, 8);
 /// How many passes over the whole log emergency reclaim may make before a write fails as out of memory.
@@ -53,9 +56,9 @@ struct Cursor {
 /// Why a segment is being emptied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReclaimReason {
-    /// All its items are expired or flushed.
+    /// All items in the segment are expired or flushed.
     Clear,
-    /// It has many dead cells, so the live ones are compacted.
+    /// Much of the segment holds deleted or replaced items, so its live items are moved elsewhere to free it.
     Compact,
     /// The segment is the oldest in its eviction queue, so its items are evicted or promoted.
     Evict,

@@ -25,7 +25,8 @@ impl Shard {
         let class = ttl_class::class_of(header.expires(), now);
         let bytes = header.cell_bytes();
         let old_cas = self.cas_of(found);
-        // A cas unique that a client has seen must not change, and an unseen one must not decrease.
+        // Moving an item changes the cas unique derived from its position. Store the old one explicitly if a
+        // client has seen it, or if the new one would not be larger.
         let follows = || self.log.next_cas(&self.arena, queue, class, bytes) > old_cas;
         let add_cas = !header.has(item::CAS) && (cas.is_some() || header.has(item::OBSERVED) || !follows());
         let new_bytes = if add_cas {

@@ -33,8 +33,8 @@ impl ShardImage {
         self.shard.arena.is_mapped()
     }
 
-    /// Visits the frames in use in order, in pieces with their positions, and unmaps them. File-backed data
-    /// stays in its file. Returns the required file length.
+    /// Passes the shard's used memory to `visit` for saving, in pieces with their positions, and unmaps it.
+    /// File-backed data stays in its file. Returns the required file length.
     pub(crate) fn leave(mut self, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
         let arena = &mut self.shard.arena;
         frames::leave(arena, &mut |at, piece| visit(at, piece))?;

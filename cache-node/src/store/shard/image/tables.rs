@@ -72,7 +72,7 @@ fn log_tables(log: &Log, arena: &Arena, out: &mut Writer) {
                 continue;
             }
             State::Active => out.u8(1),
-            // No segment is `Leaving` here, because reclaim was cancelled.
+            // No segment is being emptied at this point, because memory reclaim was cancelled before saving.
             State::Sealed | State::Leaving => out.u8(2),
         }
         out.u8(row.queue as u8);
