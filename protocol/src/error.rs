@@ -13,10 +13,10 @@ pub enum ProtocolError {
     /// Missing or malformed arguments, or a key that is too long.
     #[error("bad command line format")]
     BadCommandLine,
-    /// `delete` with anything but the key, `0` and `noreply`.
+    /// A `delete` command has arguments other than the key, `0` and `noreply`.
     #[error("bad command line format of delete")]
     DeleteUsage,
-    /// A data block not ended by CR LF where its length said.
+    /// A request's data block is not followed by CR LF at its declared length.
     #[error("bad data chunk")]
     BadDataChunk,
     /// The exptime of touch, gat, gats or flush_all is not a number.
@@ -34,7 +34,7 @@ pub enum ProtocolError {
     /// An invalid or duplicate flag in `ma`, which reports both with the same error.
     #[error("invalid or duplicate meta flag")]
     InvalidOrDuplicateFlag,
-    /// The argument of a meta flag is not the number it should be.
+    /// A meta flag that needs a numeric argument has an invalid one.
     #[error("bad token in command line")]
     BadToken,
     /// The `J` flag (initial value) of a meta command is not an unsigned 64-bit number.
@@ -64,16 +64,17 @@ pub enum ProtocolError {
     /// There is no LF within the line length limit, so the start of the next command cannot be found.
     #[error("line over the length limit")]
     LineTooLong,
-    /// The first byte of a binary-protocol request (0x80). This decoder speaks text.
+    /// The input starts with 0x80, the magic byte of the binary protocol, but this decoder reads only the text
+    /// protocol.
     #[error("binary protocol on a text connection")]
     BinaryProtocol,
     /// A line like `X ... HTTP/1.1`: an HTTP client has connected to the memcached port.
     #[error("an http request on a memcached port")]
     HttpRequest,
-    /// A reply whose line cannot be understood far enough to know where the reply ends.
+    /// A reply line is malformed, so the end of the reply cannot be found.
     #[error("malformed reply line")]
     BadReplyLine,
-    /// A reply whose data block is not ended by CR LF where its length said.
+    /// A reply's data block is not followed by CR LF at its declared length.
     #[error("malformed data block in a reply")]
     BadReplyBlock,
     /// A reply that exceeds the decoder's size limit.

@@ -3,9 +3,11 @@
 /// The maximum number of tokens parsed from a classic command line (`MCMC_PARSER_MAX_TOKENS`). `get` is
 /// exempt.
 pub(crate) const TOKENS_MAX: usize = 23;
-/// The most tokens of a meta line, verb and key included (`MFLAG_MAX_OPT_LENGTH`).
+/// The maximum number of tokens on a meta command line, including the command and the key (memcached's
+/// `MFLAG_MAX_OPT_LENGTH`).
 pub(crate) const META_TOKENS_MAX: usize = 20;
-/// The longest opaque token, its `O` included (`MFLAG_MAX_OPAQUE_LENGTH`).
+/// The maximum length of an opaque token, including the flag letter `O` (memcached's
+/// `MFLAG_MAX_OPAQUE_LENGTH`).
 pub(crate) const OPAQUE_TOKEN_MAX: usize = 32;
 /// The maximum number of leading spaces before a `get` that exceeds the normal line limit
 /// (`try_read_command_ascii`).

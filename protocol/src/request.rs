@@ -29,7 +29,7 @@ pub enum Request<'a> {
     Verbosity(Verbosity),
     /// `stats` with its trimmed arguments, which are empty for plain `stats`.
     Stats(&'a [u8]),
-    /// `quit`: close once the replies before it are sent.
+    /// `quit`: close the connection after sending the replies to all earlier requests.
     Quit,
     /// An admin command, such as `shutdown` or `lru_crawler`.
     Admin(Admin<'a>),
@@ -80,7 +80,7 @@ impl Request<'_> {
 pub struct Get<'a> {
     /// Set for `gets` and `gats`: the reply includes each item's cas unique.
     pub with_cas: bool,
-    /// `gat`, `gats`: each hit gets this expiry.
+    /// The new expiry that `gat` and `gats` give to each item that they find.
     pub touch: Option<Exptime>,
     /// One or more keys. A repeated key gets a reply for each occurrence.
     pub keys: Keys<'a>,
@@ -99,7 +99,7 @@ pub struct Store<'a> {
     pub exptime: Exptime,
     /// The value, any bytes.
     pub data: &'a [u8],
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
@@ -108,9 +108,9 @@ pub struct Store<'a> {
 pub enum StoreVerb {
     /// Store the item unconditionally.
     Set,
-    /// Store if there is no item.
+    /// Store the item only if the key does not exist.
     Add,
-    /// Store if there is an item.
+    /// Store the item only if the key exists.
     Replace,
     /// Append the data to the item's value.
     Append,
@@ -125,7 +125,7 @@ pub enum StoreVerb {
 pub struct Delete<'a> {
     /// The item's key.
     pub key: Key<'a>,
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
@@ -138,16 +138,16 @@ pub struct Arith<'a> {
     pub key: Key<'a>,
     /// The amount to add or subtract.
     pub delta: u64,
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
 /// Increment or decrement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ArithVerb {
-    /// `incr`: wraps at 2^64.
+    /// `incr`: add to the value, wrapping around at 2^64.
     Incr,
-    /// `decr`: stops at 0.
+    /// `decr`: subtract from the value, but not below 0.
     Decr,
 }
 
@@ -158,7 +158,7 @@ pub struct Touch<'a> {
     pub key: Key<'a>,
     /// The item's new expiry.
     pub exptime: Exptime,
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
@@ -167,16 +167,16 @@ pub struct Touch<'a> {
 pub struct FlushAll {
     /// When the flush takes effect. `None` means immediately.
     pub delay: Option<Exptime>,
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
 /// `verbosity level [noreply]` (protocol.txt, "verbosity").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verbosity {
-    /// How much the server should log; memcached takes more than 2 as 2.
+    /// The requested log level. memcached treats a level above 2 as 2.
     pub level: u32,
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
@@ -188,7 +188,7 @@ pub struct Admin<'a> {
     pub verb: AdminVerb,
     /// The text after the command name, without surrounding spaces or a final `noreply`.
     pub args: &'a [u8],
-    /// No reply wanted.
+    /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
 }
 
@@ -215,7 +215,8 @@ pub enum AdminVerb {
     Config,
 }
 
-/// The keys of one retrieval, each 1 to 250 bytes without space or LF, at least one, in request order.
+/// The keys of one retrieval command, in request order. There is at least one, and each has 1 to 250 bytes
+/// without a space or LF.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Keys<'a> {
     /// The keys as they appear on the command line, separated by spaces.
@@ -290,7 +291,7 @@ impl<'a> Keys<'a> {
         )
     }
 
-    /// The keys as they stood on the line, blanks between them included.
+    /// The keys exactly as they appeared on the command line, including the spaces between them.
     #[inline]
     #[must_use]
     pub const fn as_wire(self) -> &'a [u8] {
@@ -306,7 +307,7 @@ pub struct KeysBuf {
 }
 
 impl KeysBuf {
-    /// The keys.
+    /// Borrows this owned list of keys.
     #[must_use]
     pub fn as_keys(&self) -> Keys<'_> {
         Keys::from_parts(&self.wire, self.count)

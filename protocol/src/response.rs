@@ -6,7 +6,8 @@ use crate::meta;
 /// server replies").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Response<'a> {
-    /// `VALUE key flags n [cas]` and n bytes: one hit of a retrieval, which [`Response::End`] closes.
+    /// One hit of a retrieval: the line `VALUE key flags n [cas]` and n bytes of data. [`Response::End`]
+    /// follows the last hit.
     Value {
         /// The key as the server sent it. Its length is not checked.
         key: &'a [u8],
@@ -17,13 +18,13 @@ pub enum Response<'a> {
         /// The value.
         data: &'a [u8],
     },
-    /// `END`: of a retrieval, of `stats`, of a dump.
+    /// `END`: the last line of the reply to a retrieval, `stats` or a key dump.
     End,
     /// `STORED`.
     Stored,
     /// `NOT_STORED`.
     NotStored,
-    /// `EXISTS`: the item has another cas unique.
+    /// `EXISTS`: a `cas` failed because the item's cas unique has changed.
     Exists,
     /// `NOT_FOUND`.
     NotFound,
@@ -35,9 +36,9 @@ pub enum Response<'a> {
     Ok,
     /// A bare number: the answer to `incr` and `decr`.
     Number(u64),
-    /// `VERSION` and what follows it.
+    /// A `VERSION` reply with the server's version text.
     Version(&'a [u8]),
-    /// `STAT name value`; [`Response::End`] closes them.
+    /// One `STAT name value` line of a `stats` reply. [`Response::End`] follows the last one.
     Stat {
         /// The name of the statistic, which contains no spaces.
         name: &'a [u8],
@@ -50,10 +51,11 @@ pub enum Response<'a> {
     Meta(meta::Response<'a>),
     /// `ERROR`, optionally followed by a message.
     Error,
-    /// `CLIENT_ERROR` and what follows it.
+    /// A `CLIENT_ERROR` reply with its message.
     ClientError(&'a [u8]),
-    /// `SERVER_ERROR` and what follows it.
+    /// A `SERVER_ERROR` reply with its message.
     ServerError(&'a [u8]),
-    /// Any other line, without its end: `ITEM …`, `BUSY …`, `CONFIG …`, lines of a dump or a watcher.
+    /// Any other reply line, without its line ending. Examples are `ITEM …`, `BUSY …`, `CONFIG …`, key dump
+    /// lines and `watch` events.
     Line(&'a [u8]),
 }

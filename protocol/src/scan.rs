@@ -4,7 +4,8 @@ use std::marker::PhantomData;
 
 /// A class of byte values to search for.
 pub(crate) trait Class {
-    /// Sets the top bit of every byte of the class, and no other bit.
+    /// Tests the eight bytes of `word` at once. The result has only the top bit of each byte that belongs to
+    /// the class set.
     fn marks(word: u64) -> u64;
 
     /// A cheaper `marks` in which only the lowest set bit is reliable, because subtraction borrows into the
@@ -69,7 +70,7 @@ const fn repeat(byte: u8) -> u64 {
 pub(crate) struct Positions<'a, C> {
     /// The input that has not been scanned yet.
     rest: &'a [u8],
-    /// The position of the loaded word, plus eight.
+    /// The input offset just after the 8-byte word that is being scanned.
     loaded: usize,
     /// The matches in the current 8-byte word that have not been returned yet.
     marks: u64,
@@ -118,13 +119,13 @@ impl<C: Class> Iterator for Positions<'_, C> {
     }
 }
 
-/// How many bytes stand before the first blank or control character.
+/// Returns the number of bytes before the first space or control character.
 #[inline]
 pub(crate) fn text_len(bytes: &[u8]) -> usize {
     first::<NoText>(bytes)
 }
 
-/// The bytes up to the first blank, and the rest from that blank on.
+/// Splits the input at its first space. The second part starts with that space.
 #[inline]
 pub(crate) fn token(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes
@@ -147,7 +148,7 @@ fn first<C: Class>(bytes: &[u8]) -> usize {
     bytes.len() - rest.len() + rest.iter().take_while(|byte| !C::has(**byte)).count()
 }
 
-/// The bytes without the blanks they start with.
+/// Removes leading spaces.
 #[inline]
 pub(crate) fn skip_blanks(mut bytes: &[u8]) -> &[u8] {
     while let [b' ', rest @ ..] = bytes {
@@ -156,7 +157,7 @@ pub(crate) fn skip_blanks(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
-/// The bytes without the blanks they end with.
+/// Removes trailing spaces.
 #[inline]
 pub(crate) fn trim_end(mut bytes: &[u8]) -> &[u8] {
     while let [rest @ .., b' '] = bytes {

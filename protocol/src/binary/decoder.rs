@@ -22,7 +22,7 @@ pub enum Step<'a> {
     Request {
         /// The request, which borrows from the input.
         request: Request<'a>,
-        /// `&input[..consumed]` are its exact bytes.
+        /// The request's length in bytes. `&input[..consumed]` is the request exactly as it was sent.
         consumed: usize,
     },
     /// An invalid request. Reply with an error and continue with the next request.
@@ -55,9 +55,9 @@ pub enum Step<'a> {
     },
 }
 
-/// No frame may announce a longer body (`try_read_command_binary`).
+/// The maximum body length that a binary request may declare, as in memcached's `try_read_command_binary`.
 const BODY_LEN_MAX: usize = 1 << 30;
-/// The longest name of a login's mechanism (`MAX_SASL_MECH_LEN`).
+/// The maximum length of a SASL mechanism name (memcached's `MAX_SASL_MECH_LEN`).
 const MECHANISM_LEN_MAX: usize = 32;
 /// The maximum size of one SASL message, in bytes. It is small because the client is not yet authenticated
 /// and credentials are short.

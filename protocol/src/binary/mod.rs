@@ -47,7 +47,7 @@ pub enum Status {
     Ok = 0x00,
     /// There is no such item, or no such group of statistics.
     NotFound = 0x01,
-    /// There is an item already, or it has another cas unique.
+    /// The item already exists, or its cas unique differs from the one in the request.
     Exists = 0x02,
     /// The value is over the size limit.
     TooLarge = 0x03,
@@ -59,7 +59,7 @@ pub enum Status {
     NonNumeric = 0x06,
     /// The login failed, or the client is not logged in or not authorized for this command.
     AuthFailure = 0x20,
-    /// The login goes on with another step.
+    /// SASL authentication is not finished: the client must send another step.
     AuthContinue = 0x21,
     /// No such opcode.
     UnknownCommand = 0x81,

@@ -48,7 +48,8 @@ pub enum Command<'a> {
         /// The item's new expiry.
         exptime: Exptime,
     },
-    /// SET, ADD, REPLACE, APPEND, PREPEND. With a cas unique the first three are all the same compare-and-swap.
+    /// SET, ADD, REPLACE, APPEND or PREPEND. If the request has a cas unique, SET, ADD and REPLACE all act as a
+    /// compare-and-swap.
     Store(Store<'a>),
     /// DELETE.
     Delete {
@@ -62,7 +63,7 @@ pub enum Command<'a> {
         /// When the flush takes effect. Zero means immediately.
         delay: Exptime,
     },
-    /// NOOP: its reply says that everything before it is done.
+    /// NOOP: does nothing. Its reply shows the client that all earlier requests have been processed.
     Noop,
     /// VERSION.
     Version,
@@ -71,7 +72,7 @@ pub enum Command<'a> {
         /// The group of statistics. Empty for the general statistics.
         group: &'a [u8],
     },
-    /// QUIT: close once the replies before it are sent.
+    /// QUIT: close the connection after sending the replies to all earlier requests.
     Quit,
     /// SASL LIST: list the supported mechanisms.
     SaslList,

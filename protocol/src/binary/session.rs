@@ -9,7 +9,7 @@ use crate::limits::RequestLimits;
 pub struct Session<Login> {
     decoder: RequestDecoder,
     limits: RequestLimits,
-    /// `None` once the client has logged in, or if it need not.
+    /// The state of the unfinished login. `None` if the client has logged in or needs no login.
     login: Option<Login>,
 }
 
@@ -44,7 +44,7 @@ impl<Login> Session<Login> {
         *self = Self::new(self.limits, self.login.take());
     }
 
-    /// Whether the client may send every request.
+    /// Whether the client has logged in or needs no login, so that all commands are allowed.
     #[inline]
     #[must_use]
     pub const fn is_logged_in(&self) -> bool {
@@ -63,7 +63,7 @@ impl<Login> Session<Login> {
         self.login.as_mut()
     }
 
-    /// Admits every request from now on, with values of the full size.
+    /// Marks the client as logged in, which allows all commands and values up to the normal size limit.
     pub fn finish_login(&mut self) {
         *self = Self::new(self.limits, None);
     }

@@ -32,13 +32,13 @@ fn line(input: &[u8], searched: usize) -> Option<Line<'_>> {
 enum Block<'a> {
     /// The block is complete.
     Whole { data: &'a [u8], end: usize },
-    /// CR LF is not where the length says.
+    /// The data block is not followed by CR LF at its declared length.
     Bad { end: usize },
     /// The block is incomplete by this many bytes.
     Missing(usize),
 }
 
-/// Looks for a data block.
+/// Looks for a data block of `len` bytes and its closing CR LF, starting at offset `start` of the input.
 #[inline]
 fn block(input: &[u8], start: usize, len: usize) -> Block<'_> {
     let end = start + len + 2;

@@ -26,7 +26,7 @@ pub struct RequestDecoder {
 enum State {
     /// Before the connection's first byte, which is checked for the binary protocol's magic byte.
     Start,
-    /// At the start of a line whose first `searched` bytes hold no LF.
+    /// The decoder is reading a command line, and has found no LF in its first `searched` bytes.
     Line { searched: usize },
     /// A valid command line of `line_len` bytes has been read, and its `block_len` bytes of data are
     /// incomplete.
@@ -51,7 +51,7 @@ pub enum Step<'a> {
     Request {
         /// The request, which borrows from the input.
         request: Request<'a>,
-        /// `&input[..consumed]` are its exact bytes.
+        /// The request's length in bytes. `&input[..consumed]` is the request exactly as it was sent.
         consumed: usize,
     },
     /// An invalid request, which gets an error reply.
@@ -239,7 +239,7 @@ impl RequestDecoder {
         self.is_line(wire_len) || wire_len <= self.limits.get_line_len_bytes.saturating_add(1)
     }
 
-    /// Goes on where the last call stopped.
+    /// Continues decoding a request that was incomplete at the previous call.
     #[inline(never)]
     fn resume<'a>(&mut self, input: &'a [u8]) -> Step<'a> {
         match self.state {

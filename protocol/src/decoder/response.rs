@@ -16,9 +16,9 @@ pub struct ResponseDecoder {
 
 #[derive(Debug, Clone, Copy)]
 enum State {
-    /// At the start of a line whose first `searched` bytes hold no LF.
+    /// The decoder is reading a reply line, and has found no LF in its first `searched` bytes.
     Line { searched: usize },
-    /// A line of `line_len` bytes waits for its `block_len` bytes of data.
+    /// A reply line of `line_len` bytes has been read, and its `block_len` bytes of data are incomplete.
     Block { line_len: usize, block_len: usize },
 }
 
@@ -29,7 +29,7 @@ pub enum ResponseStep<'a> {
     Response {
         /// The reply, which borrows from the input.
         response: Response<'a>,
-        /// `&input[..consumed]` are its exact bytes.
+        /// The reply's length in bytes. `&input[..consumed]` is the reply exactly as it was sent.
         consumed: usize,
     },
     /// The input ends inside a reply.
@@ -41,15 +41,15 @@ pub enum ResponseStep<'a> {
     Broken(ProtocolError),
 }
 
-/// The longest reply line, in bytes. The longest of memcached's are those of a dump: a key, percent-encoded, and a
-/// dozen numbers.
+/// The maximum length of a reply line, in bytes. memcached's longest lines are those of a key dump, with a
+/// percent-encoded key and a dozen numbers.
 const LINE_LEN_BYTES: usize = 64 * 1024;
 
 impl ResponseDecoder {
     /// The default size limit for a data block: 1 GiB, which is memcached's largest `-I`.
     pub const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 
-    /// A decoder at the start of a connection, which takes values up to `reply_len_bytes`.
+    /// Creates a decoder for a new connection. It accepts values of up to `reply_len_bytes` bytes.
     #[must_use]
     pub const fn new(reply_len_bytes: usize) -> Self {
         Self {
@@ -126,7 +126,7 @@ impl ResponseDecoder {
         self.resume(input)
     }
 
-    /// Goes on where the last call stopped.
+    /// Continues decoding a reply that was incomplete at the previous call.
     #[inline(never)]
     fn resume<'a>(&mut self, input: &'a [u8]) -> ResponseStep<'a> {
         match self.state {
@@ -140,7 +140,7 @@ impl ResponseDecoder {
         }
     }
 
-    /// Reads any line; its first `searched` bytes hold no LF.
+    /// Parses any reply line with the full grammar. The first `searched` bytes are known to contain no LF.
     #[inline(never)]
     fn line<'a>(&mut self, input: &'a [u8], searched: usize) -> ResponseStep<'a> {
         let Some(Line { text, wire_len }) = line(input, searched) else {

@@ -39,7 +39,7 @@ pub fn begin_debug(out: &mut BytesMut, key: MetaKey<'_>) {
     begin(out, b"me ", key);
 }
 
-/// Begins `ms key len`. The line is ended by [`end_with_data`], with `len` bytes.
+/// Begins the line `ms key len`. Finish it with [`end_with_data`] and a value of `len` bytes.
 #[inline]
 pub fn begin_set(out: &mut BytesMut, key: MetaKey<'_>, len: usize) {
     out.put_slice(b"ms ");
@@ -114,7 +114,8 @@ pub fn begin_reply(out: &mut BytesMut, code: Code) {
     out.put_slice(code.as_bytes());
 }
 
-/// Begins a reply with a value of `len` bytes. The line is ended by [`end`], then come the value and CR LF.
+/// Begins a `VA` reply for a value of `len` bytes. Finish the line with [`end`], then append the value and CR
+/// LF.
 #[inline]
 pub fn begin_value(out: &mut BytesMut, len: usize) {
     out.put_slice(b"VA ");
@@ -141,14 +142,15 @@ pub fn flag_signed(out: &mut BytesMut, letter: u8, number: i64) {
     super::signed(out, number);
 }
 
-/// Appends a flag with bytes, which must not hold a blank or LF.
+/// Appends a meta flag and its argument, which must not contain a space or LF.
 #[inline]
 pub fn flag_bytes(out: &mut BytesMut, letter: u8, arg: &[u8]) {
     flag(out, letter);
     out.put_slice(arg);
 }
 
-/// Appends what the flag `k` asks for: the key as it was sent, and ` b` if that was base64.
+/// Appends the reply to the meta flag `k`: the key as the client sent it, followed by the `b` flag if it is
+/// base64.
 #[inline]
 pub fn flag_key(out: &mut BytesMut, key: MetaKey<'_>) {
     flag_bytes(out, b'k', key.wire());
@@ -157,7 +159,7 @@ pub fn flag_key(out: &mut BytesMut, key: MetaKey<'_>) {
     }
 }
 
-/// Ends the line.
+/// Ends a meta command or reply line with CR LF.
 #[inline]
 pub fn end(out: &mut BytesMut) {
     out.put_slice(super::CRLF);

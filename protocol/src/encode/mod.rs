@@ -22,7 +22,7 @@ pub fn signed(out: &mut BytesMut, number: i64) {
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Appends a blank and a number in decimal.
+/// Appends a space and a decimal number.
 #[inline]
 fn space_number(out: &mut BytesMut, value: u64) {
     out.put_u8(b' ');

@@ -9,11 +9,11 @@ use crate::request::{
     Admin, AdminVerb, Arith, ArithVerb, Delete, FlushAll, Request, Store, StoreVerb, Touch, Verbosity,
 };
 
-/// `version`
+/// The encoded `version` request.
 pub const VERSION: &[u8] = b"version\r\n";
-/// `quit`
+/// The encoded `quit` request.
 pub const QUIT: &[u8] = b"quit\r\n";
-/// `mn`
+/// The encoded meta no-op request, `mn`.
 pub const META_NOOP: &[u8] = b"mn\r\n";
 
 /// Appends any request in its canonical form.
@@ -70,7 +70,7 @@ pub fn begin_get(out: &mut BytesMut, with_cas: bool, touch: Option<Exptime>) {
     }
 }
 
-/// Appends a blank and a key.
+/// Appends a space and a key to a retrieval command.
 #[inline]
 pub fn push_key(out: &mut BytesMut, key: Key<'_>) {
     out.put_u8(b' ');

@@ -127,7 +127,7 @@ impl Backwards {
     }
 }
 
-/// The numbers below a hundred, two digits each.
+/// A lookup table with the two ASCII digits of each number from 0 to 99.
 const PAIRS: [[u8; 2]; 100] = pairs();
 
 #[inline]

@@ -16,9 +16,9 @@ pub struct Arith<'a> {
     pub delta: u64,
     /// `J`: the initial value of an item that `N` creates. The default is 0.
     pub initial: u64,
-    /// `N`: on a miss an item with this expiry is made.
+    /// `N`: on a miss, create the item with this expiry.
     pub vivify: Option<Exptime>,
-    /// `C`: only if the item still has this cas unique.
+    /// `C`: change the number only if the item still has this cas unique.
     pub cas_compare: Option<u64>,
     /// `E`: the cas unique to assign to the item.
     pub cas_override: Option<u64>,
@@ -29,9 +29,9 @@ pub struct Arith<'a> {
 /// The mode of `ma`, its `M` flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum ArithMode {
-    /// `I` or `+`: wraps at 2^64.
+    /// Increment (mode `I` or `+`). The value wraps around at 2^64.
     #[default]
     Incr,
-    /// `D` or `-`: stops at 0.
+    /// Decrement (mode `D` or `-`). The value does not go below 0.
     Decr,
 }

@@ -10,7 +10,7 @@ pub struct Delete<'a> {
     pub key: MetaKey<'a>,
     /// All flags in request order. The reply returns its flags in the same order.
     pub flags: Flags<'a>,
-    /// `C`: only if the item still has this cas unique.
+    /// `C`: delete the item only if it still has this cas unique.
     pub cas_compare: Option<u64>,
     /// `E`: the new cas unique, if the item is kept (`I` or `x`).
     pub cas_override: Option<u64>,

@@ -12,17 +12,17 @@ pub struct Flags<'a> {
     present: u64,
 }
 
-/// One flag: a letter and what follows it up to the blank.
+/// One flag of a meta command or reply: a letter and its argument, which ends at the next space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Flag<'a> {
-    /// The letter.
+    /// The letter that names the meta flag.
     pub letter: u8,
     /// The flag's argument, which is often empty.
     pub arg: &'a [u8],
 }
 
 impl<'a> Flags<'a> {
-    /// Flags a parser has already checked.
+    /// Creates the flags of a meta command from parts that the parser has already validated.
     #[inline]
     pub(crate) const fn from_parts(wire: &'a [u8], present: u64) -> Self {
         Self { wire, present }
@@ -51,7 +51,8 @@ impl<'a> Flags<'a> {
         self.has(b'q')
     }
 
-    /// `O`: the token to be sent back, without its `O`; at most 31 bytes.
+    /// Returns the opaque token of the `O` flag, which the reply echoes. It has at most 31 bytes, not counting
+    /// the `O`.
     #[inline]
     #[must_use]
     pub fn opaque(self) -> Option<&'a [u8]> {
@@ -75,7 +76,7 @@ impl<'a> Flags<'a> {
         FlagsIter { rest: self.wire }
     }
 
-    /// The flags as they stood on the line.
+    /// The meta flags exactly as they appeared on the command line.
     #[inline]
     #[must_use]
     pub const fn as_wire(self) -> &'a [u8] {
@@ -113,7 +114,7 @@ pub struct FlagsIter<'a> {
 }
 
 impl<'a> FlagsIter<'a> {
-    /// Reads `tokens`, separated by blanks.
+    /// Creates an iterator over the space-separated meta flags in `tokens`.
     #[inline]
     pub(crate) fn over(tokens: &'a [u8]) -> Self {
         Self {

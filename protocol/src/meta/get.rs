@@ -12,12 +12,12 @@ pub struct Get<'a> {
     pub flags: Flags<'a>,
     /// `T`: on a hit the item gets this expiry.
     pub touch: Option<Exptime>,
-    /// `N`: on a miss an empty item with this expiry is made, and the client wins the right to fill it.
+    /// `N`: on a miss, create an empty item with this expiry and give the client the lease to fill it.
     pub vivify: Option<Exptime>,
     /// `R`: the client wins the right to refill an item with less than this many seconds left.
     pub recache: Option<i64>,
-    /// `C`: no value if the item still has this cas unique.
+    /// `C`: omit the value from the reply if the item still has this cas unique.
     pub cas_compare: Option<u64>,
-    /// `E`: the cas unique of an item made by `N`.
+    /// `E`: the cas unique to assign to an item that the `N` flag creates on a miss.
     pub cas_override: Option<u64>,
 }

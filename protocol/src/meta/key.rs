@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::key::{Key, KeyError};
 
-/// A key as it stands on a meta line: a bare token, or base64 when the line has the flag `b`
-/// (protocol.txt, "Meta Commands", "base64"). It has been checked: it decodes to 1 to 250 bytes.
+/// A validated key of a meta command, as sent: plain text, or base64 if the command has the `b` flag
+/// (protocol.txt, "Meta Commands", "base64"). It decodes to 1 to 250 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct MetaKey<'a> {
     wire: &'a [u8],
@@ -18,7 +18,8 @@ pub struct MetaKey<'a> {
 pub struct KeyScratch([u8; Self::LEN]);
 
 impl KeyScratch {
-    /// 248 characters of base64, the most that fit a key of 250 bytes, make 186 bytes.
+    /// The buffer size for a decoded key. The longest base64 key within the 250-byte limit has 248 characters
+    /// and decodes to 186 bytes.
     const LEN: usize = 192;
 
     /// Creates a buffer for one key.
@@ -105,7 +106,7 @@ impl<'a> MetaKey<'a> {
         Ok(Self { wire, base64: true })
     }
 
-    /// A token a parser has already checked.
+    /// Creates a meta command's key from a token that the parser has already validated.
     #[inline]
     pub(crate) const fn checked(wire: &'a [u8], base64: bool) -> Self {
         Self { wire, base64 }
@@ -146,8 +147,8 @@ impl std::fmt::Debug for MetaKey<'_> {
     }
 }
 
-/// Decodes base64 as memcached does (base64.c): characters outside the alphabet are skipped, the rest must be whole
-/// groups of four, and a group with padding is the last. Returns how many bytes came out; 0 is an error.
+/// Decodes base64 like memcached's base64.c: skips invalid characters, requires whole groups of four, and stops
+/// after padding. Returns the decoded length, or 0 on error.
 fn decode(wire: &[u8], out: &mut [u8; KeyScratch::LEN]) -> usize {
     if wire.iter().filter(|byte| sextet(**byte).is_some()).count() % 4 != 0 {
         return 0;
@@ -175,7 +176,7 @@ fn decode(wire: &[u8], out: &mut [u8; KeyScratch::LEN]) -> usize {
     len
 }
 
-/// The six bits a character stands for; padding stands for zeros.
+/// Returns the 6-bit value of a base64 character. The padding character `=` counts as zero.
 const fn sextet(byte: u8) -> Option<u8> {
     match byte {
         b'A'..=b'Z' => Some(byte - b'A'),

@@ -19,13 +19,13 @@ pub struct Response<'a> {
 pub enum Code {
     /// `VA`: a hit, with its value.
     Va,
-    /// `HD`: done, or a hit without its value.
+    /// `HD`: the command succeeded, or a get hit and returns no value.
     Hd,
     /// `EN`: a miss of `mg` or `me`.
     En,
-    /// `NS`: not stored, its condition did not hold.
+    /// `NS`: the item was not stored, because the command's condition was not met.
     Ns,
-    /// `EX`: the item has another cas unique.
+    /// `EX`: the item's cas unique differs from the one in the request.
     Ex,
     /// `NF`: no such item.
     Nf,

@@ -18,28 +18,29 @@ pub struct Set<'a> {
     pub exptime: Exptime,
     /// `M`: the storage mode, such as set, add or append.
     pub mode: SetMode,
-    /// `C`: only if the item still has this cas unique.
+    /// `C`: store the value only if the item still has this cas unique.
     pub cas_compare: Option<u64>,
     /// `E`: the cas unique to assign to the item.
     pub cas_override: Option<u64>,
-    /// `N`: append and prepend make the item, with this expiry, if there is none.
+    /// `N`: in append or prepend mode, create a missing item with this expiry.
     pub vivify: Option<Exptime>,
-    /// `I`: with `C` lower than the item's cas unique, store and mark stale.
+    /// `I`: if the cas unique in the `C` flag is lower than the item's, store the value anyway and mark it
+    /// stale.
     pub invalidate: bool,
 }
 
 /// The mode of `ms`, its `M` flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum SetMode {
-    /// `S`: store.
+    /// Mode `S` (set): store the item unconditionally.
     #[default]
     Set,
-    /// `E`: store if there is no item.
+    /// Mode `E` (add): store the item only if the key does not exist.
     Add,
     /// `A`: append the data to the item's value.
     Append,
     /// `P`: put the data before the item's value.
     Prepend,
-    /// `R`: store if there is an item.
+    /// Mode `R` (replace): store the item only if the key exists.
     Replace,
 }

@@ -75,7 +75,7 @@ fn key_and_number<'a>(
     Ok(accept_or_reject(request, noreply))
 }
 
-/// The request, or its rejection. `noreply` hides the reply to a rejection.
+/// Converts a parse result into a request or a rejection. With `noreply`, a rejection sends no error reply.
 pub(super) fn accept_or_reject(request: Result<Request<'_>, ProtocolError>, noreply: bool) -> Command<'_> {
     match request {
         Ok(request) => Command::Request(request),

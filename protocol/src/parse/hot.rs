@@ -14,7 +14,7 @@ use crate::meta;
 use crate::request::{Delete, Keys, Store, StoreVerb};
 use crate::scan;
 
-/// A frequent verb, and what follows it.
+/// A frequent command that the fast path recognizes, with the input that follows its name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Verb<'a> {
     Get(&'a [u8]),
@@ -26,7 +26,7 @@ pub(crate) enum Verb<'a> {
     MetaDelete(&'a [u8]),
     /// A complete `mn` line.
     MetaNoop,
-    /// Any other command, which goes to the full grammar.
+    /// A command without a fast path. The full parser handles it.
     Seldom,
 }
 

@@ -7,14 +7,14 @@ use crate::meta::{Code, Response as Meta};
 use crate::response::Response;
 use crate::scan;
 
-/// A frequent reply.
+/// A frequent reply that the fast path of the parser recognizes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Hot<'a> {
     /// A complete one-line reply and its length in bytes.
     Line(Response<'a>, usize),
-    /// `VALUE ` and what follows it.
+    /// A `VALUE` reply. It holds the input after `VALUE` and the space.
     Value(&'a [u8]),
-    /// `VA ` and what follows it.
+    /// A meta `VA` reply. It holds the input after `VA` and the space.
     MetaValue(&'a [u8]),
     /// Any other reply, which goes to the full parser.
     Seldom,
@@ -58,7 +58,7 @@ pub(crate) fn reply(input: &[u8]) -> Hot<'_> {
     }
 }
 
-/// Key, flags, length and cas unique.
+/// The fields of a `VALUE` line: key, client flags, data length and optional cas unique.
 type Value<'a> = (&'a [u8], u32, usize, Option<u64>);
 
 /// Parses the rest of a VALUE line: `key flags n [cas]` and the line ending.

@@ -25,7 +25,7 @@ use crate::request::Request;
 pub(crate) enum Command<'a> {
     /// A whole request.
     Request(Request<'a>),
-    /// A request whose `block_len` bytes of data, and the CR LF behind them, come next.
+    /// A storage command line, which is followed by `block_len` bytes of data and CR LF.
     Block { request: Request<'a>, block_len: usize },
     /// An invalid request. Parsing continues with the next line.
     Reject { error: ProtocolError, reply: bool },
@@ -48,7 +48,8 @@ impl Command<'_> {
     }
 }
 
-/// Reads one line, without its end, by the grammar. Its length on the wire, end included, was at least 4 bytes.
+/// Parses one command line, given without its line ending. The caller has checked that it had at least 4 bytes
+/// including the ending.
 pub(crate) fn command(line: &[u8], value_len_bytes: usize) -> Command<'_> {
     let (verb, args) = crate::scan::token(line);
     let parsed = match verb {

@@ -4,9 +4,10 @@
 //! Two of memcached's quirks are not copied: C stops at any white space, so `7\tx` is 7, and its strict
 //! parser reads a lone `-` as 0.
 
-/// The most characters of a strict 32-bit number, leading zeros and sign included (`MCMC_TOKTO32_MAX`).
+/// The maximum length of a strictly parsed 32-bit number, including leading zeros and sign (memcached's
+/// `MCMC_TOKTO32_MAX`).
 const LEN_MAX_32: usize = 11;
-/// The most characters of a strict 64-bit number (`MCMC_TOKTO64_MAX`).
+/// The maximum length of a strictly parsed 64-bit number (memcached's `MCMC_TOKTO64_MAX`).
 const LEN_MAX_64: usize = 22;
 
 /// Parses one or more decimal digits. Returns `None` for any other byte or on overflow.
@@ -32,7 +33,7 @@ pub(crate) fn digits(token: &[u8]) -> Option<u64> {
     Some(number)
 }
 
-/// A strict unsigned 64-bit number: at most 22 digits.
+/// Parses an unsigned 64-bit number that consists only of digits, at most 22 of them.
 #[inline]
 pub(crate) fn strict_u64(token: &[u8]) -> Option<u64> {
     if token.len() > LEN_MAX_64 {
@@ -41,7 +42,7 @@ pub(crate) fn strict_u64(token: &[u8]) -> Option<u64> {
     digits(token)
 }
 
-/// A strict unsigned 32-bit number: at most 11 digits.
+/// Parses an unsigned 32-bit number that consists only of digits, at most 11 of them.
 #[inline]
 pub(crate) fn strict_u32(token: &[u8]) -> Option<u32> {
     if token.len() > LEN_MAX_32 {
@@ -50,7 +51,7 @@ pub(crate) fn strict_u32(token: &[u8]) -> Option<u32> {
     u32::try_from(digits(token)?).ok()
 }
 
-/// A strict signed 32-bit number: digits, perhaps after a minus, at most 11 characters.
+/// Parses a signed 32-bit number: an optional minus sign and digits, at most 11 characters in total.
 #[inline]
 pub(crate) fn strict_i32(token: &[u8]) -> Option<i32> {
     if token.len() > LEN_MAX_32 {
@@ -62,16 +63,16 @@ pub(crate) fn strict_i32(token: &[u8]) -> Option<i32> {
     }
 }
 
-/// The flags of a storage command, as `strtoul` reads them: a plus is fine, leading zeros too; what does not fit 32
-/// bits loses its upper ones, what does not fit 64 is refused.
+/// Parses a storage command's flags like C's `strtoul`, allowing a plus sign and leading zeros. The result is
+/// truncated to 32 bits. A number beyond 64 bits is rejected.
 #[inline]
 pub(crate) fn lenient_u32(token: &[u8]) -> Option<u32> {
     let number = digits(token.strip_prefix(b"+").unwrap_or(token))?;
     Some(low_half(number))
 }
 
-/// The exptime of a storage command, as `strtol` reads it: a sign is fine, leading zeros too; what does not fit 32
-/// bits loses its upper ones, what does not fit 64 is refused.
+/// Parses a storage command's exptime like C's `strtol`, allowing a sign and leading zeros. The result is
+/// truncated to 32 bits. A number beyond 64 bits is rejected.
 #[inline]
 pub(crate) fn lenient_i32(token: &[u8]) -> Option<i32> {
     let number = match token {
@@ -82,7 +83,7 @@ pub(crate) fn lenient_i32(token: &[u8]) -> Option<i32> {
     Some(low_half(number.cast_unsigned()).cast_signed())
 }
 
-/// The lower 32 bits.
+/// Truncates a number to its lower 32 bits.
 #[inline]
 fn low_half(number: u64) -> u32 {
     let [a, b, c, d, ..] = number.to_le_bytes();

@@ -12,7 +12,7 @@ use crate::scan;
 pub(crate) enum Reply<'a> {
     /// A whole reply.
     Line(Response<'a>),
-    /// A reply whose `block_len` bytes of data, and the CR LF behind them, come next.
+    /// A reply line that is followed by `block_len` bytes of data and CR LF.
     Block {
         response: Response<'a>,
         block_len: usize,
@@ -21,7 +21,7 @@ pub(crate) enum Reply<'a> {
     Malformed,
 }
 
-/// Reads one line, without its end.
+/// Parses one reply line, given without its line ending.
 pub(crate) fn reply(line: &[u8]) -> Reply<'_> {
     match line {
         [b'V', b'A', b'L', b'U', b'E', b' ', rest @ ..] => value(rest).unwrap_or(Reply::Malformed),
@@ -30,7 +30,7 @@ pub(crate) fn reply(line: &[u8]) -> Reply<'_> {
     }
 }
 
-/// `VALUE key flags n [cas]`, from the key on.
+/// Parses the rest of a `VALUE` line: `key flags n [cas]`.
 fn value(rest: &[u8]) -> Option<Reply<'_>> {
     let (key, rest) = scan::token(rest);
     let (flags, rest) = scan::token(rest.strip_prefix(b" ")?);
@@ -55,7 +55,7 @@ fn value(rest: &[u8]) -> Option<Reply<'_>> {
     })
 }
 
-/// `VA n flag*`, from the length on.
+/// Parses the rest of a `VA` line: `n flag*`.
 fn meta_value(rest: &[u8]) -> Option<Reply<'_>> {
     let (len, flags) = scan::token(rest);
     let response = meta::Response {
@@ -74,7 +74,7 @@ fn block_len(token: &[u8]) -> Option<usize> {
     usize::try_from(strict_u32(token)?).ok()
 }
 
-/// The replies that are one line.
+/// Parses a reply that has no data block.
 fn without_block(line: &[u8]) -> Response<'_> {
     let (word, rest) = scan::token(line);
     let rest = rest.strip_prefix(b" ").unwrap_or(rest);

@@ -12,7 +12,7 @@ use crate::error::ProtocolError;
 use crate::exptime::Exptime;
 use crate::request::{Get, Keys, Request};
 
-/// `get k*`, `gets k*`.
+/// Parses the keys of a `get` or `gets` command.
 pub(super) fn get(args: &[u8], with_cas: bool) -> Result<Command<'_>, ProtocolError> {
     let (_, keys) = keys(trim(args)).map_err(error_of)?;
     Ok(Command::Request(Request::Get(Get {

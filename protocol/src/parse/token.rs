@@ -45,7 +45,7 @@ pub(super) fn error_of(error: nom::Err<ProtocolError>) -> ProtocolError {
     }
 }
 
-/// Blanks, then everything up to the next blank: at least one byte.
+/// Skips spaces and parses one non-empty token, which ends at the next space.
 #[inline]
 pub(super) fn token(input: &[u8]) -> Parsed<'_, &[u8]> {
     match scan::token(scan::skip_blanks(input)) {
@@ -57,12 +57,12 @@ pub(super) fn token(input: &[u8]) -> Parsed<'_, &[u8]> {
     }
 }
 
-/// A token that is a key.
+/// Parses the next token as a key.
 pub(super) fn key(input: &[u8]) -> Parsed<'_, Key<'_>> {
     map_res(token, Key::new).parse(input)
 }
 
-/// The tokens of a line or of what is left of it.
+/// Splits a command line, or the rest of one, into its space-separated tokens.
 pub(super) fn tokens(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = line;
     std::iter::from_fn(move || {
@@ -84,7 +84,7 @@ pub(super) fn noreply(args: &[u8], before: usize) -> bool {
     tokens(args).take(count_max).last() == Some(b"noreply")
 }
 
-/// The bytes without the blanks around them.
+/// Removes leading and trailing spaces.
 pub(super) fn trim(bytes: &[u8]) -> &[u8] {
     scan::trim_end(scan::skip_blanks(bytes))
 }

@@ -4,12 +4,13 @@
 /// A parsed value and the remaining input.
 pub(super) type Read<'a, T> = Option<(T, &'a [u8])>;
 
-/// The first four bytes of a line as one number, to tell lines apart in few comparisons.
+/// Packs the first four bytes of a line into one integer, so that a command or reply can be recognized with few
+/// comparisons.
 pub(super) const fn word(bytes: [u8; 4]) -> u32 {
     u32::from_le_bytes(bytes)
 }
 
-/// A blank and a number of 1 to 10 digits.
+/// Parses a space followed by a number of 1 to 10 digits.
 #[inline]
 pub(super) fn number(input: &[u8]) -> Read<'_, u64> {
     match input {
