@@ -199,7 +199,8 @@ fn called(mut command: clap::Command, name: &str) -> clap::Command {
     })
 }
 
-/// Normalizes the command line. The empty values of former flags and of former commands stay with their flags.
+/// Normalizes the command line before clap parses it. Old flags and the flags of old commands keep their value
+/// even if it is empty.
 fn normalize(is_installed: bool, args: Vec<OsString>) -> Vec<OsString> {
     fn is_former(flag: &str) -> bool {
         matches!(flag, "--dashboard" | "--metrics-addr" | "--axis")

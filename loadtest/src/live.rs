@@ -22,7 +22,7 @@ use crate::measure::outcome::Outcome;
 use crate::number::{count, percent, seconds, whole};
 use crate::report::page;
 
-/// Snapshots are refreshed for this long after the last HTTP request.
+/// The live page's data is kept up to date for this long after the last HTTP request.
 const ATTENTION: Duration = Duration::from_secs(5);
 /// Interval between progress lines in plain output.
 const PLAIN_EVERY: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ struct Page {
 }
 
 impl Live {
-    /// `title` labels the progress bar.
+    /// Creates the progress display of a run. `title` labels the progress bar.
     #[must_use]
     pub fn new(view: Show, title: &str) -> Self {
         let on_terminal = std::io::stderr().is_terminal();

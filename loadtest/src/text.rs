@@ -94,7 +94,7 @@ struct FromUtf16<R> {
     /// A high surrogate whose low surrogate has not been read yet.
     high: Option<u16>,
     out: Vec<u8>,
-    /// Bytes of `out` that were read already.
+    /// Number of converted bytes in `out` that the caller has already read.
     given: usize,
 }
 

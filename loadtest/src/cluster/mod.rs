@@ -66,7 +66,7 @@ enum Body {
 #[derive(Debug)]
 pub struct Node {
     pub name: String,
-    /// The node's own address. See [`Node::front`] for where clients connect.
+    /// The node's listen address. Clients may connect through a relay instead: see [`Node::front`].
     pub address: SocketAddr,
     relay: Option<Proxy>,
     body: Body,
@@ -84,7 +84,7 @@ struct Router {
 pub struct Cluster {
     spec: ClusterSpec,
     nodes: Vec<Node>,
-    /// Empty if clients hash keys themselves. Each router serves all nodes.
+    /// The cluster's routers, each of which serves all nodes. Empty if clients hash keys themselves.
     routers: Vec<Router>,
     /// Token for the admin port of an external router.
     admin_token: Option<Token>,

@@ -22,7 +22,7 @@ const CHUNK_LEN: usize = 16 * 1024;
 /// Maximum number of buffered chunks per connection and direction. Reading pauses at this limit.
 const DELAYED_MAX: usize = 256;
 
-/// How the relay currently treats traffic.
+/// How the TCP relay in front of a node currently treats traffic. The relay simulates network faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Passage {
     #[default]

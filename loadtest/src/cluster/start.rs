@@ -71,7 +71,8 @@ impl Cluster {
                 "--ttl-jitter".to_owned(),
                 format!("{}.{}%", permille / 10, permille % 10),
             ]);
-            // The `jitter` of a scenario works in both directions.
+            // A scenario's `jitter` makes TTLs both shorter and longer, but by default a node only shortens
+            // them.
             if !node.args.iter().any(|arg| arg.starts_with("--ttl-jitter-mode")) {
                 args.push("--ttl-jitter-mode=symmetric".to_owned());
             }
@@ -95,7 +96,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The `--coordinator` value for the next router. The first router coordinates the pool for all.
+    /// Returns the `--coordinator` argument for the next router to start. The first router coordinates pool
+    /// changes for all routers.
     fn coordinator(&self) -> String {
         let first = self.routers.first().and_then(|router| router.admin);
         first.map_or_else(|| "own".to_owned(), |admin| format!("http://{admin}"))

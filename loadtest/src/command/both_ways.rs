@@ -17,8 +17,8 @@ const SCENARIO: &str = "builtin:trace-c52";
 const WAYS: [(&str, bool); 2] = [("consistent hashing", false), ("Hearth", true)];
 /// Thresholds that both demo runs must pass.
 const THRESHOLDS: [&str; 3] = ["mismatches == 0", "stale_reads == 0", "errors == 0"];
-/// Hearth may lose at most this fraction of the hits that consistent hashing loses. Below it, the chart looks
-/// flat.
+/// The demo passes if Hearth loses at most this fraction of the hits that plain consistent hashing loses. Such
+/// a loss is not visible in the chart.
 const LOST_MAX: f64 = 0.05;
 
 const BEFORE: &str = "\
@@ -105,7 +105,8 @@ fn windows_after_join(outcome: &Outcome) -> Vec<(u64, u64)> {
     after.map(|row| (row.hits, row.misses)).collect()
 }
 
-/// The caption of the chart. It counts all misses, including those that the chart leaves out.
+/// Builds the demo chart's caption. Its hit rates count all misses, whereas the chart counts only those that
+/// the server change caused.
 fn real_scale(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
     let misses = |windows: &[(u64, u64)]| windows.iter().map(|window| window.1).sum::<u64>();
     let our_hits: u64 = ours.iter().map(|window| window.0).sum();

@@ -26,7 +26,7 @@ const LOST_MAX: f64 = 1e-3;
 const PLACED_MIN: f64 = 0.95;
 /// Interval between the two `stats` samples when a recording is given.
 const LOOK: Duration = Duration::from_secs(10);
-/// Memory factors and row labels for the final table.
+/// The multiples of the current memory size that the forecast's final table shows, each with its row label.
 const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double")];
 /// Width of the longest bar, in characters.
 const BAR: f64 = 24.0;

@@ -22,7 +22,7 @@ use crate::record::{Names, Recording, trace};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
 const LINE_LEN_MAX: u64 = 4096;
-/// Rows between progress bar updates.
+/// Number of recorded requests between two updates of the progress bar.
 const TOLD_ROWS: usize = 1_000;
 
 /// Everything `record` was asked for.

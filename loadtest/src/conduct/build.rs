@@ -15,7 +15,8 @@ use crate::workload::popularity::Popularity;
 use crate::workload::seed::stream;
 use crate::workload::trace::{Row, Trace};
 
-/// Number of slots for one-time keys, which limits how many can be in flight.
+/// Number of key numbers reserved for keys that are requested only once. It limits how many such requests can
+/// be in flight.
 const LONE_PLACES: u32 = 16_384;
 
 /// Data that is expensive to build and shared by all runs of a scenario.
@@ -26,7 +27,7 @@ pub struct Prepared {
     pub popularity: Option<Popularity>,
     /// The arrival schedule, if the trace is replayed by its own timestamps.
     traced: Option<Schedule>,
-    /// Key numbers from here on are slots for one-time keys.
+    /// The first of the key numbers that are reserved for keys that are requested only once.
     pub lone_from: u32,
     /// Whether each key's value length stays the same throughout the run.
     pub lens_fixed: bool,

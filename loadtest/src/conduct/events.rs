@@ -23,7 +23,7 @@ const RAMP_STEP: Duration = Duration::from_millis(500);
 /// How routers are notified of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RouterUpdate {
-    /// No notification is needed.
+    /// The routers need not be notified of the change.
     Nothing,
     Pool,
     /// Reload the route configuration.
@@ -49,7 +49,8 @@ impl<W: World> Run<'_, W> {
             epoch: None,
             felt_after_seconds: 0.0,
         };
-        // Keep summaries in start order, although a nested event finishes before its parent.
+        // List events in the order in which they started, although an event that another one triggers finishes
+        // first.
         let place = self.fired.len();
         if let Err(error) = self.carry_out(action, &mut fired).await {
             fired.summary.error = Some(error.to_string());
@@ -337,7 +338,8 @@ impl<W: World> Run<'_, W> {
         Ok(number)
     }
 
-    /// Makes `next` the current fleet, notifies the routers and starts a new measurement epoch.
+    /// Makes `next` the current set of nodes, notifies the routers, and starts measuring the hit rate after
+    /// this event.
     async fn settle_on(
         &mut self,
         next: Fleet,

@@ -193,7 +193,8 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
 /// A simulation's results, or the reason why it failed.
 type Simulation = Result<(Outcome, Curves), String>;
 
-/// `returns` holds the duration of each node restart, in order. Further restarts take no time.
+/// Simulates the scenario. `returns` holds the duration of each node restart in order, and any further restarts
+/// take no time.
 fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> Simulation {
     if scenario.cluster.mode == Mode::Attach {
         return Err(format!(

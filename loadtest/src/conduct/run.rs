@@ -21,8 +21,8 @@ use crate::workload::seed::{Random, stream};
 
 /// Extra time, on top of the request timeouts, for in-flight requests to finish when the run stops.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
-/// The generator counts as late above this fraction of dropped requests, or above the lag limit below.
-/// Latencies then measure the generator, not the cluster.
+/// The load generator counts as overloaded if it drops more than this fraction of requests, or if its send
+/// delay exceeds `LAG_P99_MAX_US`. Latencies are then invalid.
 const DROPPED_MAX: f64 = 0.001;
 const LAG_P99_MAX_US: u64 = 10_000;
 /// Seconds of stable hit rate that end a phase that waits for steady state.
@@ -31,10 +31,12 @@ const STEADY_SECONDS: usize = 10;
 /// successful requests are still 10 % below the baseline.
 const METASTABLE_AFTER_SECONDS: f64 = 30.0;
 const METASTABLE_ROWS_MIN: usize = 5;
-/// A rate search ends when its bounds are within this factor. A failing rate is tried `TRIES` times.
+/// The search for the highest request rate ends when its upper bound is within this factor of its lower bound.
+/// A failing rate is tried `TRIES` times.
 const CLOSE: f64 = 1.03;
 const TRIES: usize = 2;
-/// A rate fails above this error fraction, regardless of latency.
+/// In a capacity search, a request rate fails if more than this fraction of requests get errors, regardless of
+/// latency.
 const ERRORS_MAX: f64 = 0.01;
 
 pub(super) struct Run<'a, W> {
@@ -345,8 +347,8 @@ fn late(run: &Span) -> Option<String> {
     })
 }
 
-/// Like `late`, for a rate search. The generator is to blame if its lag used over half of the latency limit
-/// at the lowest failing rate.
+/// Returns a reason if the load generator, not the cluster, limited a capacity search: at the lowest failing
+/// rate its send delay used over half of the latency limit.
 fn late_in_search(probes: &[Probe], search: &Search) -> Option<String> {
     let found = highest_held(probes);
     let beyond = probes.iter().filter(|probe| !probe.held && probe.rate > found);

@@ -49,7 +49,8 @@ struct Servers {
     caches: Vec<Cache>,
     up: Vec<bool>,
     owners: Arc<[u16]>,
-    /// Key owners before each warm pool change. A miss at the new owner falls back to them.
+    /// The node that owned each key before each recent pool change that copied items. A miss at the new owner
+    /// falls back to these nodes.
     before: VecDeque<Arc<[u16]>>,
     /// Whether items are copied when their key moves to another server.
     warm: bool,
@@ -71,7 +72,8 @@ struct Servers {
     /// One miss limiter per router, or none if routers do not limit misses. Each key always goes to the same
     /// router.
     gates: Vec<Gate<Ticket>>,
-    /// The sum of the routers' miss limits, sampled at each tick in which a limiter was full.
+    /// The sum of the simulated routers' limits on misses, sampled at each tick in which a router had reached
+    /// its limit.
     limits: Vec<u64>,
     answers: Vec<(Ticket, Answer)>,
 }
@@ -192,7 +194,8 @@ impl Servers {
         self.gates.get_mut(usize::try_from(place).ok()?)
     }
 
-    /// Replies to held gets that the routers' miss limiters have released or refused.
+    /// Replies to the gets that the simulated routers delayed to protect the database, once they are admitted
+    /// or refused.
     fn reply_to_decided(&mut self, now: Nanos) {
         let decided: Vec<_> = self.gates.iter_mut().flat_map(Gate::decided).collect();
         let mut scratch = Vec::new();
@@ -315,7 +318,8 @@ impl Servers {
         }
     }
 
-    /// Sets new key owners. With `takes_along`, the old owners remain as a fallback for misses.
+    /// Assigns the keys to new nodes. With `takes_along`, a miss at a key's new node falls back to its old
+    /// node.
     fn assign(&mut self, owners: &Arc<[u16]>, takes_along: bool) {
         let old = std::mem::replace(&mut self.owners, Arc::clone(owners));
         if takes_along && old != *owners {

@@ -8,9 +8,9 @@ use crate::workload::arrival::Nanos;
 /// The record of one fired event.
 pub(super) struct Fired {
     pub summary: EventSummary,
-    /// The recorder's epoch number, if the event started a new epoch.
+    /// The number of the measurement period (epoch) that this event started, if it started one.
     pub epoch: Option<usize>,
-    /// Seconds until the event has its full effect, such as until new TTLs expire.
+    /// Seconds until the event has its full effect, for example until the TTLs that it set run out.
     pub felt_after_seconds: f64,
 }
 

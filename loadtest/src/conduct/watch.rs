@@ -15,7 +15,7 @@ use crate::measure::outcome::NodeRow;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// A process to sample.
+/// A node or router process whose statistics are sampled during the run.
 #[derive(Debug, Clone)]
 struct Subject {
     name: String,
@@ -33,7 +33,7 @@ struct Counters {
     cpu_nanos: Option<u64>,
 }
 
-/// The sampled processes and their samples so far.
+/// The nodes and routers whose statistics are sampled during a run, and the samples so far.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     subjects: Vec<Subject>,
@@ -41,10 +41,10 @@ pub(super) struct Watch {
     rows: Vec<NodeRow>,
 }
 
-/// Shared between the sampling task and the run, which changes the cluster.
+/// The node and router statistics, shared between the sampling task and the run that adds and removes nodes.
 pub(super) type SharedWatch = Rc<RefCell<Watch>>;
 
-/// Samples every second until dropped.
+/// Samples the statistics of all nodes and routers every second, until the future is dropped.
 pub(super) async fn watch(shared: SharedWatch, epoch: Instant) {
     let mut clients = HashMap::new();
     let mut tick = tokio::time::interval(PERIOD);

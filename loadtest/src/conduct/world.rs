@@ -29,7 +29,7 @@ pub(super) trait World {
     fn now(&self) -> Nanos;
     fn core(&self) -> Ref<'_, Lookaside>;
     fn with<R>(&self, change: impl FnOnce(&mut Lookaside, Nanos) -> R) -> R;
-    /// Waits until the core needs attention or `until` is reached, but at most one `TICK`.
+    /// Waits until the load generator needs the caller to act or `until` is reached, but at most one `TICK`.
     async fn wait(&mut self, until: Nanos);
     /// Computes the node that serves each key.
     async fn owners(&self, fleet: &Fleet) -> Result<Arc<[u16]>, RunError>;

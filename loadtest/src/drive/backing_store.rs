@@ -32,7 +32,8 @@ pub struct BackingStore<T> {
     timeout: Nanos,
     fail: f64,
     random: Random,
-    /// The earliest start time of the next read. Its distance from now gives the queue length.
+    /// The earliest time at which the backing store can start another read. The further it is in the future,
+    /// the longer the queue.
     free_at: f64,
     /// Results of pending reads, ordered by completion time.
     answers: BinaryHeap<Reverse<Coming<T>>>,

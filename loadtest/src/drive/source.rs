@@ -29,11 +29,11 @@ pub struct Request {
     pub ttl: Option<u32>,
 }
 
-/// Generates gets for one-time keys. They reuse slots at the end of the key space, and a new version makes
-/// each use a distinct key.
+/// Generates gets for keys that are requested only once. They reuse a range of key numbers, and a new version
+/// suffix makes each use a distinct key.
 #[derive(Debug, Clone)]
 pub struct Lone {
-    /// The fraction of gets that use one-time keys.
+    /// The fraction of gets for keys that are requested only once.
     pub share: f64,
     pub places: std::ops::Range<u32>,
     pub next: u32,

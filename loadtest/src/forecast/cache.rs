@@ -10,7 +10,7 @@ use super::segmented_lru::SegmentedLru;
 const START: UnixSeconds = UnixSeconds(1_000_000_000);
 /// Fixed seeds keep the simulated stores deterministic.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
-/// Gets between two rounds of a node's background work.
+/// Number of gets between two rounds of background maintenance in a simulated node.
 const TICK_TOUCHES: u32 = 1_000;
 const TICK_ITEMS: usize = 4_096;
 /// Zero bytes that serve as the content of every simulated value.

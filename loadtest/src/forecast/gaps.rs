@@ -3,11 +3,13 @@
 //!
 //! Time is counted in accesses, not seconds, so the result does not depend on the request rate.
 
-/// Each bin of the gap histogram starts at this multiple of the previous bin's start.
+/// The growth factor of the bins in the histogram of gaps between accesses to the same key.
 const BIN_GROWTH: f64 = 1.12;
-/// The curve ends at the first bin with fewer samples than this.
+/// The distribution of gaps between accesses to a key is cut off at the first histogram bin with fewer samples
+/// than this.
 const GAPS_MIN: f64 = 1_000.0;
-/// The tail slope is estimated from two segments of the curve, each spanning this factor in time.
+/// The tail slope of the distribution of key reuse times is estimated from two stretches of its curve. Each
+/// spans this factor in time.
 const STRETCH: f64 = 4.0;
 
 /// Returns the lower edges of the gap histogram's bins, measured in accesses.
@@ -23,9 +25,10 @@ fn edges(end: f64) -> impl Iterator<Item = f64> {
 pub(super) struct Gaps {
     /// Pairs of gap length and the fraction of gaps at least that long, which decreases.
     curve: Vec<(f64, f64)>,
-    /// The negated log-log slope at the end of the curve.
+    /// How steeply the distribution of key reuse times falls at its end: the negated slope on a log-log scale.
     slope: f64,
-    /// The growth of log slope per unit of log time.
+    /// How fast the tail of the reuse time distribution steepens: the change in the logarithm of its slope per
+    /// unit of log time.
     bend: f64,
 }
 
@@ -82,13 +85,14 @@ impl Gaps {
         self.curve.last().map_or(1.0, |(time, _)| *time)
     }
 
-    /// The observed curvature of the tail, which is the default for extrapolation.
+    /// Returns the observed curvature of the tail of the reuse time distribution. By default it is used to
+    /// extrapolate beyond the recording.
     pub(super) fn bend(&self) -> f64 {
         self.bend
     }
 
-    /// The survival curve up to `horizon`. Beyond the observed range it continues with its last slope. A
-    /// positive `bend` makes it progressively steeper, and a negative one flatter.
+    /// Returns the survival curve of key reuse times up to `horizon`, extrapolated from its last observed
+    /// slope. A positive `bend` makes the tail steeper, and a negative one flatter.
     pub(super) fn until(&self, horizon: f64, bend: f64) -> Vec<(f64, f64)> {
         let (end, at_end) = *self.curve.last().expect("it begins with one touch");
         let beyond = edges(horizon * BIN_GROWTH)

@@ -25,8 +25,8 @@ pub use traffic::Traffic;
 use population::Population;
 use simulation::{Scale, Simulation};
 
-/// Number of items simulated for a steady-state hit rate, and for a change. Larger fleets are simulated with
-/// a sample of their keys.
+/// Number of items to simulate when predicting a steady-state hit rate. `CHANGE_ITEMS` is the number for a
+/// server change. Larger fleets are simulated with a sample of their keys.
 const LEVEL_ITEMS: f64 = 40_000.0;
 const CHANGE_ITEMS: f64 = 250_000.0;
 /// Minimum memory of a simulated cache-node. A much smaller store uses a different memory layout.
@@ -37,13 +37,16 @@ const ATTEMPTS: u32 = 5;
 const STEP: f64 = 0.5;
 /// Reuse times are extrapolated reliably up to this multiple of the longest observed one.
 const NEARLY: f64 = 2.0;
-/// Upper limit for `bend`. No mix of key rates gives a steeper tail.
+/// Upper limit for `bend`, the rate at which the tail of the key reuse time distribution steepens. No mix of
+/// key access rates gives a steeper tail.
 const BEND_MAX: f64 = 1.0;
 /// Number of simulations averaged per change, because the first gets after a change are noisy.
 const RUNS: u64 = 3;
-/// Warm-up length, as a multiple of the fleet's retention time in gets.
+/// The length of a simulation's warm-up, as a multiple of the number of gets for which the fleet retains an
+/// unused item.
 const SETTLED: f64 = 5.0;
-/// A key counts as new if it was idle for this multiple of the largest simulated fleet's retention time.
+/// The simulation treats a key as new if it was idle for this many times as long as the largest simulated fleet
+/// would retain it.
 const HORIZON: f64 = 4.0;
 /// End points of the reported windows after a change, in multiples of `Model::unit`.
 const WINDOWS: [f64; 7] = [1.0, 2.0, 5.0, 10.0, 20.0, 40.0, 70.0];
@@ -90,11 +93,13 @@ pub struct Model<'a> {
     fleet: &'a Fleet,
     /// The curvature used to extrapolate key reuse gaps beyond the recording (see [`gaps::Gaps::until`]).
     bend: f64,
-    /// The usable fraction of memory. Some slab classes hold unused items while others must evict.
+    /// The fraction of the servers' memory that the model treats as usable. In memcached, some slab classes
+    /// hold unused items while others must evict.
     room: f64,
     /// The measured hit rate minus the simulated one.
     missing: f64,
-    /// The model's time unit, in gets.
+    /// The number of gets that the forecast uses as its unit of time. It grows with the number of items in the
+    /// fleet.
     unit: f64,
 }
 
@@ -121,7 +126,8 @@ impl<'a> Model<'a> {
             progress();
             Ok(model.level(&fleet.members)? - fleet.hit_rate)
         };
-        // More memory or a steeper tail both raise the hit rate.
+        // The fitted parameter is either the usable memory or the steepness of the reuse time tail. Increasing
+        // either raises the hit rate.
         let (mut best, mut step) = ((0.0, off(0.0)?), STEP);
         for _ in 0..ATTEMPTS {
             if best.1.abs() < MET {

@@ -5,9 +5,11 @@ use rand::RngExt as _;
 
 use crate::workload::seed::Random;
 
-/// Ratio between the access rates of neighboring classes.
+/// The forecast groups keys into classes by access rate. This is the ratio between the rates of neighboring
+/// classes.
 const RATE_STEP: f64 = 1.6;
-/// Richardson-Lucy iterations. More would not visibly change the simulation.
+/// Number of iterations of the Richardson-Lucy algorithm that fits the key access rates. More would not visibly
+/// change the simulation.
 const ROUNDS: usize = 200;
 
 /// A group of keys with about the same access rate.
@@ -24,7 +26,7 @@ struct Class {
 pub(super) struct Population {
     classes: Vec<Class>,
     keys: u32,
-    /// The number of the latest one-time key.
+    /// The number of the most recently generated key that is requested only once.
     lone: u32,
 }
 

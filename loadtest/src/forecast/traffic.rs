@@ -18,8 +18,8 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// `kept` is the fraction of keys recorded. `deletes` is the fraction of deletes among gets and deletes,
-    /// which old servers log alike. Returns `None` if the recording is too short.
+    /// Summarizes a trace, or returns `None` if it is too short. `kept` is the fraction of keys recorded.
+    /// `deletes` is the share of logged gets that were deletes, which old servers log alike.
     #[must_use]
     pub fn of(trace: &Trace, deletes: f64, kept: f64) -> Option<Self> {
         let rows = &trace.rows;
@@ -50,8 +50,8 @@ fn items(trace: &Trace) -> Vec<(u32, Option<u32>)> {
     struct Seen {
         size: u32,
         ttl: Option<u32>,
-        /// Milliseconds into the recording that the key was still seen without being stored, which is a lower
-        /// bound for its TTL.
+        /// The last time, in milliseconds into the recording, at which the key was seen before any set of it.
+        /// It is a lower bound for the key's TTL.
         lived: u32,
     }
     let mut keys = vec![None; trace.keys.len() as usize];

@@ -370,7 +370,7 @@ fn translate_matrix(root: &mut Node, mut matrix: Node, lost: &mut Lost) {
         cases.iter().all(|case| case.get("expected").is_none()),
     );
     root.put("phase", Value::Array(phases));
-    // Keep an existing event, because `--vary` sets a later case's event before this translation runs.
+    // Do not overwrite an existing event: `--vary` has already set it for the case that is being run.
     if root.get("event").is_none() {
         root.put("event", event(first).value);
     }
@@ -405,8 +405,8 @@ impl Timeline {
         }
     }
 
-    /// The moment `after` later than `moment`. It is relative to the run's start if possible, because it may
-    /// fall beyond the phase.
+    /// Returns the event time that is `after` later than `moment`. It counts from the run's start if possible,
+    /// because it may fall beyond the end of the phase.
     fn later(&self, moment: &str, after: Duration) -> String {
         let (phase, offset) = moment.split_once('+').unwrap_or((moment, "0s"));
         let Ok(offset) = amount::time(offset) else {

@@ -76,8 +76,8 @@ pub struct Figures {
     pub events: Vec<EventSummary>,
     /// Whether the backing store stayed overloaded after the cause of the overload was gone.
     pub metastable: bool,
-    /// Simulations only: the median of the routers' total miss limit, over the times when a limit was
-    /// reached.
+    /// For simulations only: the median of the routers' combined limit on misses that may reach the database,
+    /// over the times when a limit was reached.
     pub miss_limit: Option<u64>,
 }
 
@@ -91,7 +91,7 @@ pub struct Span {
     pub start_seconds: f64,
     pub end_seconds: f64,
     pub totals: Totals,
-    /// Lowest and highest hit rate of a window.
+    /// The lowest hit rate in any measurement window. `hit_rate_max` is the highest.
     pub hit_rate_min: Option<f64>,
     pub hit_rate_max: Option<f64>,
     /// Whether the hit rate was constant within random noise.

@@ -12,7 +12,7 @@ use crate::workload::arrival::Nanos;
 const SECOND: Nanos = 1_000_000_000;
 /// Maximum number of empty rows added after a gap in time, such as a suspended machine.
 const EMPTY_ROWS_MAX: u64 = 3600;
-/// Number of gets per measurement step.
+/// Hits and misses are counted in steps of this many consecutive gets.
 pub const STEP: u64 = 1000;
 /// Number of recent gets that define the baseline hit rate if there is no baseline phase.
 const BASELINE_GETS: u64 = 100_000;
@@ -44,7 +44,8 @@ struct Epoch {
     steps: Vec<Step>,
 }
 
-/// Hit rates per epoch and step, used to compare a simulation with the real run.
+/// The hit rate of every 1,000 gets, grouped by the event that they follow. Used to compare a simulation with
+/// the real run.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Curves(Vec<Vec<f64>>);
 
@@ -60,7 +61,7 @@ impl Curves {
 struct OpenSpan {
     span: Span,
     latencies: Latencies,
-    /// The first series row and the first get of this span.
+    /// The index of the first time series row of this phase or run. `first_get` is the number of its first get.
     first_row: usize,
     first_get: u64,
 }
@@ -295,7 +296,7 @@ impl Recorder {
         }
     }
 
-    /// Starts a new epoch for an event, and returns its number for [`Recorder::after`].
+    /// Starts a new measurement period (epoch) for an event, and returns its number for [`Recorder::after`].
     pub fn event(&mut self, now: Nanos) -> usize {
         self.epochs.push(Epoch {
             base: self.totals().gets,

@@ -88,8 +88,8 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
 /// Extra database reads count as finished once this fraction of them has occurred, because a few keys are
 /// only read again hours later.
 const MOST: f64 = 0.9;
-/// Without recovery, extra reads count as never ending if reaching `MOST` takes more than this fraction of
-/// the gets until the next event.
+/// If the hit rate did not recover, extra database reads count as never ending when 90 % of them take more than
+/// this fraction of the gets until the next event.
 const STOPPED: f64 = 0.85;
 
 /// Replaces the estimated number of extra database reads with the exact count, unless the estimate is higher.

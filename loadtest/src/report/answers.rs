@@ -53,9 +53,10 @@ pub(super) const QUESTIONS: [&str; 3] = [
 
 /// The hit rate counts as fallen only if the worst window has at least this multiple of the baseline misses.
 const FALL: f64 = 1.2;
-/// Above this multiple, the report gives the fraction of reads that missed instead of the multiple.
+/// Reports state the rise in database reads as a multiple only up to this factor. Above it, they give the miss
+/// rate or say "many times".
 const TIMES_MAX: f64 = 20.0;
-/// The headline mentions failed requests only above this fraction.
+/// The report's headline mentions failed requests only if more than this fraction of requests failed.
 const FAILED: f64 = 0.01;
 /// The report gives advice if evictions or expiry make more than this fraction of reads miss.
 const AVOIDABLE: f64 = 0.02;

@@ -60,7 +60,7 @@ fn expectations(outcome: &Outcome) -> String {
 fn changes(outcome: &Outcome) -> String {
     let mut table = of_changes(outcome);
     let all = table.columns.len();
-    // With a single change, the answers already contain its figures.
+    // A single cluster change needs no table, because the summary text already contains its figures.
     if all < 2 {
         return String::new();
     }

@@ -14,8 +14,8 @@ use crate::text::lower_first as lower;
 
 /// The terminal width, in columns, that the comparison is formatted for.
 const WIDTH: usize = 80;
-/// Assumed noise of single runs. `SHARE_NOISE` is absolute and applies to fractions. `NOISE` is relative and
-/// applies to other metrics.
+/// The difference between two single runs that is assumed to be noise. `SHARE_NOISE` is absolute and applies to
+/// fractions. `NOISE` is relative and applies to other metrics.
 const SHARE_NOISE: f64 = 0.01;
 const NOISE: f64 = 0.25;
 /// The metrics that decide which run is better, in order of priority.
@@ -23,7 +23,7 @@ const MAIN: [&str; 2] = ["extra_reads", "hit_rate"];
 /// Student's t at 95 % for 1 to 10 degrees of freedom. Larger samples use the last value.
 const STUDENT: [f64; 10] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23];
 
-/// Repetitions of the same run.
+/// The repeated runs of one configuration in a comparison.
 #[derive(Debug, Clone)]
 pub struct Group {
     pub name: String,

@@ -14,7 +14,8 @@ const AFTER: i64 = 100_000;
 /// The chart's width in characters, excluding the axis labels.
 const WIDTH: usize = 70;
 const HEIGHT: usize = 10;
-/// Rows between axis labels, and the candidate steps between their values.
+/// Number of chart rows between two labels on the y-axis. `STEPS` lists the possible differences between
+/// neighboring labels.
 const MARK: usize = 3;
 const STEPS: [f64; 6] = [0.01, 0.02, 0.05, 0.1, 0.2, 0.34];
 /// Number of dot columns and dot rows in a braille character.

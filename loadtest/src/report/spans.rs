@@ -40,7 +40,8 @@ pub(super) fn value(metric: &Metric, view: &View<'_>) -> Option<f64> {
     })
 }
 
-/// Returns the metric that often has the same value as `metric`. Tables omit `metric` when the two are equal.
+/// Returns the other metric that often has the same value as `metric`. Report tables omit `metric` when the two
+/// are equal.
 pub(super) fn twin(metric: &Metric) -> Option<&'static Metric> {
     match metric.name {
         "hit_rate.min" => find("minimum"),

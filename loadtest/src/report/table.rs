@@ -63,8 +63,8 @@ impl Row {
 }
 
 impl Table {
-    /// Formats the table for a terminal of `width` characters, without its quiet rows. Columns that do not
-    /// fit continue in another table below.
+    /// Formats the table for a terminal of `width` characters, without the rows that are hidden by default.
+    /// Columns that do not fit continue in another table below.
     #[must_use]
     pub fn text(&self, width: usize) -> String {
         let rows: Vec<&Row> = self.rows.iter().filter(|row| !row.is_quiet).collect();

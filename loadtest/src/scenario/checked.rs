@@ -367,7 +367,8 @@ fn thresholds(
         thresholds.push(one_threshold(expr, String::new(), &place, scenario)?);
     }
     if scenario.cluster.mode == Mode::Attach {
-        // An attached cluster has unknown contents and no prediction, so drop thresholds that need one.
+        // The hit rate of an existing cluster cannot be predicted, because its contents are unknown. Drop
+        // thresholds that need a prediction.
         thresholds.retain(|threshold| !threshold.condition.asks_prediction());
     }
     Ok(thresholds)

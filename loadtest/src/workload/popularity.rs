@@ -12,10 +12,10 @@ use rand_distr::Zipf;
 
 use super::seed::{Random, mix};
 
-/// A change in which keys are popular.
+/// A change in which keys are popular, by rotating or reshuffling their popularity ranks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shift {
-    /// Every key moves down by this many ranks, and the last keys become the first.
+    /// Every key moves down by this many popularity ranks, and the least popular keys become the most popular.
     Rotate(u64),
     /// All keys get new, random popularity ranks.
     Reshuffle,
@@ -45,7 +45,7 @@ enum Ranks {
 struct Slice {
     first: u64,
     keys: u64,
-    /// This slice's fraction of the requests. `up_to` is the cumulative fraction.
+    /// The fraction of requests that go to this range of ranks. `up_to` also includes all earlier ranges.
     share: f64,
     up_to: f64,
 }

@@ -160,7 +160,8 @@ impl Codec {
         &self.filler[at..at + len]
     }
 
-    /// The key's offset into the filler. At least `HEADER_LEN` bytes follow it.
+    /// Returns the key's offset into the block of pseudo-random bytes from which values are filled. At least
+    /// `HEADER_LEN` bytes follow it.
     #[expect(
         clippy::cast_possible_truncation,
         reason = "reduced below the filler's length first"

@@ -21,8 +21,8 @@ use crate::workload::seed::stream;
 const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
 /// Limit on in-flight requests per thread. Further arrivals are dropped and counted.
 const IN_FLIGHT_MAX: usize = 4096;
-/// Extra wait for a thread's result after a slice, on top of request timeouts. After that, the thread is
-/// considered stuck.
+/// Extra time, on top of request timeouts, to wait for a load thread's result after a timed measurement. After
+/// that, the thread is considered stuck.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// A task that a load thread runs against one server.
@@ -39,7 +39,7 @@ pub(super) enum Work {
     },
     Open {
         lasting: Duration,
-        /// Requests per second, summed over all threads.
+        /// The request rate to generate, in requests per second summed over all threads.
         rate: f64,
     },
 }
@@ -126,7 +126,7 @@ impl Crew {
         }
         let lasting = match work {
             Work::Closed { lasting } | Work::Open { lasting, .. } => lasting,
-            // These jobs have no fixed length. If the server freezes, request timeouts end them.
+            // These benchmark jobs have no fixed duration. If the server freezes, request timeouts end them.
             Work::Connect | Work::Fill | Work::Requests { .. } => Duration::from_secs(86_400),
         };
         let mut total = Tally::default();

@@ -169,7 +169,8 @@ struct Bench {
     rounds: usize,
     seed: u64,
     timeout: Duration,
-    /// `fills`: store all keys first. `drives`: then run the measured load.
+    /// `fills` says whether the benchmark first stores all keys. `drives` says whether it then runs the
+    /// measured load.
     fills: bool,
     drives: bool,
 }
@@ -353,7 +354,7 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
     Ok(result)
 }
 
-/// Runs one timed slice against one server, and measures server and client CPU time.
+/// Runs the load against one server for one timed measurement, and records server and client CPU time.
 fn slice(bench: &Bench, crew: &Crew, number: usize, work: Work) -> Result<Slice, BenchError> {
     let pids = &bench.targets[number].pids;
     let of_all = |of: fn(u32) -> Option<u64>| {

@@ -11,12 +11,12 @@ use crate::exit::Exit;
 use crate::measure::histogram::Latencies;
 use crate::measure::outcome::{Percentiles, ratio};
 
-/// The generator was the bottleneck if it dropped more than this fraction of arrivals, or if its p99 lag
-/// exceeds the next limit.
+/// The load generator was the bottleneck if it dropped more than this fraction of its scheduled requests, or if
+/// its p99 send delay exceeds `LAG_P99_MAX_US`.
 const DROPPED_MAX: f64 = 0.001;
 const LAG_P99_MAX_US: u64 = 10_000;
 
-/// The measurements from one timed slice of load against one server.
+/// The results of one timed period of load against one server.
 #[derive(Debug)]
 pub(super) struct Slice {
     pub tally: Tally,
@@ -26,7 +26,7 @@ pub(super) struct Slice {
     pub rss_bytes: Option<u64>,
 }
 
-/// The benchmark's results, accumulated over all slices and servers.
+/// The benchmark's results, accumulated over all measurement periods and servers.
 pub(super) struct BenchResult {
     open: bool,
     multiget: usize,

@@ -8,12 +8,13 @@ use super::result::{BenchResult, Slice};
 use super::{Bench, BenchError, slice};
 use crate::former::bench::Sweep;
 
-/// The search ends when the remaining interval is at most this fraction of the peak rate.
+/// The search for the highest rate within the latency limit ends when its interval is at most this fraction of
+/// the peak rate.
 const PRECISION: f64 = 0.02;
 /// Maximum number of bisection steps after measuring the peak rate.
 const TRIES_MAX: usize = 7;
 
-/// Runs the sweep against the first server.
+/// Benchmarks the first server at a series of request rates.
 pub(super) fn drive(bench: &Bench, crew: &Crew, sweep: Sweep) -> Result<BenchResult, BenchError> {
     let lasting = match bench.work {
         Work::Closed { lasting } | Work::Open { lasting, .. } => lasting,

@@ -9,7 +9,7 @@ use crate::number::{count, percent};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// Each key is on one server
+    /// Each key is on exactly one server.
     Sharded,
     /// There are at least two nodes, and every key is on all of them.
     Replicated,
@@ -21,7 +21,7 @@ pub(super) enum Shape {
     Elsewhere,
     /// The router did not store any of the test keys.
     NothingStored,
-    /// Keys have differing numbers of copies, so no other shape applies.
+    /// Keys have differing numbers of copies, so the cluster fits none of the other topologies.
     Mixed,
 }
 

@@ -4,20 +4,22 @@
 //! started (the rule of CacheLib's `ValueHistory`). Overlapping writes may apply in either order, so both
 //! stay valid. Versions are numbered in start order, so the state takes only a few bytes per key.
 
-/// The write history of one key. It is packed, because there are millions, each next to other small fields.
+/// Tracks the writes to one key, to decide which versions a get may return. The struct is packed, because there
+/// is one for each of millions of keys.
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(Rust, packed(2))]
 pub(super) struct History {
     /// The oldest version a get that begins now may return.
     floor: u32,
-    /// All writes up to this version have finished.
+    /// All writes to the key up to this version have finished.
     settled: u32,
     /// Number of writes to the key that are still in flight.
     open: u16,
 }
 
 impl History {
-    /// Starts a write. `newest` is the latest version before it. Pass the result to [`History::acked`].
+    /// Records the start of a write to the key. `newest` is the key's latest version before this write. Pass
+    /// the result to [`History::acked`].
     pub(super) fn begins(&mut self, newest: u32) -> u32 {
         if self.open == 0 {
             self.settled = newest;

@@ -57,12 +57,13 @@ struct KeyState {
     /// The version last acknowledged by a cache.
     stored_version: u32,
     history: History,
-    /// The node that received the key's last acknowledged store.
+    /// The node that acknowledged the last set of this key.
     home: Home,
     expires_at: u32,
     stored: bool,
     deleted: bool,
-    /// A write has failed since the last hit. A router then deletes the key when its server is back, even after a later write.
+    /// Whether a write to this key has failed since its last hit. If so, a router deletes the key when its
+    /// server is back, even if a later write succeeded.
     write_failed: bool,
     /// Whether a miss on this key is being filled (used in a closed loop only). `fills` counts the finished
     /// fills.
@@ -139,7 +140,7 @@ enum Why {
 pub struct Map {
     /// For each key, the index of the node that owns it.
     pub owners: Arc<[u16]>,
-    /// For each node, the value of the `loss` counter when it last lost its items.
+    /// For each node, when it last lost its items, as a value of the cluster-wide counter `loss`.
     losses: Vec<u16>,
     loss: u16,
     /// The pool's members, if the pool is replicated.
@@ -176,7 +177,8 @@ impl Map {
         self.losses[node] = self.loss;
     }
 
-    /// The key's owner. In a replicated pool, a data loss counts only once all replicas have had one.
+    /// Returns the node that owns the key, and when that node last lost its items. In a replicated pool, a loss
+    /// counts only once all replicas have lost their items.
     fn owner(&self, key: u32) -> Owner {
         let node = self.owners[key as usize];
         let last_loss = match &self.replicas {
@@ -219,7 +221,8 @@ pub struct Setup {
     pub retries: u64,
     /// How long a client waits for the backing store, or for another client's fill.
     pub patience: Nanos,
-    /// Key numbers from here on are one-time keys. See [`crate::drive::source::Lone`].
+    /// The first of the key numbers that are reserved for keys that are requested only once. See
+    /// [`crate::drive::source::Lone`].
     pub lone_from: u32,
     pub recorder: Recorder,
     pub random: Random,
@@ -253,7 +256,8 @@ pub struct Lookaside {
     states: Vec<KeyState>,
     scratch: Vec<u8>,
     batch: Vec<Request>,
-    /// Gets that wait for a fill of their key. They move to `again` for resending when the fill ends.
+    /// Gets that wait while another get refills their key after a miss. When the refill ends, they move to
+    /// `again` and are resent.
     waiting: HashMap<u32, Vec<Ticket>>,
     again: Vec<Ticket>,
     /// Gets that were denied a lease, ordered by retry time.
@@ -265,7 +269,8 @@ pub struct Lookaside {
     open: usize,
     /// Requests issued so far, dropped ones included.
     issued: u64,
-    /// The core signals the run once this many requests are issued. A closed loop also stops sending.
+    /// The request count at which the load generator notifies the run, for example to fire an event. A closed
+    /// loop also stops sending there.
     mark: u64,
     running: bool,
     /// The timing of each node restart.
@@ -275,7 +280,8 @@ pub struct Lookaside {
     named: Vec<u8>,
 }
 
-/// The time from a node's restart to its first hit. It includes startup and the routers' detection delay.
+/// Measures the time from a node's restart to its first hit. It includes startup and the time until routers
+/// detect the node.
 #[derive(Debug, Clone, Copy)]
 struct Return {
     node: usize,

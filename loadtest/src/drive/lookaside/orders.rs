@@ -24,7 +24,7 @@ impl Lookaside {
         self.mark = u64::MAX;
     }
 
-    /// Makes the client signal the run once `issued` requests have been issued. See [`Lookaside::at_mark`].
+    /// Sets the request count at which the load generator notifies the run. See [`Lookaside::at_mark`].
     pub fn set_mark(&mut self, issued: u64) {
         self.mark = issued;
     }

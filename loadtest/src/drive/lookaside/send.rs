@@ -47,7 +47,8 @@ impl Lookaside {
         let lone = self.is_lone(request.key);
         let state = &mut self.states[request.key as usize];
         if lone {
-            // The slot is reused. A new version gives it a new key name.
+            // This key number is reused for keys that are requested only once. Incrementing its version gives
+            // it a new key name.
             let version = state.version.wrapping_add(1);
             *state = KeyState {
                 version,
@@ -232,12 +233,12 @@ impl Lookaside {
         lines.delete(line, &self.named, ticket, now);
     }
 
-    /// Whether the key number is a slot for one-time keys.
+    /// Whether the key number is reserved for keys that are requested only once.
     pub(super) fn is_lone(&self, key: u32) -> bool {
         key >= self.lone_from
     }
 
-    /// Builds the key's name in `named`. One-time keys get their version as a suffix.
+    /// Builds the key's name in `named`. A key that is requested only once gets its version as a suffix.
     fn name(&mut self, key: u32, version: u32) {
         self.named.clear();
         self.named

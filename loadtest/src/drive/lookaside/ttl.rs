@@ -6,7 +6,7 @@ use crate::scenario::Ttl;
 use crate::workload::arrival::Nanos;
 use crate::workload::seed::Random;
 
-/// Rows needed to estimate the replay speed.
+/// Number of trace rows to replay before the replay speed can be estimated.
 const ROWS_MIN: u64 = 1_000;
 
 /// Scales a trace's TTLs to the replay speed. Otherwise nothing would expire when an hour of traffic is

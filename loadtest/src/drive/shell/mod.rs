@@ -36,7 +36,7 @@ const TIMEOUT_TICK: Nanos = 10_000_000;
 /// A connection counts as broken rather than slow if its oldest request has waited this many times the
 /// request timeout.
 const STUCK_TIMEOUTS: u64 = 8;
-/// Pause before the core runs again after a request was rejected because its connection is down.
+/// Pause before the load generator runs again after a request was rejected because its connection is down.
 const REJECTED_PAUSE: Nanos = 1_000_000;
 
 /// The time and connection of a reply.
@@ -80,7 +80,8 @@ pub trait Core {
     fn pump(&mut self, now: Nanos, lines: &mut impl Lines<Self::Ticket>);
     /// When to call `pump` again if no reply arrives.
     fn next_wakeup(&self) -> Option<Nanos>;
-    /// Whether the caller must act, because the core has finished or reached its request mark.
+    /// Whether the caller must act, because the load generator has finished or has issued the requested number
+    /// of requests.
     fn wants_attention(&self) -> bool;
 }
 
@@ -116,8 +117,8 @@ pub struct ConnectError {
 }
 
 impl<C: Core + 'static> Shell<C> {
-    /// Creates a shell without connections. Must be called inside a `LocalSet`. Times are measured from
-    /// `epoch`, and a request fails if its reply takes longer than `timeout`.
+    /// Creates the I/O driver for a load generator, without connections. Must be called inside a `LocalSet`.
+    /// Times count from `epoch`, and a request fails after `timeout`.
     pub fn new(core: C, epoch: Instant, timeout: Duration) -> io::Result<Self> {
         let inner = Rc::new(Inner {
             epoch,
@@ -206,13 +207,13 @@ impl<C: Core + 'static> Shell<C> {
         }
     }
 
-    /// Returns the nanoseconds since the shell's `epoch`.
+    /// Returns the nanoseconds since the start time `epoch`.
     pub fn now(&self) -> Nanos {
         self.inner.now()
     }
 
-    /// Applies `change` to the core, then sends any resulting requests. `change` must not call back into the
-    /// shell.
+    /// Applies `change` to the load generator, then sends any resulting requests. `change` must not call
+    /// methods of this `Shell`.
     pub fn with<R>(&self, change: impl FnOnce(&mut C, Nanos) -> R) -> R {
         let now = self.inner.now();
         let mut state = self.inner.state.borrow_mut();
@@ -221,7 +222,7 @@ impl<C: Core + 'static> Shell<C> {
         result
     }
 
-    /// Borrows the core.
+    /// Borrows the load generator.
     pub fn core(&self) -> Ref<'_, C> {
         Ref::map(self.inner.state.borrow(), |state| &state.core)
     }
@@ -237,8 +238,8 @@ impl<C: Core + 'static> Shell<C> {
         }
     }
 
-    /// Closes all connections and returns the core. Returns `None` if the shared state is still referenced,
-    /// which cannot happen once the tasks have ended.
+    /// Closes all connections and returns the load generator. Returns `None` if the shared state is still
+    /// referenced, which cannot happen once the tasks have ended.
     pub async fn finish(self) -> Option<C> {
         let Self { inner, tasks } = self;
         tasks.into_inner().shutdown().await;
@@ -251,8 +252,8 @@ impl<C: Core> Inner<C> {
         nanos(clock::now().saturating_duration_since(self.epoch))
     }
 
-    /// Runs after every call into the core: sends due requests, flushes, checks timeouts and rearms the
-    /// timer.
+    /// Runs after every call into the load generator: sends due requests, flushes, checks timeouts and rearms
+    /// the timer.
     fn turn(&self, state: &mut RefMut<'_, State<C>>, now: Nanos) {
         let State {
             core,
@@ -263,8 +264,8 @@ impl<C: Core> Inner<C> {
         core.pump(now, wires);
         let mut wakeup = core.next_wakeup().unwrap_or(Nanos::MAX);
         if !wires.rejected.is_empty() {
-            // The core may react to a rejected request by sending another. That request is handled in the
-            // next turn.
+            // The load generator may react to a rejected request by sending another. That one is handled in the
+            // next call of `turn`.
             for (line, ticket) in std::mem::take(&mut wires.rejected) {
                 core.failed(At { now, line }, ticket, Failure::Disconnected);
             }

@@ -10,7 +10,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use super::requests::{Item, Requests};
 use crate::workload::arrival::Nanos;
 
-/// All connections of a shell, by index.
+/// All connections of a load generator, by index.
 #[derive(Debug)]
 pub struct Wires<T> {
     pub(super) lines: Vec<Line<T>>,
@@ -41,8 +41,8 @@ pub(super) enum Orders {
     End,
 }
 
-/// The destination of a load generator's requests: real connections or a simulated cluster. Each reply is
-/// delivered with its request's ticket.
+/// The destination of a load generator's requests: real connections or a simulated cluster. Each request has a
+/// ticket, a caller-defined value that is returned with its reply.
 pub trait Lines<T> {
     fn get(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos);
     /// Gets a key. On a miss, the first client receives a lease to fill it, valid for `lease` seconds.
@@ -61,7 +61,8 @@ impl<T: Copy> Wires<T> {
         self.lines[line].up
     }
 
-    /// Returns the connection's request buffer. If the connection is down, rejects the ticket.
+    /// Returns the connection's request buffer. If the connection is down, records that the request with this
+    /// ticket has failed.
     fn requests(&mut self, line: usize, ticket: T) -> Option<&mut Requests<T>> {
         if self.is_up(line) {
             self.mark(line);

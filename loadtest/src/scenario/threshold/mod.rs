@@ -143,8 +143,8 @@ impl Condition {
             let metrics: Vec<_> = left.metrics().into_iter().chain(right.metrics()).collect();
             let late =
                 outcome.generator.late.is_some() && metrics.iter().any(|(_, metric, _)| metric.of_time);
-            // A late generator voids timing thresholds, except in a search, where a rate that passed is still
-            // valid.
+            // If the load generator fell behind, timing thresholds are not judged. A capacity search is exempt,
+            // because a rate that passed is still valid.
             if late && outcome.probes.is_empty() {
                 return (
                     ThresholdEnd::Void,

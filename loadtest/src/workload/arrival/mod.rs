@@ -28,7 +28,7 @@ pub enum Arrival {
 #[derive(Debug, Clone, PartialEq)]
 enum Gaps {
     Arrival(Arrival),
-    /// The gaps recorded in a trace.
+    /// The gaps between requests come from a trace's timestamps.
     Traced(Traced),
 }
 

@@ -28,7 +28,7 @@ pub(super) enum Format {
     Vscsi1,
     Vscsi2,
     Twr,
-    /// The twr format with two extra bytes per record for the client.
+    /// A variant of the binary Twitter trace format (twr), with two extra bytes per record for the client.
     TwrNs,
 }
 

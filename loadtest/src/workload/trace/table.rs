@@ -74,7 +74,8 @@ fn line_of(row: &ByteRecord, ends: LineEnds) -> u64 {
 enum Comma {
     Decimal,
     Thousands,
-    /// The trace does not show which is meant, so a number like `1,234` is ambiguous.
+    /// The trace does not show whether a comma is a decimal or a thousands separator, so a number like `1,234`
+    /// is ambiguous.
     Unclear,
 }
 

@@ -31,7 +31,8 @@ pub struct Item<'a> {
     pub lease: Option<u64>,
 }
 
-/// A request that awaits its reply: its number of tickets and the expected reply format.
+/// A request that awaits its reply: the number of its keys, each tracked by a ticket, and the expected reply
+/// format.
 #[derive(Debug, Clone, Copy)]
 struct Asked {
     tickets: usize,
@@ -50,7 +51,7 @@ pub(super) struct Requests<T> {
     input: BytesMut,
     pipeline: Pipeline<Asked, Nanos>,
     tickets: VecDeque<T>,
-    /// The number of leading tickets that have timed out. Their late replies are discarded.
+    /// How many of the oldest pending keys (tickets) have timed out. Their late replies are discarded.
     given_up: usize,
 }
 
@@ -172,7 +173,7 @@ impl<T: Copy> Requests<T> {
         &mut self.input
     }
 
-    /// Passes every complete reply to `core`.
+    /// Passes every complete reply to the load generator `core`.
     pub(super) fn read(&mut self, core: &mut impl Core<Ticket = T>, at: At) -> Result<(), Broken> {
         let mut done = 0;
         let result = loop {
@@ -231,7 +232,7 @@ impl<T: Copy> Requests<T> {
     }
 }
 
-/// Reports the result of each of a request's tickets to the core.
+/// Reports the result for each key of a request to the load generator.
 fn answer<C: Core>(
     core: &mut C,
     at: At,
