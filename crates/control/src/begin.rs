@@ -13,19 +13,21 @@ use crate::round::Round;
 use crate::vetting::{self, Probes};
 use crate::{cleaning, wishes};
 
-/// A change that was withdrawn this often goes on without copies, because that waits for no request.
+/// After this many aborted attempts, a server list change runs without copying items. It then does not have to
+/// wait for requests in flight.
 pub(crate) const FENCES_MAX: u32 = 3;
-/// When a withdrawn change is tried again, at a router alone and in a cluster.
+/// The delay before an aborted server list change is retried, for a single router and for a cluster.
 const REST_ALONE: Duration = Duration::from_secs(1);
 const REST_IN_CLUSTER: Duration = Duration::from_secs(5);
 /// How many pools of a cluster change at the same time.
 const CHANGES_MAX: usize = 8;
-/// The feature level from which a router can follow several changes.
+/// The lowest feature level at which a router supports server list changes in several pools at once.
 const KNOWS_SEVERAL: u32 = 2;
 
 pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     let (record, view) = (&seen.record, round.view);
-    // Until then, requests of the last change may still store keys at their old servers.
+    // Until all routers have confirmed the last change, requests in flight may still store keys on their old
+    // servers.
     if view.unconfirmed(seen.revision).next().is_some() && view.wants.get(pool).is_none() {
         return;
     }
@@ -58,7 +60,8 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     let fence = want.and_then(|want| prepare(round, pool, record, want, &mut cleaner));
     match fence {
         Some(fence) => round.write(("ring", pool), seen.revision, &fence),
-        // All at once, because each record that is written has to reach every router.
+        // Record all cleaned servers in one write, because each write of the pool's record has to reach every
+        // router.
         None if !is_busy && want.is_none() && cleaner != record.ring => {
             round.write(("ring", pool), seen.revision, &record.with(cleaner));
         }
@@ -66,7 +69,7 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     }
 }
 
-/// Removes a request that needs no change, or that comes too late to take one back.
+/// Removes a request for a server list that is already in use, or a rollback request that came too late.
 fn fulfil(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, want: &Seen<Want>) {
     let mut next = wishes::granted(seen.record.clone(), &want.record);
     next.withdrawn = 0;
@@ -79,7 +82,8 @@ fn fulfil(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, want: &See
     }
 }
 
-/// The record with the addresses as `want` spells them, if that differs.
+/// Returns the pool's record with its server addresses spelled as in the request `want`. `None` if no spelling
+/// changes.
 fn renamed(record: &PoolRecord, want: &Want) -> Option<PoolRecord> {
     let mut ring = record.ring.clone();
     for server in &mut ring.new {
@@ -118,7 +122,8 @@ fn name_absent_routers(round: &mut Round<'_>) {
     }
 }
 
-/// Vets and cleans the wanted servers. Returns the record that begins the change, once nothing is in the way.
+/// Checks the servers of a requested list and deletes their stale items. Once they are ready, returns the pool
+/// record that starts the change.
 fn prepare(
     round: &mut Round<'_>,
     pool: &str,
@@ -179,7 +184,8 @@ fn prepare(
 }
 
 fn is_cleaned(round: &mut Round<'_>, order: Cleaning, may_stay_down: bool) -> bool {
-    // This router's own doubt keeps it from reading these keys until the server is back and clean.
+    // The change need not wait for a server that is down: this router does not read the possibly stale keys
+    // there until they are deleted.
     let is_held = order.of == Items::Doubted && may_stay_down;
     match cleaning::await_outcome(round, order) {
         Some(Outcome::Done) => true,

@@ -9,14 +9,15 @@ use coordination::records::{PoolRecord, Seen, Want};
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
 
-/// When a copy that failed is tried again.
+/// The delay before a failed copy of items to their new servers is retried.
 const COPY_REST: Duration = Duration::from_secs(1);
 /// How long a copy may keep failing while another change waits.
 const FAILING_MAX: Duration = Duration::from_secs(10);
-/// How long `pull` lasts if a server cannot list its keys or take copies. Clients' gets copy items meanwhile.
+/// How long the copy phase (`pull`) lasts if a server cannot list its keys or accept copies. Meanwhile, items
+/// are copied when clients read them.
 const STAYS_OPEN: Duration = Duration::from_secs(60);
 
-/// Whether `want` asks for other servers than the record leads to.
+/// Whether the request `want` has another server list or hash than the pool's record.
 pub fn differs(want: &Want, record: &PoolRecord) -> bool {
     want.servers != record.new || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
 }
@@ -59,14 +60,15 @@ fn enter(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, ring: Resiz
             next.ring.hash = hash;
         }
         if round.is_alone() {
-            // The router's own doubts know more: they also cover changes of the hash and of the routes.
+            // A single router tracks stale keys itself, also across changes of the hash and the routes. The
+            // record need not list them.
             (next.ring.unclean, next.ring.former) = (BTreeSet::new(), None);
         }
     }
     round.write(("ring", pool), seen.revision, &next);
 }
 
-/// Keeps the copies running. Returns whether each old server is complete, or has had its time.
+/// Keeps copying items from the old servers. Returns whether each copy has finished or has been given up.
 fn copy(
     round: &mut Round<'_>,
     pool: &str,

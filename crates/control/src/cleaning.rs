@@ -7,15 +7,17 @@ use coordination::records::PoolRecord;
 use crate::decision::{Cleaning, Items, Job, Outcome};
 use crate::round::Round;
 
-/// When a cleaning that failed is tried again, if a change waits for it.
+/// The delay before a failed cleanup of stale items is retried, if a server list change waits for it.
 const AWAITED_REST: Duration = Duration::from_secs(1);
-/// The same for a server that is not proven yet, and for one that nothing waits for.
+/// The retry delays of a failed cleanup: for a server that is not yet known to belong to this cluster, and for
+/// a cleanup that no change waits for.
 const UNPROVEN_REST: Duration = Duration::from_secs(5);
 const UNHURRIED_REST: Duration = Duration::from_secs(10);
-/// The same if the server answers, but is shared or does not list its keys.
+/// The retry delay of a cleanup if the server answers, but is shared with another program or does not list its
+/// keys.
 const REFUSED_REST: Duration = Duration::from_secs(600);
 
-/// The cleaning of a server that the record calls unclean.
+/// Returns the cleanup job for a server, if the pool's record says that the server may hold stale items.
 pub(crate) fn of_record(pool: &str, record: &PoolRecord, address: &str) -> Option<Cleaning> {
     let of = match record.unproven.contains(address) {
         true => Items::Unproven,
@@ -45,7 +47,8 @@ pub(crate) fn need<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r 
     })
 }
 
-/// The same for a cleaning that a change waits for. It begins gently, and becomes awaited if that fails.
+/// Runs a cleanup that a server list change waits for. Moved keys are first deleted one by one. If that fails,
+/// the server may be emptied.
 pub(crate) fn await_outcome<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r Outcome> {
     if cleaning.of == Items::Unproven {
         return need(round, cleaning);

@@ -10,11 +10,11 @@ use coordination::store::Swap;
 #[derive(Debug, Default)]
 pub struct Decision {
     pub action: Option<Action>,
-    /// The jobs that should run now. The router starts those that do not, and stops all others.
+    /// The jobs that should run now. The router starts the missing ones and stops all others.
     pub jobs: BTreeSet<Job>,
     /// The jobs whose outcomes still matter. The router forgets the other outcomes.
     pub consulted: BTreeSet<Job>,
-    /// Why a change waits, as far as this router decides that.
+    /// The reasons why this router delays a change of servers or routes.
     pub delays: BTreeSet<Delay>,
     /// Warnings about the change that begins.
     pub notes: BTreeSet<String>,
@@ -24,21 +24,22 @@ pub struct Decision {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Change one record, if it is still as seen.
+    /// Write one record with compare-and-swap.
     Write(Swap),
     /// Write the first record of a pool, unless one of these addresses belongs to another cluster.
     Found { swap: Swap, addresses: Vec<String> },
-    /// Write the unwritten list of this pool, or drop it if there is no `swap`.
+    /// Write the server list that was requested for this pool to the store. Without `swap`, drop the request.
     Want { pool: String, swap: Option<Swap> },
-    /// Write the records that say that servers may hold any key, and then clear `Observed::is_suspicious`.
+    /// Write the next pool record that marks all its servers as possibly stale. When none is left, clear
+    /// `Observed::is_suspicious`.
     Distrust(Option<Swap>),
     /// Route new requests by the records. Then set `Observed::heard`, and `confirmed` once older requests have ended.
     Follow,
-    /// Use the routes that this router offers.
+    /// Switch to the new routes that this router has loaded and proposed.
     SwitchRoutes,
 }
 
-/// Work that takes time. One run is one attempt.
+/// A background job of a server list change: a probe, a cleanup or a copy. Each run is a single attempt.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {
     /// Ask whether a server answers, and how many items it has.
@@ -55,26 +56,28 @@ pub enum Job {
     },
 }
 
-/// An order to delete what a server must not return.
+/// A job that deletes stale items from one server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cleaning {
     pub pool: String,
     pub address: String,
-    /// The epoch of the record that orders it.
+    /// The epoch (version number) of the pool record that requires this cleanup.
     pub epoch: u64,
     pub of: Items,
-    /// A change waits for it. A server that does not list its keys is then emptied.
+    /// Whether a server list change waits for this cleanup. If so, a server that cannot list its keys is
+    /// emptied.
     pub is_awaited: bool,
 }
 
 /// Which items a cleaning deletes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Items {
-    /// Those that the record's former lists placed there, and that the server does not own.
+    /// Items that an earlier server list placed on the server, and that now belong to another server.
     Moved,
-    /// Those that the server does not own, but only if it owns most of its items.
+    /// Items that belong to other servers. They are deleted only if most items on the server belong there,
+    /// which shows that it is not shared.
     Unproven,
-    /// Those that this router's own earlier configurations placed there.
+    /// Possibly stale items that earlier configurations of this router placed on the server.
     Doubted,
     /// All items of a server that is new to the pool.
     All,
@@ -84,7 +87,8 @@ pub enum Items {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Done,
-    /// The probed server answers. `are_saved`: it took over saved items, which its count may leave out.
+    /// The probed server answers and reports `count` items. With `are_saved`, it has restored saved items,
+    /// which `count` may leave out.
     Items {
         count: u64,
         are_saved: bool,

@@ -16,7 +16,8 @@ use crate::round::{Round, Timers};
 pub use crate::wishes::LEAVE_MAX;
 use crate::{begin, change, cleaning, routes, wishes};
 
-/// Decides what the router does next. Without a live session, it only cleans what it doubts itself.
+/// Decides what the router does next. Without a live coordinator session, it only deletes the stale items that
+/// it tracks itself.
 pub fn next(terms: &Terms, view: &View, seen: &Observed, timers: &mut Timers, now: Instant) -> Decision {
     let mut round = Round::new(terms, view, seen, timers, now);
     for doubt in &seen.doubts {
@@ -37,7 +38,8 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     }
     let own = view.routers.get(&terms.id);
     let Some(own) = own.filter(|own| own.record.session == session) else {
-        // The router follows the records only after this, when the others wait for it.
+        // The router registers before it routes by the pool records, so that the other routers wait for it in
+        // every change.
         let says = statement(round, session);
         return round.write(("router", &terms.id), own.map_or(0, |own| own.revision), &says);
     };
@@ -65,7 +67,8 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
     if view.leader() == Some(&terms.id) && !seen.is_astray {
         lead(round);
     }
-    // The router's own statement comes first, so that busy leading cannot hold back a confirmation.
+    // The router writes its own status before it acts as leader, so that the leader's work cannot delay its
+    // confirmation of a change.
     let after = std::mem::replace(&mut round.decision.action, before);
     let mut says = statement(round, session);
     for delay in round.decision.delays.difference(&own_delays) {
@@ -144,7 +147,8 @@ fn remove_predecessor(round: &mut Round<'_>) {
     }
 }
 
-/// Does what one router does for all.
+/// Does the leader's work: removes dead routers, ends route switches, and advances the server list change of
+/// each pool.
 fn lead(round: &mut Round<'_>) {
     expel(round);
     routes::end_switches(round);
@@ -176,7 +180,8 @@ fn expel(round: &mut Round<'_>) {
         if goes_on && round.seen.out_of_touch.contains(id) {
             continue;
         }
-        // With `miss`, the router stopped by its own clock before its session ended.
+        // A router whose partition policy is `miss` stopped serving before its session ended, so there is no
+        // need to wait for it.
         let patience = if goes_on {
             round.terms.lost_router_after
         } else {
@@ -191,11 +196,12 @@ fn expel(round: &mut Round<'_>) {
     }
 }
 
-/// The next write that calls all servers of a pool unclean: a router without the coordinator may store any key there.
+/// Returns the next write that marks all servers of a pool as possibly stale. A router that lost the
+/// coordinator may have stored any key on them.
 fn distrust(round: &Round<'_>) -> Option<Swap> {
     let mut rings = round.view.rings.iter();
     let (pool, seen) = rings.find(|(_, seen)| !seen.record.is_distrusted())?;
-    // The new epoch makes running cleanings void.
+    // The record gets a new epoch, so cleanups that are already running no longer count.
     let record = seen.record.with(seen.record.distrusted());
     Some(round.swap(("ring", pool), seen.revision, &record))
 }

@@ -22,9 +22,10 @@ pub enum Mode {
 #[derive(Debug, Clone)]
 pub struct Terms {
     pub mode: Mode,
-    /// Unique to this process. It begins with `router`.
+    /// The unique id of this router process. It begins with the value of the field `router`.
     pub id: String,
-    /// The same at each start with the same state folder. Any other process with this prefix has ended.
+    /// The router's id, which stays the same across restarts with one state folder. Any other process whose id
+    /// begins with it has ended.
     pub router: String,
     /// The name that operators see.
     pub name: String,
@@ -33,9 +34,9 @@ pub struct Terms {
     /// The epoch of a pool's first record. It is above the epochs of any store that existed before.
     pub first_epoch: u64,
     pub on_partition: OnPartition,
-    /// `--router-dead-after`
+    /// `--router-dead-after`: how long changes wait for a router that has lost its coordinator session.
     pub lost_router_after: Duration,
-    /// `--migration-timeout`
+    /// `--migration-timeout`: the longest time that a server list change spends copying items.
     pub copy_timeout: Duration,
     /// `--rollout-time`: how long an edited file may take to reach all routers.
     pub rollout_time: Duration,
@@ -51,7 +52,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// The record of a pool that has had none. In a cluster, its servers may hold anything.
+    /// Builds the first record of a new pool. In a cluster, it marks all servers as possibly stale.
     pub fn first_record(&self, terms: &Terms) -> PoolRecord {
         let (hash, servers) = (self.hash.clone(), self.servers.clone());
         let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
@@ -77,10 +78,10 @@ pub struct Move {
     pub new: Vec<Server>,
 }
 
-/// A configuration that places keys in another way than the one in use.
+/// A new configuration that maps keys to servers differently, and that this router proposes to switch to.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Offer {
-    /// The pools that get other servers without a change of their record.
+    /// The pools whose servers change with the new routes, and not through their pool records.
     pub moves: Vec<Move>,
     pub force: bool,
     /// The addresses of servers that asked to leave.
@@ -89,38 +90,43 @@ pub struct Offer {
 
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
-    /// The session, and when it ends by this router's clock. That is before the store ends it.
+    /// The coordinator session, and when it ends by this router's clock. That time is earlier than its expiry
+    /// in the store.
     pub session: Option<(SessionId, Instant)>,
     /// The system's clock, in Unix milliseconds.
     pub unix_ms: u64,
     pub pools: BTreeMap<String, Pool>,
     /// New requests follow the records up to this revision. 0 until the router has followed them in this session.
     pub heard: Revision,
-    /// All requests from before this revision have ended.
+    /// All client requests that were routed by records older than this revision have finished.
     pub confirmed: Revision,
     /// The records that the router follows, or that it saved before a restart.
     pub followed: BTreeMap<String, PoolRecord>,
-    /// Until when `followed` is certain to be the newest list.
+    /// Until this time, the pool records in `followed` are certain to be the newest ones.
     pub knew_until: Option<Instant>,
     /// No change begins before this time, because routers may follow records that the store has lost.
     pub rests_until: Option<Instant>,
     /// The lists that were requested at this router, and are not in the store yet.
     pub wants: BTreeMap<String, Want>,
-    /// The router served by outdated records, and still deletes what became old by that.
+    /// Whether the router routed requests by outdated pool records, and is still deleting the stale values that
+    /// this caused.
     pub is_astray: bool,
     /// The router may have left keys on any server, and the records do not say so yet.
     pub is_suspicious: bool,
     pub routes: Routes,
     pub offer: Option<Offer>,
-    /// The cleanings that this router's own doubts call for. They need no coordinator.
+    /// Cleanups of the stale items that this router tracks itself. They run without the coordinator.
     pub doubts: Vec<Cleaning>,
-    /// By pool, the addresses of servers that this router's own doubts keep from getting the wanted keys.
+    /// For each pool, the servers on which this router must delete stale items before the requested server list
+    /// can take effect.
     pub doubted: BTreeMap<String, BTreeSet<String>>,
-    /// The addresses of servers whose history this router knows.
+    /// The addresses of servers that this router has used before, so that it knows where their items came from.
     pub met: BTreeSet<String>,
-    /// The routers that serve without the coordinator, as seen on the servers.
+    /// The routers that keep serving although they have lost the coordinator. They announce that in an item on
+    /// the cache servers.
     pub out_of_touch: BTreeSet<String>,
-    /// The pools for which other routers follow a record, as seen on the servers.
+    /// The pools for which other routers already use a record. They announce that in an item on the cache
+    /// servers.
     pub used_by_others: BTreeSet<String>,
     /// The last outcome of each job, and when it ended.
     pub outcomes: BTreeMap<Job, (Outcome, Instant)>,

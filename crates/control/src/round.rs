@@ -10,7 +10,8 @@ use serde::Serialize;
 use crate::decision::{Action, Decision, Job, Outcome};
 use crate::observed::{Mode, Observed, Terms};
 
-/// When conditions were first seen. A router that loses these times only waits longer.
+/// The time at which each named condition was first seen, for timeouts. If these times are lost, the router
+/// only waits longer.
 #[derive(Debug, Default)]
 pub struct Timers(BTreeMap<String, Instant>);
 
@@ -47,7 +48,8 @@ impl<'r> Round<'r> {
         self.terms.mode == Mode::Alone
     }
 
-    /// The first action of a round wins. Later ones come up again in the next round.
+    /// Sets the action of this decision, unless it has one already. An ignored action is proposed again in the
+    /// next decision.
     pub(crate) fn act(&mut self, action: Action) {
         self.decision.action.get_or_insert(action);
     }
@@ -80,7 +82,7 @@ impl<'r> Round<'r> {
         }));
     }
 
-    /// Since when each round has asked about the condition `name`.
+    /// Returns when the timer `name` started. The timer is reset if one decision does not ask for it.
     pub(crate) fn since(&mut self, name: String) -> Instant {
         let since = self.earlier.0.get(&name).copied().unwrap_or(self.now);
         self.timers.0.insert(name, since);
@@ -101,7 +103,8 @@ impl<'r> Round<'r> {
         self.has_come(since + span)
     }
 
-    /// The last outcome of `job`. The job runs if there is none, and again when `rest` says so for that outcome.
+    /// Returns the last outcome of `job`. Schedules the job if it has no outcome yet, or if the retry delay
+    /// that `rest` returns has passed.
     pub(crate) fn need(
         &mut self,
         job: Job,
@@ -129,7 +132,8 @@ impl<'r> Round<'r> {
         self.decision.delays.insert(Delay { why, needs_force });
     }
 
-    /// Whether a router serves that the records do not list. It cannot confirm anything.
+    /// Whether a router serves clients without being registered at the coordinator. Such a router cannot
+    /// confirm a change.
     pub(crate) fn has_unlisted_router(&self) -> bool {
         let mut routers = self.seen.out_of_touch.iter();
         routers.any(|id| !self.view.routers.contains_key(id))

@@ -16,10 +16,10 @@ use crate::observed::Offer;
 use crate::round::Round;
 use crate::{cleaning, vetting};
 
-/// How long after the first attempt a switch is tried again, and again.
+/// The interval between attempts to switch all routers to new routes.
 const ATTEMPT_PERIOD: Duration = Duration::from_secs(7);
 
-/// Takes this router's offer a step further.
+/// Takes the next step of the switch to the new routes that this router proposes.
 pub(crate) fn offer(round: &mut Round<'_>) {
     let (view, own) = (round.view, &round.seen.routes);
     let (Some(offer), Some(offers)) = (&round.seen.offer, &own.offers) else {
@@ -66,7 +66,8 @@ pub(crate) fn offer(round: &mut Round<'_>) {
     if leads && is_vetted && round.seen.out_of_touch.is_empty() {
         let since = round.since(format!("offer/{offers}"));
         let period = round.now.duration_since(since).as_millis() % ATTEMPT_PERIOD.as_millis();
-        // An attempt that times out ends outside this window, so the routers serve between attempts.
+        // Attempts start only early in each period. One that times out is therefore not repeated at once, and
+        // the routers serve requests in between.
         if period < FENCE_MAX.as_millis() {
             let (to, is_decided) = (offers.clone(), false);
             round.write(("routes", &shape), 0, &Switch { to, is_decided });
@@ -74,7 +75,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
     }
 }
 
-/// Whether the servers of an offer are fit for use.
+/// Whether the servers of a proposed configuration have passed the checks and are ready for use.
 fn is_vetted(round: &mut Round<'_>, offer: &Offer) -> bool {
     let mut are_fit = true;
     for change in &offer.moves {

@@ -10,9 +10,10 @@ use crate::decision::{Job, Outcome};
 use crate::observed::Move;
 use crate::round::Round;
 
-/// How long the answer to a probe is used, while a change waits for another reason.
+/// How long the answer to a probe stays valid. After that, a change that is still waiting probes the server
+/// again.
 const ANSWER_LASTS: Duration = Duration::from_secs(3);
-/// When a silent server is probed again.
+/// The delay before a server that did not answer is probed again.
 const SILENCE_LASTS: Duration = Duration::from_secs(1);
 
 /// What the probes found, by address.
@@ -58,7 +59,8 @@ pub(crate) fn probe<'r: 'm, 'm>(round: &mut Round<'r>, change: &'m Move) -> Opti
     outcomes.into_iter().collect::<Option<_>>().map(Probes)
 }
 
-/// Whether a change that nobody has forced may go on. If not, the decision says why.
+/// Whether a server list change without `force` is safe: it removes few working servers, and the new ones
+/// answer. If not, records the reason.
 pub(crate) fn is_harmless(
     round: &mut Round<'_>,
     change: &Move,
@@ -66,7 +68,7 @@ pub(crate) fn is_harmless(
     leaving: &BTreeSet<String>,
 ) -> bool {
     let old = addresses(&change.old);
-    // The guard protects only servers that answer and have not asked to leave.
+    // The check against removing too many servers counts only those that answer and have not asked to leave.
     let mut spared = addresses(&change.new);
     let is_dispensable = |address: &&String| probes.is_silent(address) && !host::without("guard");
     spared.extend(old.iter().filter(is_dispensable).chain(leaving).cloned());
@@ -95,7 +97,7 @@ pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probe
     false
 }
 
-/// The warning for a new server with items that stay there.
+/// The warning for a new server that already holds items, which the router does not delete.
 pub(crate) fn unknown_items(server: &Server, count: u64) -> String {
     format!(
         "{} has {count} items that this router did not store. They may be old, unless another router has just stored \

@@ -7,9 +7,11 @@ use coordination::records::{PoolRecord, Want};
 use crate::decision::Action;
 use crate::round::Round;
 
-/// A request that waited longer for the store is compared with those of other routers by the clock.
+/// If a server list request waited longer than this to be stored, its timestamp decides whether another
+/// router's request is newer.
 const PROMPT: Duration = Duration::from_secs(2);
-/// How many lists from files a pool's record remembers.
+/// How many recent server lists from configuration files a pool's record remembers, to recognize an edit that
+/// another router has already applied.
 const EDITS_MAX: usize = 8;
 /// How long a server that was told to leave may still be discovered. Kubernetes gives a pod this long to stop.
 pub const LEAVE_MAX: Duration = Duration::from_secs(30);
@@ -18,7 +20,7 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Writes the first list that was requested at this router.
+/// Writes the next server list that was requested at this router to the store.
 pub(crate) fn submit(round: &mut Round<'_>) {
     let Some((pool, want)) = round.seen.wants.first_key_value() else {
         return;
@@ -42,7 +44,8 @@ fn is_outdated(round: &Round<'_>, want: &Want, ring: &PoolRecord, stored: Option
     if now.saturating_sub(want.unix_ms) > millis(PROMPT) && latest > want.unix_ms {
         return true;
     }
-    // Another router has had this version of the file. An edit of the newest version is news again.
+    // Ignore a file version that another router has submitted recently, unless it was made by editing the
+    // newest version.
     let Some((before, after)) = &want.edit else {
         return false;
     };
@@ -52,7 +55,8 @@ fn is_outdated(round: &Round<'_>, want: &Want, ring: &PoolRecord, stored: Option
     is_known && edits.last().is_none_or(|(newest, _)| newest != before)
 }
 
-/// What to store in the place of `stored`. `None` if that says it all.
+/// Combines a new server list request with the stored one. Returns `None` if the stored request needs no
+/// update.
 fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
     let is_same = |stored: &&Want| (&stored.servers, &stored.hash) == (&want.servers, &want.hash);
     let Some(stored) = stored.filter(is_same) else {
@@ -87,7 +91,8 @@ pub(crate) fn granted(record: PoolRecord, want: &Want) -> PoolRecord {
     }
 }
 
-/// Requests the servers that this router and most others discover, if that is news.
+/// Requests the server list that this router and most others get from discovery, unless it is already in use or
+/// requested.
 pub(crate) fn discover(round: &mut Round<'_>) {
     let view = round.view;
     // A partial view may not show what most routers find by now.

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 pub use crate::files::Files;
 use crate::files::Job;
 
-/// Most jobs that wait for the disk. A caller with one more waits for room.
+/// The most jobs that can be queued for the disk thread. When the queue is full, callers wait.
 const JOBS_MAX: usize = 1024;
 
 /// A handle of the thread that writes files. The thread ends with the last handle.
@@ -97,7 +97,8 @@ impl Files for SystemFiles {
             if survives == Survives::PowerFailure {
                 file.sync_data()?;
             }
-            // A later append may have to survive a power failure, and it does not know that the name is new.
+            // Sync the folder entry of a new file now. A later append may have to survive a power failure, and
+            // cannot tell that the file is new.
             if length == 0 { sync_name(path) } else { Ok(()) }
         });
         if written.is_err() {

@@ -28,5 +28,5 @@ pub trait Files: Send + Sync {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 }
 
-/// Work that waits for the disk.
+/// A blocking file operation that is queued for the disk thread.
 pub(crate) type Job = Box<dyn FnOnce(&dyn Files) + Send>;

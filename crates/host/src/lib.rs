@@ -21,15 +21,16 @@ pub fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> tokio::task
     tokio::task::spawn_local(ordered(task))
 }
 
-/// Marks the future of a task. In a simulation, tasks that wake together then run in a repeatable order. Tokio's
-/// `watch` channel alone would wake them in a random one.
+/// Wraps a task's future so that, in a simulation, tasks that wake together run in a repeatable order. Tokio's
+/// `watch` channel wakes them in random order.
 pub fn ordered<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
     #[cfg(feature = "simulation")]
     let task = simulation::ordered(task);
     task
 }
 
-/// Whether the simulation has taken out this rule, to prove that it notices. Always false in a program.
+/// Whether the simulation has disabled the named safety rule, to prove that its checks detect the resulting
+/// bug. Always false in production.
 #[inline(always)]
 #[cfg(not(feature = "simulation"))]
 pub const fn without(_rule: &str) -> bool {

@@ -18,24 +18,28 @@ use crate::statement::{ConnectionName, Notice, Report, Text};
 /// Deletes that are sent before their replies are read.
 const BATCH: usize = 500;
 
-/// What has become of a server's entries since the start.
+/// Counters of one server's pending deletes since the router started.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Totals {
     pub enqueued: u64,
     pub replayed: u64,
     pub refused: u64,
     pub discarded: u64,
-    /// Times its stale flag took effect although most servers of its pool could not store it.
+    /// How often this replica was flagged as stale although a majority of its pool's servers could not store
+    /// the flag.
     pub unannounced: u64,
-    /// Times it became readable although most servers of its pool could not be asked for stale flags.
+    /// How often reads from this replica were allowed although a majority of its pool's servers could not be
+    /// asked for stale flags.
     pub without_quorum: u64,
-    /// Keys whose late writes were taken for lost without proof.
+    /// The number of keys whose timed-out writes were assumed lost after a time limit, without proof that they
+    /// can no longer arrive.
     pub late_expired: u64,
-    /// Times it was emptied because its contents were not those that the router had seen.
+    /// How often the server was emptied because it came back with unexpected contents, for example from a
+    /// snapshot.
     pub distrusted: u64,
 }
 
-/// Keys that only a list of the server's keys can find.
+/// A set of keys to delete that can be found only by listing all keys of the server.
 #[derive(Debug, Clone)]
 pub(crate) enum Wide {
     Matching(Vec<Pattern>),
@@ -54,30 +58,34 @@ impl Wide {
 #[derive(Debug)]
 pub(crate) struct WideEntry {
     pub keys: Wide,
-    /// The version of the first statement that lists it. 0 if no other router needs to know.
+    /// The first version of this router's announcement to other routers that includes this entry. 0 if they
+    /// need not know of it.
     pub told_in: Option<u64>,
 }
 
-/// The state of a replica that routers without a coordinator share.
+/// The stale flags of a replica that several routers use without a coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Flagged {
-    /// This router's stale flag keeps the others from reading it.
+    /// Whether this router has flagged the replica as stale, and the other routers have stopped reading it.
     pub is_announced: bool,
     pub by_others: bool,
-    /// Times an operator has discarded the entries of all routers.
+    /// How often an operator has discarded all routers' pending deletes for this replica.
     pub discards: u64,
 }
 
-/// Whose entries a job carries out: those of another process, or this router's.
+/// The router process whose pending deletes a job applies. `None` means this router.
 pub(crate) type Owner = Option<String>;
 
-/// Work for a server's deleter. Its report names the entries that are settled afterwards.
+/// A job for the task that applies a server's pending deletes. Its `Report` names the entries that are done
+/// once the job succeeds.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Job {
-    /// Fence a connection, then delete the keys of its late writes.
+    /// Make the server stop executing requests from a connection (fence it), then delete the keys of that
+    /// connection's timed-out writes.
     Fence(ConnectionName, Vec<Text>, Owner, Report),
     Delete(Vec<Text>, Owner, Report),
-    /// See that the server answers, which begins the quiet period of these doubts.
+    /// Check that the server answers after a connection reset. That starts the time for which these timed-out
+    /// writes may still be executed.
     Ping(Vec<u64>),
     Wait(Instant),
 }
@@ -85,35 +93,36 @@ pub(crate) enum Job {
 #[derive(Debug)]
 pub(crate) struct Account {
     pub gate: Arc<ServerBacklog>,
-    /// The address, as files and notices have it.
+    /// The server's address, as written in state files and in announcements to other routers.
     pub name: String,
-    /// How to reach it, while the configuration has it.
+    /// The server's connection settings. `None` if the server is not in the configuration.
     pub server: Option<Arc<Server>>,
     pub backlog: Backlog,
     pub doubts: BTreeMap<u64, Doubt>,
     pub wide: BTreeMap<u64, WideEntry>,
     pub holds: BTreeMap<u64, Arc<dyn Rings>>,
-    /// By process.
+    /// The pending deletes that other routers have announced for this server, by router process.
     pub foreign: BTreeMap<String, Foreign>,
-    /// A router of an older release has pending deletes for it.
+    /// Whether a router of an older release has pending deletes for this server.
     pub is_marked: bool,
-    /// A router of an older release has not seen this router's mark.
+    /// Whether a router of an older release has yet to see the coordinator record that stops its reads from
+    /// this server.
     pub lacks_mark: bool,
     pub outgoing: Outgoing,
     pub flagged: Option<Flagged>,
-    /// Whether the deleter's last attempt reached it.
+    /// Whether the last attempt to apply pending deletes reached the server.
     pub reaches: bool,
-    /// `None` before the first contact.
+    /// Which program the server runs. `None` before the first contact.
     pub kind: Option<Kind>,
-    /// A worker wants to know its kind.
+    /// Set when a worker asks which program the server runs: memcached, `cache-node` or something else.
     pub to_identify: Option<Arc<Server>>,
     pub contents: Option<Contents>,
-    /// When another process was last found at its address.
+    /// When the router last found a new server process at this address.
     pub replaced_at: Option<Instant>,
-    /// It has left its pool, and is emptied before it returns.
+    /// Whether the server has left its pool. It is emptied before it rejoins, so it needs no pending deletes.
     pub is_dismissed: bool,
     pub totals: Totals,
-    /// The last job was for another router.
+    /// Whether the last job applied another router's pending deletes.
     has_helped: bool,
 }
 
@@ -157,7 +166,7 @@ impl Account {
         self.has_entries() || !self.holds.is_empty() || self.is_noticed()
     }
 
-    /// Whether another router keeps this one from reading some key.
+    /// Whether another router has announced pending deletes that block reads of some keys from this server.
     pub(crate) fn is_noticed(&self) -> bool {
         self.is_marked || self.foreign.values().any(Foreign::forbids_any)
     }
@@ -167,7 +176,7 @@ impl Account {
         self.is_marked || self.backlog.is_everything() || self.foreign.values().any(Foreign::closes)
     }
 
-    /// Whether this router has entries of its own.
+    /// Whether this router itself has pending deletes or timed-out writes for the server.
     pub(crate) fn has_entries(&self) -> bool {
         !self.is_clean() || !self.doubts.is_empty()
     }
@@ -181,7 +190,8 @@ impl Account {
         self.doubts.values().map(|doubt| doubt.writes.keys.len()).sum()
     }
 
-    /// Whether the entries up to `sequence`, and those with ids up to `id`, are settled.
+    /// Whether the pending deletes up to `sequence` are applied, and also the timed-out writes and key sets
+    /// with ids up to `id`.
     pub(crate) fn is_settled(&self, sequence: u64, id: u64) -> bool {
         self.backlog.is_settled(sequence) && self.told_in(id).next().is_none()
     }
@@ -191,8 +201,8 @@ impl Account {
         doubts.chain(self.wide.range(..=id).map(|(_, entry)| entry.told_in))
     }
 
-    /// Whether the other routers know these entries. `known` is the version of the statement that they know, and
-    /// `None` without a coordinator.
+    /// Whether the other routers have learned of these pending deletes. `known` is the version of this router's
+    /// announcement that they have seen, or `None` without a coordinator.
     pub(crate) fn is_known(&self, sequence: u64, id: u64, known: Option<u64>) -> bool {
         let Some(known) = known else {
             return self.flagged.as_ref().is_none_or(|flagged| flagged.is_announced);
@@ -204,7 +214,7 @@ impl Account {
                 .all(|told| told.is_some_and(|told| told <= known))
     }
 
-    /// This router's notice about the server, if it has entries.
+    /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
         let reaches = self.reaches && self.server.is_some();
         let listing = self.outgoing.list(&mut self.backlog, Terms { reaches, ..terms });
@@ -239,12 +249,14 @@ impl Account {
         (notice != Notice::default()).then_some(Notice { reaches, ..notice })
     }
 
-    /// Whether an entry becomes known only with the statement `version`.
+    /// Whether some pending delete is first announced to the other routers in `version` of this router's
+    /// announcement.
     pub(crate) fn awaits(&self, version: u64) -> bool {
         self.outgoing.awaits(version) || self.told_in(u64::MAX).any(|told| told == Some(version))
     }
 
-    /// The connections to fence, each with its time.
+    /// The connections with timed-out writes that the server must be told to cut off (fence), each with the
+    /// time when that is due.
     fn fences(&self) -> impl Iterator<Item = (Instant, Option<&String>, u64)> {
         let own = self
             .doubts
@@ -258,7 +270,8 @@ impl Account {
         }))
     }
 
-    /// A notice whose keys this router should delete.
+    /// Finds pending deletes that another router has announced for this server, and that this router should
+    /// apply for it.
     fn to_help(&self) -> Option<(&String, &Foreign)> {
         let needs_help =
             |foreign: &Foreign| foreign.has_keys() && !(foreign.notice.is_of_all() && foreign.notice.reaches);
@@ -296,7 +309,7 @@ impl Account {
         if !reset.is_empty() {
             return Some(Job::Ping(reset));
         }
-        // This router's keys and those of others take turns.
+        // Jobs alternate between this router's pending deletes and those of other routers.
         let may_help = !std::mem::take(&mut self.has_helped) || self.backlog.is_empty();
         if let Some((process, foreign)) = self.to_help().filter(|_| may_help) {
             let keys = foreign.notice.keys.iter().cloned().collect();
@@ -314,13 +327,13 @@ impl Account {
         let Some(last) = sequences.last() else {
             return fence.map(|(at, ..)| Job::Wait(at));
         };
-        // Emptying the server settles the keys behind that entry too.
+        // Emptying the server also completes all pending deletes that were queued after that entry.
         let upto = if count == 1 { self.backlog.last() } else { *last };
         self.backlog.hand_out(upto);
         Some(Job::Delete(keys, None, Report::of_keys(upto)))
     }
 
-    /// The next entry that needs a list of the server's keys.
+    /// The next pending delete of a set of keys, which requires listing all keys of the server.
     pub(crate) fn next_sweep(&self) -> Option<(Wide, Owner, Report)> {
         if let Some((id, entry)) = self.wide.first_key_value() {
             return Some((entry.keys.clone(), None, Report::of_id(*id)));

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// What became of an entry of the ledger.
+/// The result of recording a pending delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckOutcome {
-    /// It survives this process, and the other routers know it.
+    /// The pending delete survives the end of this process, and the other routers know of it.
     Durable,
-    /// It is carried out if this process lives.
+    /// The pending delete is only in memory. It is applied if this process keeps running.
     InMemory,
-    /// It could not be saved, or the other routers could not be notified in time.
+    /// The pending delete could not be saved, or the other routers could not be notified in time.
     Refused,
 }
 

@@ -22,21 +22,25 @@ use crate::statement::Statement;
 const RENEWAL: Duration = Duration::from_secs(2);
 /// The pause after a request has failed.
 const REST: Duration = Duration::from_millis(500);
-/// How often the records are read while this router has a notice.
+/// How often the router polls the coordinator while it has announced pending deletes.
 const BUSY_TICK: Duration = Duration::from_millis(250);
-/// How often all readers are read while nobody has a notice. There may be a thousand.
+/// How often the router reads the records of all other routers while none has pending deletes. This is rare
+/// because there may be a thousand routers.
 const CENSUS_EVERY: Duration = Duration::from_secs(30);
-/// The most versions of its statement that a router awaits acknowledgements for.
+/// The most versions of its announcement of pending deletes for which a router awaits the other routers'
+/// acknowledgements.
 const UNHEARD_MAX: usize = 64;
 
 pub(crate) struct Announcer {
     cluster: Rc<Cluster>,
     /// The session, and when it was last renewed.
     session: Option<(SessionId, Instant)>,
-    /// The written versions that are not known yet, with their revisions.
+    /// The versions of this router's announcement that not all routers have acknowledged yet, each with its
+    /// coordinator revision.
     unheard: VecDeque<(u64, Revision)>,
     census_at: Option<Instant>,
-    /// The marks of older releases, by name. With a time, their process has had no session since then.
+    /// The records by which routers of older releases block reads from a server, by name. The time, if any, is
+    /// since when the writing router has had no session.
     old_marks: BTreeMap<String, Option<Instant>>,
 }
 
@@ -68,7 +72,8 @@ impl Announcer {
         }
     }
 
-    /// Writes the last statement, and tells the others that they need not wait for this process any more.
+    /// Publishes this router's pending deletes a last time and deregisters it, so that other routers stop
+    /// waiting for its acknowledgements.
     pub(crate) async fn leave(&mut self) -> Result<(), StoreError> {
         let (statement, records) = (self.cluster.statement(), self.read().await?);
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
@@ -127,8 +132,8 @@ impl Announcer {
         Ok((snapshot.revision, records::parse(&self.key(kind, ""), &snapshot)?))
     }
 
-    /// The order matters. A router is a reader before it reads the notices, and a statement is written before the
-    /// marks that it replaces are removed.
+    /// Reads the coordinator's records in a fixed order. A router registers before it reads announcements, and
+    /// writes an announcement before it removes the old-style marks that this replaces.
     async fn read(&mut self) -> Result<Records, StoreError> {
         let now = clock::now();
         let has_all_readers = self.cluster.exchange.borrow().has_notices()
@@ -178,7 +183,8 @@ impl Announcer {
             session: Some(session),
             ..self.change("reader", process, expected, &Reader { heard, notices: true })
         };
-        // Until this router is a reader, new notices do not wait for it. It therefore acknowledges nothing yet.
+        // Other routers do not wait for this router's acknowledgements until it is registered. It therefore
+        // registers first and acknowledges nothing yet.
         let Some((revision, reader)) = records.readers.get(process) else {
             return vec![acknowledge(0, 0)];
         };
@@ -202,7 +208,8 @@ impl Announcer {
         let mut removals = Vec::new();
         if records.has_all_readers {
             let heard = records.heard_by_all(exchange.out_of_touch(now), |process| cluster.is_own(process));
-            // Without a recent look, a router that reads without the coordinator may be unknown.
+            // Acknowledgements count only after a recent poll of the cache servers. That poll finds routers
+            // that serve without the coordinator.
             while let Some((version, _)) = self
                 .unheard
                 .pop_front_if(|(_, revision)| *revision <= heard && !books.is_blind(now))
@@ -238,7 +245,8 @@ impl Announcer {
         (version < statement.version).then(|| self.change("notice", process, revision, statement))
     }
 
-    /// The name under which this router's marks stand.
+    /// The router name in the keys of this router's marks, the coordinator records that stop older routers from
+    /// reading a server.
     fn marker(&self) -> &str {
         match self.cluster.ledger.router_id.as_str() {
             "" => &self.cluster.membership.process,
@@ -246,8 +254,8 @@ impl Announcer {
         }
     }
 
-    /// Keeps a mark for each notice while routers of older releases take part. One of them can join at any time,
-    /// so a notice that lasts always has a mark.
+    /// Writes and removes the marks that stop routers of older releases from reading a server. Such a router
+    /// can join at any time, so a fully blocked server always has a mark.
     fn own_marks(&self, records: &Records, statement: &Statement) -> Vec<Swap> {
         let has_old_routers = self
             .cluster
@@ -282,7 +290,8 @@ impl Announcer {
             .collect()
     }
 
-    /// Finds out which of this router's marks the routers of older releases obey.
+    /// Finds out, for each server, whether the routers of older releases have seen this router's mark and
+    /// stopped reading the server.
     fn count_marks(&self, records: &Records, statement: &Statement, books: &mut Books) {
         let Some(standing) = &mut books.standing else {
             return;
@@ -302,7 +311,7 @@ impl Announcer {
         books.release();
     }
 
-    /// Closes the servers that routers of older releases have marked.
+    /// Blocks reads from the servers for which routers of older releases have pending deletes.
     fn obey_old_marks(&mut self, records: &Records, books: &mut Books) {
         let theirs = || {
             records
@@ -330,8 +339,8 @@ impl Announcer {
         }
     }
 
-    /// The first reader removes the marks of ended processes. Where no notice names their keys, it empties the
-    /// server.
+    /// The first registered router removes the marks (per-server read blocks) of dead routers. If a dead router
+    /// did not announce its keys, the server is emptied.
     fn bury_marks(
         &mut self,
         records: &Records,

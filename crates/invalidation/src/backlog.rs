@@ -20,11 +20,11 @@ pub(crate) const EVERYTHING: &[u8] = b"";
 struct Entry {
     key: Arc<[u8]>,
     since_unix: u64,
-    /// The last attempt to save it failed.
+    /// Whether the last attempt to save this pending delete to disk failed.
     is_unsaved: bool,
 }
 
-/// The entry that covers a missed write.
+/// The pending delete, new or existing, that covers a write that the server missed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Added {
     pub sequence: u64,
@@ -93,7 +93,8 @@ impl Backlog {
         }
     }
 
-    /// The entries, oldest first. Call [`Self::hand_out`] for those that somebody may carry out.
+    /// The pending deletes, oldest first. Call [`Self::hand_out`] for those that are passed to the delete task
+    /// or to other routers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Arc<[u8]>)> {
         self.entries
             .iter()
@@ -110,7 +111,8 @@ impl Backlog {
         self.remove(upto)
     }
 
-    /// Whether an entry was carried out. One that [`EVERYTHING`] has replaced was not.
+    /// Whether a pending delete was applied. Being replaced by a pending flush ([`EVERYTHING`]) does not count
+    /// as applied.
     pub(crate) fn is_settled(&self, sequence: u64) -> bool {
         sequence <= self.settled || self.is_empty()
     }

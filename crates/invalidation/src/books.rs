@@ -19,7 +19,8 @@ use crate::doubt::Doubt;
 use crate::gate::ServerBacklog;
 use crate::statement::{Report, Text};
 
-/// The most keys in doubt for one server. Above it, all keys are in doubt until the further writes have ended.
+/// The most keys with timed-out writes that are tracked for one server. Above it, no key is read from the
+/// server until the additional writes are resolved.
 const LATE_KEYS_MAX: usize = 100_000;
 /// The most bytes of patterns for one server. Above it, the server is emptied.
 const PATTERNS_MAX_BYTES: usize = 16 * 1024;
@@ -27,10 +28,10 @@ const PATTERNS_MAX_BYTES: usize = 16 * 1024;
 /// Wakes the ledger's tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Wakers {
-    /// A server may need a task, or something has a deadline.
+    /// Wakes the supervisor task when a server may need a background task, or when there is a new deadline.
     pub supervisor: Notify,
     pub writer: Notify,
-    /// The statement may have changed.
+    /// Wakes the coordinator client when this router's announcement of pending deletes may have changed.
     pub coordinator: Notify,
     pub lookout: Notify,
     /// A stale flag must be set, or a read lease has changed. All waiters are woken.
@@ -57,18 +58,20 @@ pub(crate) enum Change {
         account: usize,
         upto: u64,
     },
-    /// Earlier changes hold everything that this folder of format 1 had.
+    /// The pending deletes of this folder in the old format 1 have all been queued in the new format, so the
+    /// folder can be removed.
     Converted {
         folder: PathBuf,
     },
 }
 
-/// What must be saved. It is written in numbered batches.
+/// The changes to pending deletes that wait to be saved to disk. They are written in numbered batches.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     pub is_saved: bool,
     pub changes: Vec<Change>,
-    /// Doubts, patterns or contents have changed.
+    /// Whether `doubts.json` must be rewritten, because timed-out writes, key patterns or a server's identity
+    /// have changed.
     pub has_doubts: bool,
     /// The last batch that the writer has taken, and the last one that it has finished.
     pub taken: u64,
@@ -84,7 +87,8 @@ impl Journal {
     }
 }
 
-/// Entries of one account: those up to a sequence number, and those up to an id.
+/// The ledger entries of one server that a request waits for: pending deletes up to `sequence`, and other
+/// entries up to `id`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Need {
     pub account: usize,
@@ -103,12 +107,14 @@ struct Waiter {
 /// What a router with a coordinator knows of the other routers.
 #[derive(Debug, Default)]
 pub(crate) struct Standing {
-    /// The newest version of its statement that the others know, and until when that holds.
+    /// The newest version of this router's announcement that all other routers have seen, and until when the
+    /// router may rely on that.
     pub known: u64,
     pub known_until: Option<Instant>,
-    /// Until when no notice can be in force that this router has not seen.
+    /// The end of the read lease. Until then, this router is sure to know every pending delete of other routers
+    /// that it must respect.
     pub reads_until: Option<Instant>,
-    /// Whether that time has passed, so that every request must ask.
+    /// Whether the read lease has expired. Every read must then check the ledger under its lock.
     pub is_blind: bool,
     pub has_old_routers: bool,
 }
@@ -118,15 +124,17 @@ pub(crate) struct Books {
     pub accounts: Vec<Account>,
     by_address: AHashMap<Address, usize>,
     pub journal: Journal,
-    /// `None` without a coordinator.
+    /// What this router knows of the other routers. `None` without a coordinator.
     pub standing: Option<Standing>,
     pub wakers: Arc<Wakers>,
-    /// Counts the entries for many keys. The router's own caches drop their values when it changes.
+    /// Counts the flushes and the deletes by pattern. The router's own caches drop their values when the count
+    /// changes.
     pub flushes: Arc<AtomicU64>,
-    /// Requests that were answered before their entries were saved and known.
+    /// The number of requests that timed out while their pending deletes were being saved and announced to the
+    /// other routers.
     pub overdue: u64,
     waiters: Vec<Waiter>,
-    /// The outcome of an entry that is saved and known.
+    /// The outcome that a request gets once its pending delete is saved and announced to the other routers.
     success: AckOutcome,
     limit_bytes: u64,
     /// The size of all backlogs.
@@ -156,7 +164,7 @@ impl Books {
         self.by_address.get(address).map(|number| &self.accounts[*number])
     }
 
-    /// The number of a server's account. Opens it if there is none.
+    /// Returns the index of the ledger's state for a server. Creates that state if there is none.
     pub(crate) fn number(&mut self, address: &Address) -> usize {
         if let Some(number) = self.by_address.get(address) {
             return *number;
@@ -182,14 +190,15 @@ impl Books {
         self.last_id
     }
 
-    /// Whether a notice may be in force that this router has not seen.
+    /// Whether the read lease has expired, so that other routers may have pending deletes that this router has
+    /// not seen.
     pub(crate) fn is_blind(&self, now: Instant) -> bool {
         self.standing
             .as_ref()
             .is_some_and(|standing| standing.reads_until.is_none_or(|until| until <= now))
     }
 
-    /// Opens or closes all gates if the read lease has begun or ended.
+    /// Allows or blocks reads from all servers when the read lease has begun or expired.
     pub(crate) fn check_lease(&mut self, now: Instant) {
         let is_blind = self.is_blind(now);
         if let Some(standing) = &mut self.standing
@@ -200,7 +209,8 @@ impl Books {
         }
     }
 
-    /// Sets a server's gate, and wakes the tasks that its account concerns.
+    /// Updates the lock-free flag that says whether a server has unreadable keys, and wakes the tasks that work
+    /// for this server.
     pub(crate) fn refresh(&mut self, number: usize) {
         let is_blind = self.standing.as_ref().is_some_and(|standing| standing.is_blind);
         let account = &mut self.accounts[number];
@@ -232,7 +242,7 @@ impl Books {
         self.wakers.writer.notify_one();
     }
 
-    /// Changes a server's backlog, and keeps count of the room.
+    /// Changes a server's pending deletes, and updates the total size of all pending deletes.
     pub(crate) fn with_backlog<R>(&mut self, number: usize, change: impl FnOnce(&mut Account) -> R) -> R {
         let account = &mut self.accounts[number];
         let before = account.backlog.bytes();
@@ -325,7 +335,7 @@ impl Books {
         self.wakers.statement_changed();
     }
 
-    /// Ends the doubts whose writes have arrived or never will. Their keys become pending deletes.
+    /// Stops tracking the timed-out writes that have arrived or never will. Their keys become pending deletes.
     pub(crate) fn end_doubts(&mut self, account: usize, mut has_ended: impl FnMut(&Doubt) -> bool) {
         let ended: Vec<_> = self.accounts[account]
             .doubts
@@ -335,7 +345,7 @@ impl Books {
             self.carry_over(account, &key.0);
         }
         if let Some((first, _)) = ended.first() {
-            // Those who wait for a doubt now wait for its keys.
+            // Requests that waited for these timed-out writes now wait for the pending deletes of their keys.
             let sequence = self.accounts[account].backlog.last();
             let needs = self.waiters.iter_mut().flat_map(|waiter| &mut waiter.needs);
             for need in needs.filter(|need| need.account == account && need.id >= *first) {
@@ -369,7 +379,7 @@ impl Books {
         keys
     }
 
-    /// Records that the server has forgotten what `report` names.
+    /// Records that the pending deletes in `report` were applied on the server.
     pub(crate) fn carried_out(&mut self, number: usize, owner: &Owner, report: &Report) {
         let Some(process) = owner else {
             self.accounts[number].totals.replayed += self.remove(number, report);
@@ -386,7 +396,8 @@ impl Books {
         self.save(Change::Converted { folder });
     }
 
-    /// Finishes `ack` when the entries are settled, or saved and known. After `patience` it is refused.
+    /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.
+    /// Reports a refusal after the timeout `patience`.
     pub(crate) fn wait(&mut self, ack: Ack, needs: Vec<Need>, patience: Duration) {
         let now = clock::now();
         let batch = self.journal.taken + u64::from(!self.journal.is_empty());
@@ -405,7 +416,8 @@ impl Books {
         self.waiters.push(waiter);
     }
 
-    /// The version of this router's statement that the others know. `None` without a coordinator.
+    /// The version of this router's announcement of pending deletes that all other routers have seen. `None`
+    /// without a coordinator.
     pub(crate) fn known(&self, now: Instant) -> Option<u64> {
         let standing = self.standing.as_ref()?;
         let holds = standing.known_until.is_some_and(|until| now < until);
@@ -421,7 +433,8 @@ impl Books {
         })
     }
 
-    /// Finishes the waiters whose entries are settled, or saved and known.
+    /// Answers the waiting requests whose pending deletes are applied, or are saved and known to the other
+    /// routers.
     pub(crate) fn release(&mut self) {
         let now = clock::now();
         let mut waiters = std::mem::take(&mut self.waiters);
@@ -431,7 +444,8 @@ impl Books {
         self.waiters = waiters;
     }
 
-    /// Refuses the waiters of a batch whose part for `account` could not be written.
+    /// Fails the requests that wait for a disk write, because the pending deletes of the server `account` could
+    /// not be saved.
     pub(crate) fn refuse(&mut self, batch: u64, account: Option<usize>) {
         let is_hit = |need: &Need| account.map_or(need.id > 0, |account| account == need.account);
         let failed = self.waiters.extract_if(.., |waiter| {
@@ -440,7 +454,8 @@ impl Books {
         failed.for_each(|waiter| waiter.ack.finish(AckOutcome::Refused));
     }
 
-    /// Ends what has timed out. Returns whether anything is left that can.
+    /// Ends the waiting requests and unanswered writes whose deadlines have passed. Returns whether any
+    /// deadline is left.
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
         for waiter in self.waiters.extract_if(.., |waiter| waiter.until <= now) {
             self.overdue += 1;

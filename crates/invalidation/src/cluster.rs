@@ -12,8 +12,8 @@ use crate::exchange::Exchange;
 use crate::ledger::Ledger;
 use crate::statement::Statement;
 
-/// A router whose session was not renewed for this long puts its line on the servers. It then stands for two
-/// leases before the session ends.
+/// A router that could not renew its coordinator session for this long announces itself on the cache servers.
+/// That leaves two read leases of time before the session ends.
 const OUT_OF_TOUCH_AFTER: Duration = Duration::from_millis(3300);
 
 /// The cluster that a router belongs to.
@@ -31,7 +31,8 @@ pub(crate) struct Cluster {
     pub ledger: Arc<Ledger>,
     pub membership: Membership,
     pub exchange: RefCell<Exchange>,
-    /// When the session was last renewed under which this router is a reader and has read the notices.
+    /// When the coordinator session was last renewed. It is set only once the router is registered and has read
+    /// the other routers' pending deletes.
     pub renewed: Cell<Option<Instant>>,
     /// Whether the last request to the coordinator failed.
     pub has_failed: Cell<bool>,
@@ -53,14 +54,15 @@ impl Cluster {
         }
     }
 
-    /// This router's current statement.
+    /// This router's current announcement of its pending deletes to the other routers.
     pub(crate) fn statement(&self) -> Arc<Statement> {
         self.exchange
             .borrow_mut()
             .compose(&mut self.ledger.books.lock(), clock::now())
     }
 
-    /// Until when the other routers wait for this one at the coordinator.
+    /// When this router's coordinator session expires. Until then, the other routers wait for its
+    /// acknowledgements.
     pub(crate) fn session_until(&self) -> Option<Instant> {
         self.renewed.get().map(|renewed| renewed + SESSION_TTL)
     }

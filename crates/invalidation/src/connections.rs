@@ -28,16 +28,18 @@ use crate::gate::ServerBacklog;
 use crate::ledger::Ledger;
 use crate::statement::{ConnectionName, LateWrites, Text};
 
-/// How long the first connection waits until the server's kind is known.
+/// How long the first connection to a server waits to learn which program the server runs.
 pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
 /// The read timeout of connections that list or copy keys.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// The longest reply to a greeting.
+/// The size limit of the reply to the handshake (`hearth hello` and `stats`) on a new connection.
 const GREETING_MAX_BYTES: usize = 64 * 1024;
-/// The error of a connection whose epoch the server refuses.
+/// The error kind that means that the server knows a newer server list change than the epoch that the
+/// connection sent.
 pub(crate) const OUTDATED: io::ErrorKind = io::ErrorKind::PermissionDenied;
 
-/// The first requests of a connection, and their replies so far.
+/// The handshake of a new connection to a server: the requests that identify the server, and the replies so
+/// far.
 #[derive(Debug)]
 pub struct Greeting {
     connection: NamedConnection,
@@ -75,7 +77,8 @@ impl Greeting {
         Ok(false)
     }
 
-    /// Has the server's kind checked, because another program may have taken its place. Returns the error.
+    /// Returns the error for a failed handshake. Also schedules a new check of which program the server runs,
+    /// because it may have been replaced.
     pub fn failed(&self, why: &str) -> io::Error {
         let NamedConnection {
             ledger, gate, server, ..
@@ -85,7 +88,8 @@ impl Greeting {
         io::Error::other(format!("no greeting: {why}"))
     }
 
-    /// Checks the server's contents. From now on, the connection may carry requests.
+    /// Ends the handshake and checks whether the server came back with unexpected contents. The connection may
+    /// then carry requests.
     pub fn finish(self) -> io::Result<NamedConnection> {
         let mut connection = self.connection;
         if self.request.is_empty() {
@@ -95,7 +99,8 @@ impl Greeting {
         let mut books = ledger.books.lock();
         let kind = Kind::of(&self.stats);
         let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
-            // A node that is new at this address must get a `hello`. One that refuses it counts as another program.
+            // If a `cache-node` has newly taken this address, reconnect and send `hearth hello`. A node that
+            // refuses that command counts as an unknown program.
             let lacks_hello = kind == Kind::Node && !self.request.starts_with("hearth");
             learn_kind(&mut books, number, if lacks_hello { kind } else { Kind::Other });
             return if lacks_hello {
@@ -125,7 +130,8 @@ fn learn_kind(books: &mut Books, number: usize, kind: Kind) {
     }
 }
 
-/// Records a server's contents, and empties the server if they cannot be trusted.
+/// Records the identity that a server reported. Schedules a flush if the server restarted with items that may
+/// be stale.
 fn sight(books: &mut Books, number: usize, seen: &Sighting, asked_at: Instant) -> io::Result<()> {
     let (account, seen_unix) = (&mut books.accounts[number], clock::unix().as_secs());
     let is_new = account
@@ -177,10 +183,10 @@ pub struct NamedConnection {
     gate: Arc<ServerBacklog>,
     server: Arc<Server>,
     number: u64,
-    /// `None` if it got no greeting.
+    /// The server process at the other end. `None` if the connection had no handshake.
     identity: Option<Identity>,
     must_empty: bool,
-    /// Its late writes, and how many of them were answered since.
+    /// The number of writes that timed out on this connection, and how many of them were answered later.
     late: u64,
     answered: u64,
 }
@@ -205,7 +211,8 @@ impl NamedConnection {
         self.must_empty
     }
 
-    /// Whether it opened before the server's kind was known, and should be replaced by a greeted one.
+    /// Whether the connection opened without a handshake because the server's program was still unknown. It
+    /// should then be replaced.
     #[inline]
     pub fn lacks_greeting(&self) -> bool {
         self.identity.is_none() && self.gate.is_greeted.load(Ordering::Relaxed)
@@ -238,7 +245,7 @@ impl NamedConnection {
         self.ledger.books.lock().add_doubt(self.gate.number, doubt);
     }
 
-    /// Records the reply to the oldest of those writes.
+    /// Records a late reply to the oldest write that timed out on this connection.
     pub fn answered_late(&mut self) {
         self.answered += 1;
         let is_answered = |(number, late): (u64, u64)| number == self.number && late <= self.answered;
@@ -266,8 +273,8 @@ impl NamedConnection {
 }
 
 impl Ledger {
-    /// The greeting for a worker's new connection. At the first contact, it waits for the server's kind, for at
-    /// most [`FIRST_CONTACT_MAX`]. It needs no timer of the caller's runtime.
+    /// Returns the handshake for a worker's new connection. The first contact waits up to [`FIRST_CONTACT_MAX`]
+    /// to learn which program the server runs. The caller's runtime needs no timer.
     pub async fn greeting(self: Arc<Self>, server: Arc<Server>) -> Greeting {
         let gate = self.replica(&server);
         if !self.kind(&gate).is_some_and(Kind::is_greeted) {
@@ -315,7 +322,8 @@ impl Ledger {
         }
     }
 
-    /// Finds a server's kind. If that takes long, connections open without a greeting in the meantime.
+    /// Finds out which program a server runs. If that takes long, connections open without a handshake in the
+    /// meantime.
     pub(crate) async fn identify(&self, server: &Server) {
         let number = self.replica(server).number;
         let mut asking = pin!(self.ask_kind(server));
@@ -339,14 +347,16 @@ impl Ledger {
         if let Some(kind) = kind_by_stats(&mut open().await?).await? {
             return Ok(kind);
         }
-        // A TCP proxy whose server is down closes connections too, but it answers nothing else either.
+        // The server closed the connection after `stats`. Try a `get` to tell a proxy that rejects `stats` from
+        // a TCP proxy whose server is down.
         let mut connection = open().await?;
         connection.ask_for_lines(b"get hearth.debts.lock\r\n").await?;
         while !matches!(&connection.line().await?[..], b"END" | [b'S', b'E', ..]) {}
         Ok(kind_by_stats(&mut connection).await?.unwrap_or(Kind::Other))
     }
 
-    /// Opens a greeted connection. With an epoch, a `cache-node` closes it as soon as it learns of a newer one.
+    /// Opens a connection and does the handshake. If an epoch is given, a `cache-node` closes the connection
+    /// when it learns of a newer server list change.
     pub async fn connect(
         self: &Arc<Self>,
         server: &Server,
@@ -378,7 +388,7 @@ impl Ledger {
         Ok(connection)
     }
 
-    /// Opens a greeted connection with the read timeout `patience`.
+    /// Opens a connection with the read timeout `patience`, and does the handshake.
     pub(crate) async fn open_connection(
         self: &Arc<Self>,
         server: &Server,

@@ -18,7 +18,7 @@ pub(crate) enum Kind {
     Memcached,
     /// A proxy, an older `cache-node`, or another program.
     Other,
-    /// It has not answered yet.
+    /// The server has not answered yet.
     Silent,
 }
 
@@ -31,7 +31,7 @@ impl Kind {
         }
     }
 
-    /// Whether each new connection asks the server for its contents.
+    /// Whether each new connection to such a server starts with `stats`, to detect a restart or restored items.
     pub(crate) const fn is_greeted(self) -> bool {
         matches!(self, Self::Node | Self::Memcached)
     }
@@ -61,7 +61,7 @@ impl Identity {
     }
 }
 
-/// A server's answer on a new connection.
+/// What a server reports about its process and its items in the handshake of a new connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Sighting {
     pub identity: Identity,
@@ -95,16 +95,17 @@ impl Sighting {
     }
 }
 
-/// The contents that the router saw last.
+/// The identity of a server's process and items, as the router last saw it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Contents {
     pub identity: Identity,
-    /// By the router's clock.
+    /// When the router last saw this identity, in Unix seconds by the router's clock.
     pub seen_unix: u64,
 }
 
 impl Contents {
-    /// Whether the server can hold nothing that was deleted through this router.
+    /// Whether the server's items can still be trusted: it cannot have restored an item that was deleted
+    /// through this router.
     pub(crate) fn are_continued_by(&self, seen: &Sighting, now_unix: u64) -> bool {
         let started_unix = now_unix.saturating_sub(seen.uptime_seconds);
         let began_empty_since = !seen.is_restored && started_unix + START_ERROR_SECONDS >= self.seen_unix;

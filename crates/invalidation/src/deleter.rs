@@ -99,7 +99,7 @@ impl Ledger {
     }
 }
 
-/// Carries out the entries of one account.
+/// The task that applies the pending deletes of one server.
 pub(crate) struct Deleter {
     pub ledger: Arc<Ledger>,
     pub gate: Arc<ServerBacklog>,
@@ -122,7 +122,8 @@ impl Deleter {
         }
     }
 
-    /// Carries out the entries that need a list of the server's keys, until there are none.
+    /// Applies the pending deletes that require listing the server's keys, such as patterns, until none is
+    /// left.
     pub(crate) async fn sweep(self) {
         let mut failures = 0;
         let next = || self.ledger.books.lock().accounts[self.gate.number].next_sweep();
@@ -177,7 +178,8 @@ impl Deleter {
                 Some(Job::Ping(doubts)) => self.begin_quiet_period(&mut connection, &doubts).await?,
                 Some(Job::Fence(name, keys, owner, report)) => {
                     connection.ask_for_lines(name.command("fence").as_bytes()).await?;
-                    // After `ERROR`, another program has the address, so the connection has ended too.
+                    // A reply of `ERROR` means that another program now has the address, so the connection to
+                    // be cut off has ended too.
                     let reply = connection.line().await?;
                     if !matches!(&reply[..], b"OK" | b"ERROR") {
                         return Err(io::Error::other(String::from_utf8_lossy(&reply)));
@@ -279,7 +281,7 @@ impl Deleter {
 
 /// Returns the keys whose deletes the server answered with an error.
 async fn send_deletes<'k>(connection: &mut Connection, keys: &'k [Text]) -> io::Result<Vec<&'k Text>> {
-    // No server holds a key that no request can name.
+    // Skip keys that are not valid in a request, because no server can hold them.
     let asked: Vec<&Text> = keys
         .iter()
         .filter(|key| connection.queue_delete(&key.0))

@@ -16,18 +16,21 @@ use crate::statement::LateWrites;
 
 /// A write that has not arrived after this time counts as lost.
 pub(crate) const LATE_MAX: Duration = Duration::from_secs(300);
-/// How long a connection that is still in use may take to deliver its replies, before it is fenced.
+/// How long the router waits for late replies on an open connection before it tells the server to cut that
+/// connection off (fence it).
 pub(crate) const FENCE_AFTER: Duration = Duration::from_secs(1);
 
 /// The state of the connection that carried the writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
     Open,
-    /// Nobody sends on it any more, but the server or a proxy may still hold its bytes.
+    /// The router no longer sends on the connection, but the server or a proxy may still have its requests in a
+    /// buffer.
     Abandoned,
-    /// It was reset. The server may still execute what it has received.
+    /// The connection was reset. The server may still execute the requests that it has received.
     Reset,
-    /// The server has answered since the reset, and has until this time to finish.
+    /// The server has answered since the connection was reset. The timed-out writes are assumed to be finished
+    /// at this time.
     Quiet(Instant),
 }
 
@@ -36,20 +39,20 @@ pub(crate) struct Doubt {
     pub writes: LateWrites,
     /// The server's process, if it is known.
     pub sent_to: Option<Identity>,
-    /// The connection's number, and how many of its late writes must be answered to end the doubt. `None` for a
-    /// connection of another process.
+    /// The connection's number, and how many late replies it must deliver until these writes are answered.
+    /// `None` for a connection of another process.
     pub place: Option<(u64, u64)>,
     pub link: Link,
     pub since: Instant,
     pub since_unix: u64,
     /// When the writes count as lost.
     pub until: Instant,
-    /// The version of the first statement that covers it.
+    /// The first version of this router's announcement to other routers that includes these timed-out writes.
     pub told_in: Option<u64>,
 }
 
 impl Doubt {
-    /// A doubt from the files or from the notice of an ended process.
+    /// Restores timed-out writes from the state files, or takes them over from a router process that has ended.
     pub(crate) fn inherited(writes: LateWrites, since_unix: u64, now: Instant, now_unix: u64) -> Self {
         let age = Duration::from_secs(now_unix.saturating_sub(since_unix));
         Self {
@@ -73,7 +76,8 @@ impl Doubt {
         })
     }
 
-    /// Whether its quiet period begins with the server's next answer.
+    /// Whether the connection was reset and cannot be fenced. The wait for its timed-out writes then starts
+    /// when the server next answers.
     pub(crate) fn awaits_answer(&self) -> bool {
         self.link == Link::Reset && self.writes.connection.is_none()
     }

@@ -20,31 +20,32 @@ use crate::ledger::{Ledger, ReplicatedPool};
 use crate::read_lease::ReadLease;
 use crate::{shared_item, stale_flags};
 
-/// The limits of the timeout for one look. Between them, it equals the lease.
+/// The bounds of the timeout for one poll of the stale flags. Within them, the timeout equals the read lease.
 const PATIENCE_MIN: Duration = Duration::from_millis(20);
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
-/// The interval between looks while a request may wait for a flag to take effect.
+/// The interval between polls of the stale flags while a request may be waiting for a flag to take effect.
 const URGENT_TICK: Duration = Duration::from_millis(50);
 
 fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// What the flaggers of a pool share.
+/// The state shared by the tasks that poll and set stale flags, one task for each server of a replicated pool.
 struct Pool {
     ledger: Arc<Ledger>,
     lease: Duration,
     servers: Vec<Arc<Server>>,
-    /// The numbers of the servers' accounts.
+    /// The index of each server's state in the ledger.
     accounts: Vec<usize>,
     watch: RefCell<ReadLease>,
 }
 
 pub(crate) struct Flagger {
     pool: Rc<Pool>,
-    /// The place of its server in the pool.
+    /// The index in the pool of the server that this task polls.
     at: usize,
-    /// For each replica, the operator's discards that this server's flags reflect.
+    /// For each replica, how many of the operator's orders to discard pending deletes have been applied to the
+    /// stale flags on this server.
     discards: Vec<u64>,
 }
 
@@ -143,7 +144,8 @@ impl Flagger {
             if value.len() > stale_flags::VALUE_MAX_BYTES {
                 return Err(io::Error::other("too many stale flags"));
             }
-            // An empty item is stored too, so that the looks count as hits in the server's statistics.
+            // The item is stored even without flags, so that the polls count as hits in the server's
+            // statistics.
             let is_current = found.is_some() && value == stored;
             if is_current
                 || shared_item::replace(connection, stale_flags::KEY, found.as_ref(), &value, Exptime(0))

@@ -9,16 +9,16 @@ use crate::statement::{LateWrites, Notice, Report};
 #[derive(Debug, Default)]
 pub(crate) struct Foreign {
     pub notice: Notice,
-    /// What any router has carried out.
+    /// The announced deletes that any router has applied.
     pub done: Report,
-    /// What this router has carried out.
+    /// The announced deletes that this router has applied.
     pub did: Report,
     /// When this router first saw each of the late writes.
     late_since: BTreeMap<u64, Instant>,
 }
 
 impl Foreign {
-    /// Takes a newer notice. Returns whether it has a new entry for many keys.
+    /// Stores the other router's newer announcement. Returns whether it adds a flush or a delete by pattern.
     pub(crate) fn update(&mut self, notice: Notice, now: Instant) -> bool {
         let is_listed = |id: &u64| notice.late.contains_key(id) || notice.matching.contains_key(id);
         self.done.ids.retain(is_listed);
@@ -81,7 +81,7 @@ impl Foreign {
             || self.matching().next().is_some()
     }
 
-    /// Records that this router has carried out a part.
+    /// Records that this router has applied some of the other router's pending deletes.
     pub(crate) fn carried_out(&mut self, report: &Report) {
         self.done.add(report);
         self.did.add(report);

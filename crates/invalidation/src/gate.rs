@@ -11,20 +11,21 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub struct ServerBacklog {
     pub address: Address,
-    /// The index of its account.
+    /// The index of the server's state in the ledger.
     pub(crate) number: usize,
-    /// Some key may not be read there. While this is false, a request looks at nothing else.
+    /// Whether some keys must not be read from the server. While this is false, a read does not take the
+    /// ledger's lock.
     pub is_behind: Arc<AtomicBool>,
-    /// New connections to it get a greeting.
+    /// Whether new connections to the server start with a handshake that identifies it.
     pub(crate) is_greeted: AtomicBool,
-    /// The end of its read lease in [`clock::micros`]. `u64::MAX` unless it is a replica that routers without a
-    /// coordinator share.
+    /// Until when the server may be read, in [`clock::micros`]. `u64::MAX` unless it is a replica that several
+    /// routers use without a coordinator.
     pub(crate) readable_until: AtomicU64,
-    /// Wakes its deleter.
+    /// Wakes the task that applies the server's pending deletes.
     pub(crate) work: Notify,
-    /// Wakes those who wait for a change of its account.
+    /// Wakes the tasks that wait for a change of the server's state in the ledger.
     pub(crate) changed: Notify,
-    /// Held during a sweep.
+    /// Locked while the server's keys are listed and deleted, so that only one such sweep runs at a time.
     pub(crate) turn: tokio::sync::Mutex<()>,
 }
 

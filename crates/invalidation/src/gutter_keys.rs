@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use crate::key_file::{EVERY_KEY, KeyFile};
 use crate::spool::{SpoolError, SyncPolicy};
 
-/// Most recorded keys, at about 150 bytes each beside the key.
+/// The most keys that are tracked as written to failover (gutter) pools. Each takes about 150 bytes plus the
+/// key.
 const KEYS_MAX: usize = 500_000;
 
-/// A child of a failover route.
+/// A gutter: a child of a failover route, which takes writes while the primary is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gutter {
     /// Tells the routes of a configuration apart.
@@ -25,7 +26,7 @@ pub struct Gutter {
     pub child: usize,
 }
 
-/// A point in the sequence of gutter writes.
+/// A logical timestamp that orders the writes to failover (gutter) pools.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(u64);
 
@@ -155,7 +156,7 @@ impl GutterKeys {
         })
     }
 
-    /// Returns the present moment if a gutter other than `except` may hold the key.
+    /// Returns the current logical time if a failover (gutter) pool other than `except` may hold the key.
     #[inline]
     pub fn find(&self, key: &[u8], except: Option<Gutter>) -> Option<Moment> {
         if !self.has_keys.load(Ordering::Acquire) {
@@ -167,7 +168,8 @@ impl GutterKeys {
         (self.has_every_key || state.keys.get(key).is_some_and(is_held)).then_some(state.now)
     }
 
-    /// All gutters of `route` but `except` have deleted the key after the moment `found`.
+    /// Records that the key was deleted from all failover pools of `route` other than `except`, after the
+    /// logical time `found`.
     pub fn deleted(&self, key: &[u8], route: u64, except: Option<Gutter>, found: Moment) {
         let mut state = self.state.lock();
         let Some(entry) = state.keys.get_mut(key) else {
@@ -194,13 +196,14 @@ impl GutterWrite<'_> {
         self.saving.is_some()
     }
 
-    /// Whether the disk has answered.
+    /// Whether the attempt to save the key to disk has finished.
     #[must_use]
     pub fn is_answered(&self) -> bool {
         self.saving.as_ref().is_none_or(|saving| saving.get().is_some())
     }
 
-    /// Ends the wait. Returns false if a restart may forget the key.
+    /// Stops waiting for the key to be saved. Returns false if it is not saved, so that a restart may forget
+    /// it.
     pub fn stop_waiting(&mut self) -> bool {
         let Some(saving) = self.saving.take() else {
             return true;

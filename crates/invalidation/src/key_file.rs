@@ -24,10 +24,10 @@ const WAITERS_MAX: usize = 200_000;
 /// Stands for any key. It takes the place of a damaged part of the file.
 pub const EVERY_KEY: &[u8] = b"";
 
-/// Gets whether the key was saved.
+/// A callback that is told whether the key was saved.
 type Waiter = Box<dyn FnOnce(bool) + Send>;
 
-/// The file of one set.
+/// A file that stores one set of keys.
 pub struct KeyFile {
     place: Arc<Place>,
     disk: Disk,
@@ -162,7 +162,8 @@ impl KeyFile {
 }
 
 impl SyncPolicy {
-    /// What an appended key survives under this policy.
+    /// How durable an appended key is under this sync policy: whether it survives a process crash or a power
+    /// loss.
     #[must_use]
     pub fn survives(self) -> Survives {
         match self == Self::Each {

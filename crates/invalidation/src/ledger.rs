@@ -29,9 +29,10 @@ use crate::spool::{SpoolError, SyncPolicy};
 use crate::statement::Report;
 use crate::storage::{Storage, Unassigned};
 
-/// How long a request waits until its entries are saved and known, beside `--replica-read-lease`.
+/// How long a request waits for its pending deletes to be saved and announced to other routers.
+/// `--replica-read-lease` is added to this.
 const WAIT_MAX: Duration = Duration::from_millis(2500);
-/// How long a start waits for the notices of other routers.
+/// How long a starting router waits to learn the other routers' pending deletes.
 const FIRST_LOOK_MAX: Duration = Duration::from_millis(500);
 
 /// How pending deletes are kept and carried out.
@@ -41,20 +42,22 @@ pub struct BacklogConfig {
     pub limit_bytes: u64,
     /// Deletes per second and server.
     pub replay_rate: u32,
-    /// How long a server must answer after a connection was reset, before its late writes count as ended.
+    /// How long timed-out writes may still be executed after their connection was reset. It counts from the
+    /// server's next answer.
     pub quiet_period: Duration,
-    /// How long a look for stale flags holds. `None` for a single router, and with a coordinator.
+    /// How long a replica may be read after a poll found no stale flag for it. `None` for a single router, and
+    /// with a coordinator.
     pub lease: Option<Duration>,
-    /// `None` without a coordinator.
+    /// How long the coordinator keeps this router's announced pending deletes. `None` without a coordinator.
     pub marks: Option<Marks>,
 }
 
-/// How long the coordinator keeps this router's notices.
+/// How long the coordinator keeps this router's announcements of pending deletes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marks {
-    /// At most as long as this process runs.
+    /// The announcements last at most as long as this router process runs.
     InMemory,
-    /// Until the server has caught up, whatever becomes of this process.
+    /// The announcements last until the deletes are applied, even if this router process ends.
     Durable,
 }
 
@@ -65,7 +68,7 @@ pub struct LedgerConfig {
     pub own_keys: OwnKeys,
     pub tls: Tls,
     pub sync: SyncPolicy,
-    /// `--state`.
+    /// The folder in which pending deletes are saved (`--state`).
     pub folder: Option<PathBuf>,
     pub disk: Disk,
 }
@@ -81,18 +84,19 @@ pub struct ReplicatedPool {
 #[derive(Debug, Default, Clone)]
 pub struct Recipients {
     pub replicated: Vec<ReplicatedPool>,
-    /// All of them.
+    /// All servers in use, by address.
     pub servers: AHashMap<Address, Arc<Server>>,
 }
 
-/// What the servers show of the other routers.
+/// What this router has learned about the other routers from the shared item on the cache servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Peers {
     /// The processes that are alive and do not reach the coordinator.
     pub out_of_touch: BTreeSet<String>,
     /// By pool, the newest epoch that another router uses.
     pub epochs: BTreeMap<String, u64>,
-    /// This router is in touch, or the others know that it is not, or no server answers.
+    /// Whether the check for other routers is complete: this router reaches the coordinator, or has announced
+    /// on the servers that it does not, or no server answers.
     pub has_looked: bool,
 }
 
@@ -101,7 +105,8 @@ pub struct Peers {
 #[error("it could not be saved, or the other routers could not be notified")]
 pub struct NotSaved;
 
-/// Resolves when an entry is as safe as this router's settings allow. It may be dropped.
+/// A future that resolves when a pending delete is saved and announced, as far as the settings require.
+/// Dropping it does not cancel the delete.
 #[derive(Debug)]
 pub struct Saved(oneshot::Receiver<AckOutcome>);
 
@@ -116,7 +121,7 @@ impl Future for Saved {
     }
 }
 
-/// While it lives, the keys that are due are not read from a server.
+/// A guard that blocks reads of the keys that a server no longer owns, until it is dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct Hold {
@@ -133,12 +138,12 @@ impl Drop for Hold {
     }
 }
 
-/// One server's account, for people and metrics.
+/// The state of one server's pending deletes, for status pages and metrics.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct PendingStatus {
     pub pool: String,
-    /// Its name in that pool.
+    /// The server's name in its pool.
     pub server: String,
     pub replica: Arc<ServerBacklog>,
     /// Pending deletes of keys and of patterns.
@@ -148,16 +153,16 @@ pub struct PendingStatus {
     pub in_doubt: u64,
     pub everything: bool,
     pub oldest_unix: Option<u64>,
-    /// The other routers know this router's entries.
+    /// Whether the other routers know of this router's pending deletes for the server.
     pub announced: bool,
-    /// Another router has entries for it.
+    /// Whether another router has pending deletes for the server.
     pub is_stale: bool,
-    /// No key at all is read there.
+    /// Whether all reads from the server are blocked.
     pub is_closed: bool,
     pub totals: Totals,
 }
 
-/// What the servers must forget, for the whole process.
+/// The ledger: the pending deletes of all servers. A router process has one.
 #[derive(Debug)]
 pub struct Ledger {
     pub(crate) books: Mutex<Books>,
@@ -165,11 +170,11 @@ pub struct Ledger {
     pub limits: BacklogConfig,
     /// The id in the `--state` folder. Empty without a folder.
     pub router_id: String,
-    /// It is random for each process.
+    /// A random id of this router process.
     pub(crate) run: String,
     pub(crate) own_keys: OwnKeys,
     pub(crate) tls: Tls,
-    /// The ledger's task takes it.
+    /// The state folder and its files, until the ledger's background task takes them.
     pub(crate) storage: Mutex<Option<Storage>>,
     disk: Option<Disk>,
     gutter_keys: Arc<GutterKeys>,
@@ -268,7 +273,8 @@ impl Ledger {
             }
         }
         if let Some(standing) = books.standing.as_mut().filter(|_| is_first) {
-            // Notices may stand on these servers.
+            // End the read lease until these servers were polled, because other routers may have announced
+            // pending deletes there.
             standing.reads_until = None;
             books.check_lease(clock::now());
         }
@@ -281,8 +287,8 @@ impl Ledger {
         self.wakers.lookout.notify_one();
     }
 
-    /// Puts what the folder had for these servers into their accounts. Files of format 1 stay until their entries
-    /// are saved under the server's address.
+    /// Assigns the pending deletes loaded from the state folder to these servers. Files of the old format 1
+    /// stay until their entries are saved under the server's address.
     fn assign(&self, books: &mut Books, pools: &[ReplicatedPool], in_use: &[usize]) {
         let mut unassigned = self.unassigned.lock();
         if !in_use.is_empty() && std::mem::take(&mut unassigned.is_damaged) {
@@ -334,7 +340,7 @@ impl Ledger {
         servers
     }
 
-    /// Waits until the notices and stale flags of the other routers are known, for at most 500 ms.
+    /// Waits up to 500 ms until this router has read the other routers' pending deletes and stale flags.
     pub async fn first_look(&self) {
         let is_waiting = || {
             let books = self.books.lock();
@@ -353,14 +359,14 @@ impl Ledger {
         let _ = timeout(FIRST_LOOK_MAX, looked).await;
     }
 
-    /// The handle of a server's account.
+    /// Returns the handle through which requests check a server's state without the ledger's lock.
     pub fn replica(&self, server: &Server) -> Arc<ServerBacklog> {
         let mut books = self.books.lock();
         let number = books.number(&server.address);
         Arc::clone(&books.accounts[number].gate)
     }
 
-    /// Makes a server forget the keys of `scope`. They are not read there until it has.
+    /// Records that the keys of `scope` must be deleted from a server. They are not read from it until then.
     pub fn record(&self, server: &Server, scope: Scope) -> Saved {
         let (tell, told) = oneshot::channel();
         let tell = Mutex::new(Some(tell));
@@ -401,7 +407,7 @@ impl Ledger {
         books.add(account, key);
     }
 
-    /// Like [`Self::miss`]. Finishes `ack` when the entry is saved and known.
+    /// Like [`Self::miss`], and finishes `ack` when the pending delete is saved and known to the other routers.
     pub fn enqueue(&self, server: &ServerBacklog, key: &[u8], ack: Ack) {
         let (mut books, account) = (self.books.lock(), server.number);
         let sequence = books.add(account, key);
@@ -416,7 +422,7 @@ impl Ledger {
         );
     }
 
-    /// Finishes `ack` when all entries of this moment are saved and known.
+    /// Finishes `ack` when all current pending deletes are saved and known to the other routers.
     pub fn when_kept(&self, ack: Ack) {
         let mut books = self.books.lock();
         let open = books.accounts.iter().filter(|account| account.has_entries());
@@ -429,7 +435,7 @@ impl Ledger {
         books.wait(ack, needs, self.patience());
     }
 
-    /// Finishes `ack` when a server's entries of this moment are saved and known.
+    /// Finishes `ack` when a server's current pending deletes are saved and known to the other routers.
     pub fn when_kept_for(&self, server: &ServerBacklog, entries: Entries, ack: Ack) {
         let (mut books, account) = (self.books.lock(), server.number);
         let sequence = match entries {
@@ -448,7 +454,8 @@ impl Ledger {
         );
     }
 
-    /// Whether the server cannot return an old value of `key`, as far as this router must know.
+    /// Whether `key` may be read from the server: no pending delete or timed-out write affects it, and the read
+    /// lease is valid.
     pub fn may_read(&self, server: &Server, key: &[u8]) -> bool {
         let books = self.books.lock();
         let is_forbidden = books
@@ -469,8 +476,8 @@ impl Ledger {
         !books.accounts[server.number].forbids(key) && !books.is_blind(clock::now())
     }
 
-    /// Stops all reads if this router has not looked for notices in time, for example after a pause of the
-    /// process. Returns how long a worker may go on before it must call this again.
+    /// Blocks all reads if the poll for other routers' pending deletes is overdue, for example after a process
+    /// pause. Returns how soon a worker must call this again.
     pub fn check_lease(&self) -> Duration {
         let (mut books, now) = (self.books.lock(), clock::now());
         books.check_lease(now);
@@ -495,7 +502,8 @@ impl Ledger {
         }
     }
 
-    /// Keeps the keys that are due from being read there. A hold is neither saved nor sent to other routers.
+    /// Blocks reads of the keys that the server no longer owns, until the result is dropped. The block is
+    /// neither saved nor sent to other routers.
     pub fn hold(self: &Arc<Self>, server: &Address, rings: Arc<dyn Rings>) -> Hold {
         let mut books = self.books.lock();
         let (account, id) = (books.number(server), books.new_id());
@@ -505,7 +513,8 @@ impl Ledger {
         Hold { ledger, account, id }
     }
 
-    /// Drops the entries of a server that has left its pool and is emptied before it returns. Late writes stay.
+    /// Drops the pending deletes of a server that has left its pool, because it is emptied before it rejoins.
+    /// Its timed-out writes are still tracked.
     pub fn dismiss(&self, server: &Address) {
         let mut books = self.books.lock();
         let number = books.number(server);
@@ -571,7 +580,7 @@ impl Ledger {
         self.peers.subscribe()
     }
 
-    /// A counter that grows with each `Matching` or `All` of any router.
+    /// A counter that grows with each flush (`All`) and each delete by pattern (`Matching`) of any router.
     pub fn flushes(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.books.lock().flushes)
     }
@@ -596,13 +605,13 @@ impl Ledger {
         self.durable || self.limits.marks == Some(Marks::Durable)
     }
 
-    /// Whether a delete that missed a server may be acknowledged once it is kept. It may not if routers without a
-    /// coordinator could read the old value meanwhile.
+    /// Whether a delete that missed a server may be acknowledged once it is saved as pending. It may not if
+    /// routers without a coordinator could read the old value meanwhile.
     pub fn stand_for_deletes(&self) -> bool {
         self.survive() && self.limits.lease.is_none()
     }
 
-    /// The accounts of these servers. Each comes with the name of its pool.
+    /// The state of the pending deletes of these servers. Each server is passed with the name of its pool.
     pub fn statuses<'s>(
         &self,
         servers: impl Iterator<Item = (&'s str, &'s Arc<Server>)>,
@@ -649,17 +658,19 @@ impl Ledger {
         (journal.disk_bytes, journal.error.clone())
     }
 
-    /// Requests that wait until their entries are saved and known.
+    /// The number of requests that wait for their pending deletes to be saved and announced to the other
+    /// routers.
     pub fn waiting(&self) -> usize {
         self.books.lock().waiting()
     }
 
-    /// Requests that were answered before their entries were saved and known.
+    /// The number of requests that timed out while their pending deletes were being saved and announced to the
+    /// other routers.
     pub fn overdue(&self) -> u64 {
         self.books.lock().overdue
     }
 
-    /// A ledger whose entries count as saved, and that nobody runs.
+    /// A ledger for tests. It reports its pending deletes as saved, and no task applies them.
     #[cfg(any(test, feature = "testing"))]
     pub fn for_tests() -> Arc<Self> {
         let limits = BacklogConfig {

@@ -7,33 +7,36 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(1);
-/// A line whose beat was not written for this long may have been taken for dead.
+/// If a router has not written its heartbeat to a cache server for this long, other routers may have taken it
+/// for dead.
 const BEAT_GAP_MAX: Duration = Duration::from_secs(3);
 
-/// The end of a look.
+/// The result of one poll of the item on a cache server through which routers exchange their pending deletes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Failed,
     /// The server answers, but does not store the item.
     Refused,
     Answered {
-        /// Whether this router's line was there.
+        /// Whether the shared item already held this router's entry.
         had_line: bool,
-        /// The version of the statement in the line that the look has written.
+        /// The version of this router's announcement that the poll wrote to the shared item, if any.
         wrote: Option<u64>,
     },
 }
 
-/// One server that carries the item.
+/// The polling state of one cache server that stores the routers' shared item.
 #[derive(Debug, Default)]
 pub(crate) struct Post {
-    /// The start of the look that is under way.
+    /// When the poll in progress began.
     asking_since: Option<Instant>,
-    /// The start and the outcome of the last finished look.
+    /// The start time and the outcome of the last finished poll.
     last: Option<(Instant, Outcome)>,
-    /// Since when this router's line has stood without a gap, and when it was last written.
+    /// Since when this router's entry has been in the shared item without interruption, and when it was last
+    /// written.
     line: Option<(Instant, Instant)>,
-    /// The versions that have not stood for one lease yet, with the times of their writes.
+    /// The versions of this router's announcement that have been on the server for less than one read lease,
+    /// with their write times.
     young: VecDeque<(u64, Instant)>,
     stood: u64,
 }
@@ -63,21 +66,25 @@ impl Post {
         }
     }
 
-    /// The start and the outcome of the last look. One that began before `overdue` counts as failed then.
+    /// The start time and the outcome of the last poll. An unfinished poll that began before `overdue` counts
+    /// as failed at that time.
     fn latest(&self, overdue: Option<Instant>) -> Option<(Instant, Outcome)> {
         let hung = overdue.filter(|overdue| self.asking_since.is_some_and(|since| since <= *overdue));
         hung.map(|at| (at, Outcome::Failed)).or(self.last)
     }
 }
 
-/// The conclusions from all posts.
+/// The combined result of polling all cache servers that store the routers' shared item.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verdict {
-    /// Until when no notice on the servers can be in force unseen.
+    /// The end of the read lease. Until then, no router can rely on an announcement on these servers that this
+    /// router has not seen.
     pub lease_until: Option<Instant>,
-    /// The newest version that has stood for one lease on every server that answers.
+    /// The newest version of this router's announcement that has been stored for one read lease on every server
+    /// that answers.
     pub known: u64,
-    /// Whether every router that reaches these servers knows of this one, or cannot.
+    /// Whether every router that reaches these servers has had time to see this router's entry. Also true if
+    /// all servers that answer refuse to store it.
     pub is_seen: bool,
     pub is_any_answering: bool,
 }

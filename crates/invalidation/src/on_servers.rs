@@ -23,43 +23,46 @@ use crate::shared_item;
 use crate::statement::{Line, Lines, Statement};
 use crate::task::Task;
 
-/// The number of servers that carry the item.
+/// The most cache servers that store the item through which routers exchange their pending deletes.
 const POSTS_MAX: usize = 5;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The shortest pause between two looks, however often the statement changes.
+/// The shortest pause between two polls of the shared item, however often this router's pending deletes change.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(40);
 const TICK: Duration = Duration::from_millis(100);
-/// A look that has taken so many ticks counts as failed. Ticks are counted because a paused process has none.
+/// A poll that has taken this many timer ticks counts as failed. Counting ticks leaves out the time in which
+/// the process was paused.
 const TICKS_UNTIL_OVERDUE: usize = 3;
-/// The read timeout of the lookout's connections.
+/// The read timeout of the connections that poll the routers' shared item.
 const PATIENCE: Duration = Duration::from_secs(1);
 const ITEM_MAX_BYTES: usize = 512 * 1024;
 /// The item expires when nobody has written it for this long.
 const ITEM_SECONDS: i64 = 60;
 
-/// What the lookout's tasks share.
+/// The state shared by the tasks that poll the cache servers for other routers' pending deletes.
 struct Lookout {
     cluster: Rc<Cluster>,
     key: String,
     watchers: RefCell<Vec<Rc<Watcher>>>,
-    /// A look that began before this time counts as failed.
+    /// An unfinished poll that began before this time counts as failed.
     overdue: Cell<Option<Instant>>,
 }
 
-/// The looks at one server.
+/// The state of the task that polls the routers' shared item on one server.
 struct Watcher {
     server: Arc<Server>,
     post: RefCell<Post>,
     wake: Notify,
 }
 
-/// A connection, and whether the server has `me`, which finds an item without counting a miss.
+/// A connection, and whether the server supports the meta command `me`, which checks for an item without
+/// counting a miss.
 struct Link {
     connection: Connection,
     has_me: bool,
 }
 
-/// Keeps the read lease, and this router's line on the servers.
+/// Polls the routers' shared item on the cache servers. This renews the read lease and publishes this router's
+/// pending deletes.
 pub(crate) async fn look_out(cluster: Rc<Cluster>) {
     let key = format!(
         "hearth.notices.{:08x}",
@@ -129,7 +132,8 @@ impl Lookout {
         *self.watchers.borrow_mut() = tasks.iter().map(|(watcher, _)| Rc::clone(watcher)).collect();
     }
 
-    /// Renews the read lease, and finds out what the other routers know.
+    /// Renews the read lease from the latest polls, and works out which of this router's pending deletes the
+    /// other routers have seen.
     fn conclude(&self) {
         let (cluster, now, watchers) = (&self.cluster, clock::now(), self.watchers.borrow());
         let posts: Vec<_> = watchers.iter().map(|watcher| watcher.post.borrow()).collect();
@@ -189,7 +193,8 @@ impl Lookout {
         }
     }
 
-    /// This router's line, if the others need it.
+    /// Builds this router's entry for the shared item: its pending deletes and its heartbeat. `None` if the
+    /// other routers do not need it.
     fn line(&self) -> Option<Line> {
         let (cluster, now) = (&self.cluster, clock::now());
         let (statement, is_out_of_touch) = (cluster.statement(), cluster.is_out_of_touch(now));
@@ -201,7 +206,8 @@ impl Lookout {
         })
     }
 
-    /// Makes one look. After an error, `kept` holds no connection.
+    /// Polls the routers' shared item on one server, and updates it if needed. After an error, `kept` holds no
+    /// connection.
     async fn look(&self, server: &Server, kept: &mut Option<Link>) -> io::Result<Outcome> {
         let mut link = match kept.take() {
             Some(link) => link,

@@ -13,12 +13,14 @@ use crate::backlog::Backlog;
 use crate::statement::Text;
 
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(1);
-/// The most keys that a notice lists, and the most late keys.
+/// The most keys that a router announces for one server. The limit applies separately to pending deletes and to
+/// timed-out writes.
 pub(crate) const KEYS_MAX: usize = 1000;
-/// The keys that a covering notice lists. They let another router show that it reaches the server.
+/// How many keys an announcement still lists when it blocks the whole server. By deleting them, another router
+/// shows that it reaches the server.
 const SAMPLE_KEYS: usize = 16;
 
-/// The part of a notice that comes from the backlog.
+/// The keys of a server's pending deletes that go into the announcement to other routers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Listing {
     pub keys: BTreeSet<Text>,
@@ -26,12 +28,13 @@ pub(crate) struct Listing {
     pub whole: bool,
 }
 
-/// What a listing depends on beside the backlog.
+/// The inputs, other than the pending deletes themselves, that decide which keys are announced to other
+/// routers.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Terms {
-    /// The version that the statement gets if it changes.
+    /// The version that this router's announcement gets if it changes.
     pub version: u64,
-    /// The newest version that other routers can see.
+    /// The newest version of this router's announcement that other routers can see.
     pub published: u64,
     pub reaches: bool,
     pub room_bytes: usize,
@@ -40,29 +43,35 @@ pub(crate) struct Terms {
 
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
-    /// The other routers must be kept from the entries up to this one, because clients may have their replies.
+    /// Other routers must not read the keys of the pending deletes up to this sequence number, because clients
+    /// may already have their replies.
     promised: u64,
-    /// The last listed entry of each recent version.
+    /// For each recent version of the announcement, the sequence number of the last pending delete that it
+    /// includes.
     listed: VecDeque<(u64, u64)>,
-    /// The oldest entry, and since when other routers can see it.
+    /// The sequence number of the oldest pending delete, and since when other routers can see it.
     front: Option<(u64, Instant)>,
-    /// The version since which the notice covers all entries.
+    /// The version since which the announcement blocks the whole server, and so covers all pending deletes,
+    /// also future ones.
     covers_since: Option<u64>,
     was_whole: bool,
 }
 
 impl Outgoing {
-    /// Makes the next notice list or cover the entries up to this one.
+    /// Makes the next announcement block reads of the pending deletes up to `upto`, either by key or for the
+    /// whole server.
     pub(crate) fn promise(&mut self, upto: u64) {
         self.promised = self.promised.max(upto);
     }
 
-    /// Whether a new entry leaves the notice as it is.
+    /// Whether the announcement already blocks the whole server, so that a new pending delete needs no new
+    /// announcement.
     pub(crate) const fn covers_all(&self) -> bool {
         self.covers_since.is_some()
     }
 
-    /// Whether the statement of version `known` keeps the other routers from the entry `sequence`.
+    /// Whether version `known` of the announcement stops other routers from reading the key of the pending
+    /// delete `sequence`.
     pub(crate) fn is_known(&self, sequence: u64, known: u64) -> bool {
         self.covers_since.is_some_and(|since| since <= known)
             || self
@@ -71,12 +80,14 @@ impl Outgoing {
                 .any(|(version, upto)| *version <= known && sequence <= *upto)
     }
 
-    /// Whether an entry becomes known only with the statement `version`.
+    /// Whether some pending delete is first announced to the other routers in `version` of this router's
+    /// announcement.
     pub(crate) fn awaits(&self, version: u64) -> bool {
         self.covers_since == Some(version) || self.listed.back().is_some_and(|(last, _)| *last == version)
     }
 
-    /// Forgets the versions that a newer known version makes unnecessary.
+    /// Forgets the announcement versions that are superseded by `known`, the version that all routers have
+    /// seen.
     pub(crate) fn prune(&mut self, known: u64) {
         while self.listed.get(1).is_some_and(|(version, _)| *version <= known) {
             self.listed.pop_front();
@@ -97,7 +108,8 @@ impl Outgoing {
             self.promise(backlog.last());
         }
         let keys_max = if self.covers_all() { SAMPLE_KEYS } else { KEYS_MAX };
-        // A list that grew shorter would close the server.
+        // Keep listing the keys that were already announced. Leaving one out would make other routers block the
+        // whole server.
         let kept = self
             .listed
             .back()
@@ -132,7 +144,8 @@ impl Outgoing {
     }
 
     fn remember(&mut self, version: u64) {
-        // While nothing becomes known, the newest versions are merged. That only delays their entries.
+        // If no version is acknowledged for a long time, merge the newest ones to limit memory. Their pending
+        // deletes then only count as known later.
         if self.listed.len() >= KEYS_MAX {
             self.listed.pop_back();
         }
@@ -142,7 +155,8 @@ impl Outgoing {
     fn watch_progress(&mut self, first: u64, last: u64, terms: Terms) {
         if self.front.is_some_and(|(front, _)| front != first) {
             self.front = None;
-            // Another router reaches the server, and must get it back soon.
+            // Another router has applied some deletes, so it reaches the server. Go back to listing keys, so
+            // that it can soon read there again.
             if !terms.reaches && self.covers_since.take().is_some() {
                 self.promise(last);
             }

@@ -9,7 +9,7 @@
 //! servers may not hear of each other. That is the hole, and it is counted: `LeaseEnd::with_quorum`,
 //! `EffectiveFlag::most`.
 
-/// A server of the pool, as it answered last.
+/// The result of the last poll of one server for stale flags.
 #[derive(Debug, Clone, Default)]
 enum ReplicaState {
     /// Not asked yet.
@@ -19,7 +19,7 @@ enum ReplicaState {
         /// When the question was sent, in microseconds.
         asked_at: u64,
     },
-    /// It could not be asked.
+    /// The server could not be reached.
     Down,
 }
 
@@ -32,7 +32,8 @@ struct ReplicaView {
     own: Vec<Option<u64>>,
 }
 
-/// A pool's servers and what they say of each other.
+/// The stale flags that each server of a replicated pool last reported. They decide how long each replica may
+/// be read.
 #[derive(Debug)]
 pub(crate) struct ReadLease {
     lease_micros: u64,
@@ -42,11 +43,11 @@ pub(crate) struct ReadLease {
 /// Until when a replica may be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseEnd {
-    /// In microseconds; 0 not at all.
+    /// The end of the read lease, in microseconds. 0 means that the replica must not be read.
     pub until: u64,
     /// Most of the pool's servers were asked.
     pub with_quorum: bool,
-    /// Another router has flagged it stale.
+    /// Whether another router has flagged the replica as stale.
     pub flagged_stale: bool,
 }
 
@@ -58,12 +59,12 @@ impl LeaseEnd {
     };
 }
 
-/// A stale flag that other routers heed.
+/// When this router's stale flag on a replica takes effect, so that other routers no longer read the replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EffectiveFlag {
-    /// In microseconds.
+    /// The time at which the stale flag takes effect, in microseconds.
     pub from: u64,
-    /// Most of the pool's servers were told.
+    /// Whether a majority of the pool's servers stored the stale flag.
     pub most: bool,
 }
 
@@ -80,8 +81,8 @@ impl ReadLease {
         }
     }
 
-    /// Server `at` was asked at `asked_at`; by `now` it had answered which replicas others have flagged stale, and on which
-    /// our own stale flag is.
+    /// Records the reply of server `at` to a poll sent at `asked_at`: which replicas other routers have flagged
+    /// as stale, and which this router has.
     pub(crate) fn answered(
         &mut self,
         at: usize,
@@ -106,12 +107,12 @@ impl ReadLease {
         }
     }
 
-    /// How many servers are most of them.
+    /// The number of servers that form a majority of the pool.
     fn most(&self) -> usize {
         self.seen.len() / 2 + 1
     }
 
-    /// Until when `replica` may be read; `None` while too few have been asked at all to say.
+    /// Until when `replica` may be read. `None` while too few servers have been polled for stale flags.
     pub(crate) fn readable(&self, replica: usize) -> Option<LeaseEnd> {
         let mut asked = Vec::with_capacity(self.seen.len());
         let mut unknown = false;
@@ -133,7 +134,8 @@ impl ReadLease {
         if !with_quorum && marked_before {
             return Some(LeaseEnd::STALE);
         }
-        // One that is slow to answer is waited for; one that is gone is not.
+        // A slow server still counts toward the majority and shortens the lease. A server that is down is left
+        // out.
         let last_needed = self.most().min(asked.len()).checked_sub(1);
         let until = last_needed
             .and_then(|at| asked.get(at))
@@ -145,8 +147,8 @@ impl ReadLease {
         })
     }
 
-    /// Since when every router that could know has stopped reading `replica`; `None` while a server that can be asked
-    /// does not tell them yet. It may lie in the future.
+    /// When this router's stale flag stops other routers from reading `replica`. The time may be in the future.
+    /// `None` while a reachable server does not have the flag yet.
     pub(crate) fn in_force(&self, replica: usize, now: u64) -> Option<EffectiveFlag> {
         let mut told = 0;
         let mut since = None;

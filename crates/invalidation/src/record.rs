@@ -14,13 +14,13 @@ pub(crate) const HEAD_BYTES: usize = 4 + 1 + 2 + 8 + 8;
 pub(crate) enum Record<'a> {
     /// The server's address.
     Of { replica: &'a [u8] },
-    /// A delete of this key is pending for it; of all that it has if the key is empty.
+    /// A pending delete of this key. An empty key means that the whole server must be flushed.
     Enqueued {
         sequence: u64,
         since_unix: u64,
         key: &'a [u8],
     },
-    /// Everything up to and with this sequence has been replayed.
+    /// All pending deletes up to and including this sequence number have been applied.
     Replayed { sequence: u64 },
     /// This key is not in a set of keys any more: see `key_file`.
     Removed { key: &'a [u8] },

@@ -17,9 +17,10 @@ use crate::statement::Statement;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reader {
-    /// Its new reads obey all notices and marks up to this revision.
+    /// The router's new reads respect all pending deletes that were announced up to this coordinator revision.
     pub heard: Revision,
-    /// False for a router of an older release, which knows only marks.
+    /// Whether the router understands announcements of single keys. A router of an older release can only block
+    /// whole servers.
     #[serde(default)]
     pub notices: bool,
 }
@@ -28,7 +29,8 @@ pub(crate) struct Reader {
 pub(crate) struct Mark {
     /// The process that has the pending deletes.
     pub by: String,
-    /// Whether that process has a notice too, which says more.
+    /// Whether the process also publishes a detailed announcement of its keys. Newer routers use that and
+    /// ignore this mark.
     #[serde(default)]
     pub notice: bool,
 }
@@ -49,7 +51,7 @@ pub(crate) fn parse<T: DeserializeOwned>(prefix: &str, snapshot: &Snapshot) -> R
 
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    /// The marks and statements are at least as new as this.
+    /// The coordinator revision of this read. All records here are at least that new.
     pub revision: Revision,
     pub readers: Found<Reader>,
     /// Whether `readers` has the other routers too.
@@ -60,7 +62,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// The marks, as router, server, revision and record.
+    /// The records that stop older routers from reading a server, each as router, server, revision and value.
     pub(crate) fn marks(&self) -> impl Iterator<Item = (&str, &str, Revision, &Mark)> {
         self.marks.iter().filter_map(|(name, (revision, mark))| {
             let (router, server) = name.split_once('/')?;
@@ -68,7 +70,8 @@ impl Records {
         })
     }
 
-    /// The revision that `process` must acknowledge, because another router may wait for that.
+    /// The newest coordinator revision at which another router announced pending deletes. `process` must
+    /// acknowledge it, because that router may be waiting.
     pub(crate) fn to_acknowledge(&self, process: &str) -> Revision {
         let statements = self
             .statements
@@ -82,8 +85,8 @@ impl Records {
             .unwrap_or(0)
     }
 
-    /// The revision up to which the routers that know notices obey them. `out_of_touch` are further processes that
-    /// read servers. `is_own` selects this process and its predecessors.
+    /// The revision up to which all other routers, except those of older releases, have acknowledged
+    /// announcements. `out_of_touch` adds routers without a session. `is_own` matches this router.
     pub(crate) fn heard_by_all<'a>(
         &'a self,
         out_of_touch: impl Iterator<Item = &'a String>,
@@ -100,7 +103,8 @@ impl Records {
         heard.min().unwrap_or(Revision::MAX)
     }
 
-    /// The revision up to which the routers of older releases obey the marks. `None` if there is no such router.
+    /// The revision up to which routers of older releases have acknowledged the records that block reads from a
+    /// server. `None` if there is no such router.
     pub(crate) fn heard_by_old_routers(&self, is_own: impl Fn(&str) -> bool) -> Option<Revision> {
         let old = self
             .readers

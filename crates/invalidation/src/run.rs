@@ -65,7 +65,7 @@ impl Ledger {
         }
         if let Some(writer) = &writer {
             writer.write_batch(&self).await;
-            // A batch that was under way holds the folder's lock until it is through.
+            // Wait for a disk write that is still running, because it holds the lock on the state folder.
             writer.disk.run(|_| ()).await;
         }
         if let Some(announcer) = &mut announcer {

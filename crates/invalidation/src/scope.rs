@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// The keys that a server must forget.
+/// The keys that must be deleted from a server.
 #[derive(Debug, Clone)]
 pub enum Scope {
     Key(Box<[u8]>),
@@ -39,9 +39,9 @@ impl Pattern {
 
 /// Which keys a server owns now, and which it owned before.
 pub trait Rings: Debug + Send + Sync {
-    /// Whether the server must forget the key.
+    /// Whether the key must be deleted from the server.
     fn is_due(&self, key: &[u8]) -> bool;
-    /// Whether no ring has ever placed the key on the server.
+    /// Whether no current or earlier server list maps the key to this server.
     fn is_stray(&self, key: &[u8]) -> bool;
     /// Whether the server keeps no key, so that `flush_all` can do the work.
     fn keeps_nothing(&self) -> bool;

@@ -61,7 +61,8 @@ pub(crate) async fn replace(
             store(connection, StoreVerb::Cas(item.cas), key, value, exptime).await
         }
         Some(_) => {
-            // Such a server refuses every `cas`, so a second item serves as a lock.
+            // A server without cas uniques (`memcached -C`) refuses every `cas`, so a second item serves as a
+            // lock.
             let lock = format!("{key}.lock");
             if !store(connection, StoreVerb::Add, &lock, "", Exptime(LOCK_SECONDS)).await? {
                 return Ok(false);

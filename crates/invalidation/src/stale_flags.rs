@@ -13,15 +13,15 @@ pub fn is_reserved(key: &[u8]) -> bool {
         .is_some_and(|name| matches!(name, b"debts" | b"debts.lock") || name.starts_with(b"notices."))
 }
 
-/// What an item of stale flags may grow to: more is no work of ours.
+/// The size limit of the item that holds the stale flags. Routers never write a larger one.
 pub(crate) const VALUE_MAX_BYTES: usize = 64 * 1024;
 
-/// Names are written without the bytes that separate them.
+/// Replaces spaces and line ends in a name with `_`, because they separate the fields of the item.
 fn written(name: &str) -> String {
     name.replace([' ', '\r', '\n'], "_")
 }
 
-/// The servers that others than `router` have flagged stale.
+/// The servers that routers other than `router` have flagged as stale.
 pub(crate) fn of_others<'a>(value: &'a str, router: &'a str) -> impl Iterator<Item = &'a str> {
     lines(value).filter_map(move |(by, server)| (by != router).then_some(server))
 }
@@ -30,19 +30,19 @@ fn lines(value: &str) -> impl Iterator<Item = (&str, &str)> {
     value.lines().filter_map(|line| line.split_once(' '))
 }
 
-/// Whether `router` has flagged stale `server`.
+/// Whether `router` has flagged `server` as stale.
 pub(crate) fn has(value: &str, router: &str, server: &str) -> bool {
     let server = written(server);
     lines(value).any(|line| line == (router, &server))
 }
 
-/// Whether a flagged stale server's written name is that of `server`.
+/// Whether `mark`, a server name as written in a stale flag, refers to `server`.
 pub(crate) fn names(mark: &str, server: &str) -> bool {
     mark == written(server)
 }
 
-/// The item with `router`'s stale flag of each of `servers` set or taken away, as told; other lines stay. `None` if it says
-/// that already.
+/// Returns the item's value with the stale flags of `router` set or removed as `servers` says. Other lines
+/// stay. `None` if nothing changes.
 pub(crate) fn changed(value: &str, router: &str, servers: &[(&str, bool)]) -> Option<String> {
     if servers
         .iter()
@@ -65,7 +65,8 @@ pub(crate) fn changed(value: &str, router: &str, servers: &[(&str, bool)]) -> Op
     Some(changed)
 }
 
-/// The item without anybody's stale flag of `server`: for an operator who knows better.
+/// Returns the item's value without any router's stale flag for `server`. Used when an operator discards the
+/// pending deletes.
 pub(crate) fn cleared(value: &str, server: &str) -> Option<String> {
     let mut changed = String::new();
     let mut found = false;

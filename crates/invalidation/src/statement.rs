@@ -89,19 +89,22 @@ impl LateWrites {
     }
 }
 
-/// What one router says that one server must forget.
+/// A notice: one router's announcement to the other routers of the keys that must be deleted from one server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Notice {
-    /// The router has more entries than it lists. Nobody may read the server.
+    /// Whether all reads from the server are blocked, because the announcing router has more pending deletes
+    /// than it lists.
     pub whole: bool,
-    /// The router reaches the server, so the others leave the sweeps to it.
+    /// Whether the announcing router reaches the server. If so, the other routers leave flushes and deletes by
+    /// pattern to it.
     pub reaches: bool,
-    /// The keys of its oldest entries. The empty key stands for all keys.
+    /// The keys of the announcing router's oldest pending deletes. The empty key stands for all keys.
     pub keys: BTreeSet<Text>,
-    /// The sequence number of the last of these entries.
+    /// The sequence number of the last pending delete in `keys`.
     pub upto: u64,
-    /// By their ids, which are unique in the process.
+    /// The timed-out writes that the server may still execute, by an id that is unique in the announcing
+    /// process.
     pub late: BTreeMap<u64, LateWrites>,
     pub matching: BTreeMap<u64, Vec<Pattern>>,
 }
@@ -112,7 +115,7 @@ impl Notice {
     }
 }
 
-/// The parts of a notice that were carried out.
+/// Which of a router's announced pending deletes have been applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
@@ -146,22 +149,25 @@ pub(crate) struct Statement {
     /// The id in the router's `--state` folder, which its next process has too. Empty without a folder.
     pub router: String,
     pub version: u64,
-    /// By the address of the server.
+    /// The router's pending deletes, by server address.
     #[serde(default)]
     pub notices: BTreeMap<String, Notice>,
-    /// By the process whose notice was carried out, and the address of the server.
+    /// The pending deletes that this router has applied for other routers, by their process and then by server
+    /// address.
     #[serde(default)]
     pub reports: BTreeMap<String, BTreeMap<String, Report>>,
-    /// The statements of ended processes that this one has taken over, with their versions.
+    /// The ended router processes whose pending deletes this process has taken over, each with the version of
+    /// its announcement.
     #[serde(default)]
     pub replaces: BTreeMap<String, u64>,
 }
 
-/// What one process keeps in the item on the servers.
+/// One router process's entry in the shared item on the cache servers: its pending deletes, heartbeat and
+/// epochs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
     pub statement: Statement,
-    /// It grows every second while the process runs.
+    /// A heartbeat counter that grows every second while the router process runs.
     pub beat: u64,
     pub is_out_of_touch: bool,
     /// By pool, the epoch that the process uses.
@@ -169,7 +175,7 @@ pub(crate) struct Line {
     pub epochs: BTreeMap<String, u64>,
 }
 
-/// The value of the item on the servers: the lines, by process.
+/// The value of the routers' shared item on the cache servers: one entry for each router process.
 pub(crate) type Lines = BTreeMap<String, Line>;
 
 #[cfg(test)]

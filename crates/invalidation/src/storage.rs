@@ -30,7 +30,7 @@ const DOUBTS_FORMAT: u32 = 1;
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct SavedDoubts {
     format: u32,
-    /// By address.
+    /// The saved state of each server, by address.
     servers: BTreeMap<String, SavedServer>,
 }
 
@@ -49,7 +49,7 @@ struct SavedDoubt {
     since_unix: u64,
 }
 
-/// What the folder had for servers that only a configuration can name.
+/// State loaded from disk that cannot be assigned to servers until the configuration is known.
 #[derive(Debug, Default)]
 pub(crate) struct Unassigned {
     /// Files of format 1 know a server by its pool and its name.
@@ -58,7 +58,7 @@ pub(crate) struct Unassigned {
     pub is_damaged: bool,
 }
 
-/// One server's part of a batch.
+/// One server's changes within a batch of disk writes.
 #[derive(Debug, Default)]
 struct Part {
     server: String,
@@ -67,7 +67,7 @@ struct Part {
     settled: u64,
 }
 
-/// A batch of the journal.
+/// A batch of changes to pending deletes that are written to disk together.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     number: u64,
@@ -133,7 +133,8 @@ fn saved_doubts(books: &Books) -> SavedDoubts {
             Wide::NotOwned(_) => None,
         });
         let saved = SavedServer {
-            // In a cluster, the other routers follow the server's restarts while this one is away.
+            // A router in a cluster does not save the server's identity, because the other routers track server
+            // restarts while it is down.
             contents: account.contents.clone().filter(|_| books.standing.is_none()),
             late: late.collect(),
             matching: matching.collect(),
@@ -190,7 +191,7 @@ impl Written {
 pub(crate) struct Storage {
     spool: Spool,
     survives: Survives,
-    /// By account.
+    /// The segment files of each server, by the server's index in the ledger.
     segments: BTreeMap<usize, Segments>,
     pub router_id: String,
 }
@@ -238,7 +239,7 @@ impl Storage {
             number: batch.number,
             ..Written::default()
         };
-        // Converted files are removed, so their successors must be on the disk.
+        // Files of the old format are removed after conversion, so the new files must be synced to disk first.
         let survives = if batch.converted.is_empty() {
             self.survives
         } else {
@@ -259,7 +260,7 @@ impl Storage {
             // If this is lost, the deletes are repeated after a restart.
             segments.replayed(files, part.settled);
         }
-        // A doubt that has ended stays in the file until the pending deletes of its keys are saved.
+        // Timed-out writes stay in `doubts.json` until the pending deletes that replace them are saved.
         if let (Some(doubts), None) = (&batch.doubts, &written.error) {
             let json = serde_json::to_vec(doubts).expect("all keys of its maps are text");
             let saved = files.replace(&self.spool.folder.join(DOUBTS_FILE), &json, self.survives);
@@ -276,7 +277,7 @@ impl Storage {
     }
 }
 
-/// Puts a server's pending deletes into its account, and returns the account's number.
+/// Restores a server's pending deletes into the ledger, and returns the server's index there.
 fn restore(books: &mut Books, recovered: Recovered) -> usize {
     let (server, invalidations) = (&recovered.server, recovered.enqueued.len());
     info!(%server, invalidations, "pending deletes loaded from the --state folder");

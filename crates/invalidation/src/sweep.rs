@@ -25,15 +25,17 @@ const MOVED_WITHIN: Duration = Duration::from_millis(100);
 const WHOLE_SECOND: Duration = Duration::from_millis(1100);
 /// The most keys that are examined to find out whether another program uses the server.
 const SAMPLE_MAX: u64 = 20_000;
-/// Fewer stray keys than this are an accident, for example of a failover.
+/// Fewer unexpected keys than this do not show that another program uses the server. A failover may have left
+/// them.
 const STRAYS_MIN: u64 = 16;
-/// A server is shared if more than one key in so many is a stray.
+/// A server counts as shared with another program if more than one in this many keys was never mapped to it.
 const STRAYS_SHARE: u64 = 4;
 
 /// How much of a server's time a sweep may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pace {
-    /// Reads or a change of servers wait for it. A server that does not list its keys is emptied.
+    /// Full speed, because reads or a server list change wait for the sweep. A server that does not list its
+    /// keys is emptied.
     Hurry,
     /// After each batch, the sweep pauses for as long as the batch took.
     Leisure,
@@ -43,7 +45,8 @@ pub enum Pace {
 #[derive(Debug, Clone)]
 pub struct SweepOrder {
     pub pace: Pace,
-    /// The scope and number of the epoch that gave the order. A `cache-node` refuses an outdated one.
+    /// The scope and the epoch of the server list change that requested the sweep. A `cache-node` refuses an
+    /// outdated epoch.
     pub epoch: Option<(String, u64)>,
     /// Whether a server that another program uses too is left as it is.
     pub spares_shared: bool,
@@ -52,7 +55,7 @@ pub struct SweepOrder {
 /// The outcome of a sweep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Swept {
-    /// The server is clean. So many keys were deleted one by one.
+    /// The server is clean. The value is the number of keys that were deleted one by one.
     Deleted(u64),
     /// The server is a proxy. Its items belong to the servers behind it, and nothing was deleted.
     Proxy,
@@ -140,7 +143,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         is_target && self.own_keys.have(key) && !is_routers_item(key)
     }
 
-    /// The number of stray keys in a sample, if it shows that another program uses the server.
+    /// Samples the server's keys. Returns how many were never mapped to it, if that number shows that another
+    /// program uses the server.
     async fn items_of_others(&self, rings: &dyn Rings) -> Result<Option<u64>, InspectError> {
         let mut list = match KeyList::begin((self.connect)().await?).await {
             // A server that does not list its keys can still be emptied.

@@ -49,7 +49,8 @@ impl File {
 }
 
 impl DiskImage {
-    /// An append that was not synced ends at any byte. A file that was replaced is old, new or empty.
+    /// Simulates a power loss. An unsynced append is cut at a random byte. An unsynced replacement leaves the
+    /// file old, new or empty.
     pub(super) fn lose_power(&mut self, dice: &mut Dice) {
         for file in self.files.values_mut() {
             match file.synced.take() {

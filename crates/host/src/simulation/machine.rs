@@ -21,7 +21,7 @@ pub(super) struct MachineState {
     pub(super) clock_ahead: Duration,
     pub(super) disk: DiskImage,
     pub(super) disk_state: DiskState,
-    /// The tasks of the process, except during its turn.
+    /// The tasks of the machine's process. The scheduler takes them out while it runs them.
     pub(super) tasks: Option<LocalSet>,
     pub(super) signal: Arc<Signal>,
     /// How many processes the machine has started.
@@ -30,7 +30,7 @@ pub(super) struct MachineState {
     /// A machine without power does not even refuse connections.
     pub(super) has_power: bool,
     is_paused: bool,
-    /// The process crashes when it has written this often, to the network or the disk.
+    /// The number of network or disk writes that are left until the simulated process crashes.
     steps_left: Option<usize>,
 }
 
@@ -132,7 +132,8 @@ impl Machine {
         self.state(|state| state.steps_left = Some(steps));
     }
 
-    /// Ends the process without a word to its peers. What was not synced to the disk may be lost.
+    /// Simulates a power loss: the process ends and its connections are not closed. Data that was not synced to
+    /// the disk may be lost.
     pub fn cut_power(self) {
         with(|world| {
             world.machines[self.0].has_power = false;

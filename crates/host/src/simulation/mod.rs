@@ -33,7 +33,8 @@ pub use world::{Dice, is_running};
 
 /// The Unix time at which every simulation begins.
 const BEGINNING: Duration = Duration::from_secs(1_800_000_000);
-/// More turns than this at one instant are a busy loop.
+/// If the scheduler runs processes more often than this while simulated time stands still, it reports a busy
+/// loop.
 const TURNS_AT_ONCE_MAX: u32 = 200_000;
 
 /// What stays the same during a simulation.
@@ -42,7 +43,7 @@ pub struct Setup {
     pub seed: u64,
     /// Bytes take up to this many milliseconds from one machine to another.
     pub latency_max_ms: u64,
-    /// The rule that [`without`] takes out.
+    /// The name of the safety rule that is disabled in this run. See [`without`].
     pub without: Option<String>,
     /// Whether to print all bytes that machines send.
     pub prints_traffic: bool,
@@ -89,13 +90,14 @@ fn run_ready_processes(scheduler: &Waker) {
     while let Some((machine, mut tasks, waker)) = with(World::next_turn) {
         let _ = pin!(&mut tasks).poll(&mut Context::from_waker(&waker));
         let (ended, turns) = with(|world| world.end_turn(machine, tasks));
-        // Destructors use the world, so it must not be borrowed here.
+        // The tasks' destructors use the simulation's state, so that state must not be borrowed here.
         drop(ended);
         assert!(turns < TURNS_AT_ONCE_MAX, "{} is in a busy loop", machine.name());
     }
 }
 
-/// Whether this simulation has taken out the rule, to prove that it notices.
+/// Whether this simulation has disabled the named safety rule, to prove that its checks detect the resulting
+/// bug.
 pub fn without(rule: &str) -> bool {
     is_running() && with(|world| world.setup.without.as_deref() == Some(rule))
 }

@@ -16,11 +16,11 @@ const SPLIT_ONE_IN: usize = 32;
 pub enum Link {
     #[default]
     Open,
-    /// They take this much longer.
+    /// The bytes arrive with this extra delay.
     Slow(Duration),
-    /// They wait at the sender until the link opens.
+    /// The bytes wait at the sender until the link opens again.
     Holds,
-    /// The connections between the two are reset, and new ones are refused.
+    /// Connections between the two machines are reset, and new ones are refused.
     Refuses,
 }
 
@@ -161,7 +161,8 @@ impl Connection {
         End(self.0, matches!(direction, Direction::ToClient) as usize)
     }
 
-    /// A proxy on the way keeps the bytes for this long. It delivers them even if their sender has given up.
+    /// Delays the connection's bytes for `time`, as a stalled proxy would. They are delivered even if the
+    /// sender has given up.
     pub fn stick(self, direction: Direction, time: Duration) {
         with(|world| {
             let until = world.now + time;
@@ -170,7 +171,8 @@ impl Connection {
         });
     }
 
-    /// Resets both ends when this many more bytes have arrived. `None` takes the order back.
+    /// Resets both ends of the connection when this many more bytes have arrived. `None` cancels the planned
+    /// reset.
     pub fn cut_after(self, direction: Direction, bytes: Option<usize>) {
         with(|world| world.network.socket(self.sender(direction)).cut_after_bytes = bytes);
     }

@@ -16,7 +16,7 @@ use super::world::{is_running, with};
 #[derive(Debug)]
 pub struct Stream(End);
 
-/// Connects the current machine to `address`. It waits as long as a link holds.
+/// Connects the current machine to `address`. Waits as long as the simulated link blocks traffic.
 ///
 /// # Errors
 /// No process listens there, or a link refuses.

@@ -181,7 +181,8 @@ impl World {
         ))
     }
 
-    /// Takes the tasks back. Returns those to drop, and the number of turns since the clock moved.
+    /// Returns a process's tasks to its machine after they ran. Returns the tasks to drop, and the number of
+    /// runs since simulated time last advanced.
     pub(super) fn end_turn(&mut self, machine: Machine, tasks: LocalSet) -> (Vec<LocalSet>, u32) {
         match &mut self.machines[machine.0] {
             state if state.is_alive => state.tasks = Some(tasks),
@@ -192,7 +193,8 @@ impl World {
     }
 }
 
-/// What wakers share with the scheduler. They run while the world is borrowed, so they cannot use it.
+/// The state that wakers share with the scheduler. It is separate because wakers run while the simulation's
+/// main state is borrowed.
 #[derive(Default)]
 pub(super) struct Wakeups {
     /// The scheduler will look for work before it sleeps.
@@ -233,7 +235,8 @@ impl Wake for Signal {
     }
 }
 
-/// The waker of a task that is woken after the turn, in the order in which the tasks began.
+/// A waker that delays its wake-up until the running process yields. Such tasks are then woken in the order in
+/// which they were created.
 pub(super) struct Deferred {
     serial: u64,
     waker: Waker,

@@ -18,27 +18,30 @@ use crate::doubt::Doubt;
 use crate::outgoing::Terms;
 use crate::statement::{Line, Lines, Report, Statement};
 
-/// The size of the keys that one statement lists, for all servers together.
+/// The size limit of the keys in one announcement of a router's pending deletes, for all servers together.
 const STATEMENT_BYTES: usize = 64 * 1024;
-/// A process whose beat has stood still for this long is not counted as alive.
+/// A router process whose heartbeat counter has not changed for this long no longer counts as alive.
 const BEAT_SILENT_MAX: Duration = SESSION_TTL.saturating_add(Duration::from_secs(1));
-/// How long a statement without notices stays on the servers, so that every reader sees them end.
+/// How long a router keeps its empty announcement on the cache servers, so that all routers see that its
+/// pending deletes are done.
 const LINE_STAYS: Duration = Duration::from_secs(10);
-/// How long a router remembers a process that has ended, and says that it has replaced one.
+/// How long a router remembers another router process that has ended, and keeps announcing that it took over
+/// that process's pending deletes.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-/// How much longer the other routers wait for the first one to take over from an ended process.
+/// The first router takes over the pending deletes of a dead router. The others wait this much longer before
+/// they do so.
 const STAND_IN_AFTER: Duration = Duration::from_secs(20);
 
 /// Another router process.
 #[derive(Debug)]
 struct Other {
     statement: Statement,
-    /// Its statements up to this version were taken over by another process.
+    /// Another process has taken over this process's pending deletes, up to this version of its announcement.
     replaced: u64,
     seen_at: Instant,
-    /// Its last line on the servers, and when that changed.
+    /// The process's last entry in the shared item on the cache servers, and when that entry changed.
     line: Option<(Line, Instant)>,
-    /// Since when the coordinator has no session of it.
+    /// Since when the process has had no session at the coordinator.
     missing_since: Option<Instant>,
 }
 
@@ -68,14 +71,16 @@ pub(crate) struct Exchange {
     pub process: String,
     own: Arc<Statement>,
     changed_at: Option<Instant>,
-    /// The next statement gets a new version even if it says the same.
+    /// Whether the next announcement to other routers gets a new version even if its content is unchanged.
     must_repeat: bool,
-    /// The newest version that stands at the coordinator or on a server.
+    /// The newest version of this router's announcement that is stored at the coordinator or on a cache server.
     published: u64,
-    /// Older versions no longer count as known, because another router may have taken them over.
+    /// Acknowledgements of announcements before this version are ignored. This router was out of contact, so
+    /// another router may have taken over those deletes.
     counts_from: u64,
     others: BTreeMap<String, Other>,
-    /// The versions that this router has taken over, and when.
+    /// For each dead router process, the version of its announcement whose pending deletes this router took
+    /// over, and when.
     replaces: BTreeMap<String, (u64, Instant)>,
 }
 
@@ -96,7 +101,7 @@ impl Exchange {
         }
     }
 
-    /// Brings this router's statement up to date.
+    /// Updates and returns this router's announcement of its pending deletes.
     pub(crate) fn compose(&mut self, books: &mut Books, now: Instant) -> Arc<Statement> {
         self.replaces.retain(|_, (_, at)| now < *at + REMEMBERED_FOR);
         self.others
@@ -148,7 +153,7 @@ impl Exchange {
         self.published = self.published.max(version);
     }
 
-    /// Records that the others could see at `at` that this process is alive.
+    /// Records that this router showed the other routers at the time `at` that it is alive.
     pub(crate) fn had_contact(&mut self, books: &mut Books, at: Instant) {
         let Some(standing) = &mut books.standing else {
             return;
@@ -160,7 +165,8 @@ impl Exchange {
         standing.known_until = standing.known_until.max(Some(at + SESSION_TTL));
     }
 
-    /// Records that every router that reads servers obeys the statement `version`, or a newer one.
+    /// Records that all routers have seen `version` of this router's announcement, or a newer one, and no
+    /// longer read its keys.
     pub(crate) fn known(&self, books: &mut Books, version: u64) {
         if let Some(standing) = &mut books.standing
             && version >= self.counts_from
@@ -175,7 +181,8 @@ impl Exchange {
         }
     }
 
-    /// Applies the statements that were found at the coordinator or on a server.
+    /// Applies the other routers' announcements of pending deletes, as read from the coordinator or from a
+    /// cache server.
     pub(crate) fn hear<'a>(
         &mut self,
         books: &mut Books,
@@ -249,7 +256,7 @@ impl Exchange {
         }
     }
 
-    /// A report of any router settles the entries for all.
+    /// Marks pending deletes as done when any router reports that it has applied them.
     fn apply_reports(&self, books: &mut Books) {
         for (owner, reports) in self.others.values().flat_map(|other| &other.statement.reports) {
             for (server, report) in reports {
@@ -264,7 +271,7 @@ impl Exchange {
         }
     }
 
-    /// Applies the lines of the item on a server.
+    /// Applies the other routers' announcements and heartbeats from the shared item on a cache server.
     pub(crate) fn hear_lines(&mut self, books: &mut Books, lines: &Lines, now: Instant) {
         self.hear(
             books,
@@ -283,14 +290,16 @@ impl Exchange {
         }
     }
 
-    /// Whether another process still needs its line on the servers.
+    /// Whether another router's entry must stay in the shared item on the cache servers, because that router is
+    /// alive or has pending deletes.
     pub(crate) fn keeps_line(&self, process: &str, now: Instant) -> bool {
         self.others
             .get(process)
             .is_some_and(|other| other.has_notices() || other.live_line(now).is_some())
     }
 
-    /// Whether the others need this router's line, even while it is in touch with the coordinator.
+    /// Whether this router must publish its state on the cache servers although it reaches the coordinator. It
+    /// must if it has or just had pending deletes, or if another router is cut off.
     pub(crate) fn needs_line(&self, now: Instant) -> bool {
         !self.own.notices.is_empty()
             || self.changed_at.is_some_and(|at| now < at + LINE_STAYS)
@@ -306,7 +315,8 @@ impl Exchange {
             .map(|(process, _)| process)
     }
 
-    /// By pool, the newest epoch on the lines of live processes.
+    /// For each pool, the newest epoch (version of the server list) that other live routers have published on
+    /// the cache servers.
     pub(crate) fn epochs(&self, now: Instant) -> BTreeMap<String, u64> {
         let mut newest = BTreeMap::new();
         let lines = self.others.values().filter_map(|other| other.live_line(now));
@@ -321,20 +331,21 @@ impl Exchange {
         self.others.get(process).is_some_and(Other::has_notices)
     }
 
-    /// Whether any router has a notice.
+    /// Whether this router or any other has announced pending deletes.
     pub(crate) fn has_notices(&self) -> bool {
         !self.own.notices.is_empty() || self.others.values().any(Other::has_notices)
     }
 
-    /// Records that the coordinator does not answer. Sessions then end without their routers.
+    /// Records that the coordinator does not answer. Sessions of live routers may then expire, so the timers
+    /// that declare a router dead are reset.
     pub(crate) fn lost_coordinator(&mut self) {
         self.others
             .values_mut()
             .for_each(|other| other.missing_since = None);
     }
 
-    /// Takes over from the processes that have been gone for `patience`. `sessions` are the processes that the
-    /// coordinator knows. Returns those whose records can be removed once this router's statement is written.
+    /// Takes over the pending deletes of routers that have been missing from `sessions` for `patience`. Returns
+    /// the routers whose records can be removed once this router's announcement is written.
     pub(crate) fn bury(
         &mut self,
         books: &mut Books,
@@ -368,14 +379,15 @@ impl Exchange {
         gone
     }
 
-    /// Makes the open entries of an ended process entries of this router.
+    /// Takes over the unfinished pending deletes of a router process that has ended.
     fn take_over(&mut self, books: &mut Books, process: &String, now: Instant) {
         let Some(other) = self.others.get_mut(process).filter(|other| other.has_notices()) else {
             return;
         };
         other.replaced = other.statement.version;
         self.replaces.insert(process.clone(), (other.replaced, now));
-        // This router has loaded the files of its predecessor, which hold what the notices leave out.
+        // If the ended process was an earlier run of this router, the state files already hold the keys that it
+        // did not announce.
         let is_predecessor = !self.own.router.is_empty() && other.statement.router == self.own.router;
         let now_unix = clock::unix().as_secs();
         for number in 0..books.accounts.len() {

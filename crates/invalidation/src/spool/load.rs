@@ -10,14 +10,15 @@ use super::segments::{Segment, Segments};
 use super::{SpoolError, at};
 use crate::record::{self, Next, Record};
 
-/// What the files said of one server.
+/// The pending deletes of one server, as loaded from the state folder.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
-    /// Its address. In format 1 its pool and its name in that, with a zero byte between.
+    /// The server's address. In the old format 1, it is the pool name and the server name, separated by a zero
+    /// byte.
     pub server: String,
     /// Where the files are.
     pub folder: PathBuf,
-    /// Sequence, since when, key; oldest first.
+    /// The pending deletes as sequence number, Unix time of creation and key, oldest first.
     pub enqueued: Vec<(u64, u64, Box<[u8]>)>,
     /// The highest sequence ever used.
     pub last_sequence: u64,
@@ -104,14 +105,15 @@ pub(super) fn load_server(
         });
     }
     let Some(server) = known else {
-        // Nothing whole in it: nothing was ever acknowledged from it.
+        // The files hold no complete record, so no acknowledged delete is lost by removing them.
         for (_, path) in files {
             disk.remove(&path).map_err(at(&path))?;
         }
         return Ok(None);
     };
     recovered.enqueued.retain(|(sequence, ..)| *sequence > replayed);
-    // An entry whose first write failed stands behind newer ones.
+    // Sort by sequence number, because a pending delete whose first save failed comes after newer ones in the
+    // file.
     recovered.enqueued.sort_by_key(|(sequence, ..)| *sequence);
     recovered.enqueued.dedup_by_key(|(sequence, ..)| *sequence);
     recovered.last_sequence = recovered.last_sequence.max(replayed);

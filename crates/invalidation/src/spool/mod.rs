@@ -34,7 +34,8 @@ pub(crate) struct Spool {
 pub enum SpoolError {
     #[error("spool {path}: another router uses it")]
     Locked { path: PathBuf },
-    /// As with the volume of a container whose image ran as another user.
+    /// This happens, for example, with a container volume that was written by an image that ran as another
+    /// user.
     #[error(
         "spool {path}: it belongs to user {owner}, and the router runs as user {user}: start the router as user {owner} (a container: --user \
          {owner}:{group}), or give it the folder (chown -R {user} FOLDER)"
@@ -60,7 +61,7 @@ pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
     let path = path.to_owned();
     move |source| {
         let user = rustix::process::geteuid().as_raw();
-        // Of a file that may not be seen, the folder is known.
+        // If the file's metadata cannot be read, use that of its folder.
         let denied = path
             .ancestors()
             .filter(|_| source.kind() == io::ErrorKind::PermissionDenied);
@@ -91,7 +92,7 @@ impl Spool {
         }
     }
 
-    /// The name by which other routers know this one. The first start saves `drawn` as the name.
+    /// Returns the id by which other routers know this one. The first start saves the random id `drawn`.
     pub(crate) fn router_id(&self, files: &dyn Files, drawn: u64) -> Result<String, SpoolError> {
         let path = self.folder.join("router-id");
         match files.read(&path) {

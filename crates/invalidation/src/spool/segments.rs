@@ -14,7 +14,7 @@ const SEGMENT_MAX_BYTES: u64 = 8 * 1024 * 1024;
 pub(crate) struct Segments {
     folder: PathBuf,
     header: Vec<u8>,
-    /// Oldest first.
+    /// The server's segment files, oldest first.
     all: Vec<Segment>,
     /// Whether this process has begun the newest segment.
     is_open: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Segments {
 pub(super) struct Segment {
     pub path: PathBuf,
     pub length: u64,
-    /// The highest sequence number in it.
+    /// The highest sequence number in this segment file.
     pub highest: u64,
 }
 
@@ -86,7 +86,8 @@ impl Segments {
 
     /// Removes the segments that hold no entry after `sequence`.
     pub(crate) fn replayed(&mut self, files: &dyn Files, sequence: u64) {
-        // The oldest goes first. After a crash, no entry then outlives the record that settles it.
+        // Remove the oldest file first. Otherwise a crash could keep a pending delete and lose the later record
+        // that marks it as applied.
         while let Some(oldest) = self.all.first() {
             if oldest.highest > sequence || files.remove(&oldest.path).is_err() {
                 return;
