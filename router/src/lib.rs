@@ -42,5 +42,5 @@ pub use coordination::records::OnPartition;
 pub use invalidation::SyncPolicy;
 pub use servers::server::SetErrors;
 
-/// The limit for misses. It is also a crate of its own.
+/// Re-exports the crate `refill`, which limits how many cache misses reach the database at once.
 pub use refill;

@@ -40,25 +40,26 @@ pub(crate) struct ConfigStatus {
     pub last_error: Option<String>,
 }
 
-/// What changes of servers are doing and waiting for.
+/// The progress of the current changes of servers, and what they are waiting for.
 #[derive(Debug, Clone)]
 pub(crate) struct Progress {
-    /// That of the pool which is least far.
+    /// The phase of the change of servers. If several pools are changing, it is that of the least advanced one.
     pub phase: Phase,
-    /// When that phase began. `None` until `control` has made its first decision.
+    /// When the current phase of the change began. `None` until the control loop has run once.
     pub since: Option<Instant>,
-    /// The records of the pools that change.
+    /// The records of the pools whose servers are changing, by pool name.
     pub pools: BTreeMap<String, ResizeRecord>,
-    /// The share of the items to be copied that was examined.
+    /// The progress of the background copy: the fraction of the old servers' items that has been examined.
     pub copied: f64,
     /// Whether a requested change is not complete yet.
     pub is_waiting: bool,
-    /// Whether requests do not go to the requested servers yet.
+    /// Whether a requested server list is not yet used for routing.
     pub is_unapplied: bool,
     pub delays: BTreeSet<Delay>,
-    /// The names of the servers whose cleaning a change or a client waits for.
+    /// The names of the servers from which stale values are being deleted while a change of servers or a client
+    /// waits.
     pub cleaning: BTreeSet<String>,
-    /// The names of the servers that are read again only after they have been emptied.
+    /// The names of the servers that get no reads until they have been emptied.
     pub withheld: BTreeSet<String>,
     /// How many servers in use may hold values of keys that they do not own.
     pub unclean: usize,
@@ -96,14 +97,14 @@ pub(crate) struct ChangeStatus {
     pub progress: watch::Sender<Progress>,
     /// Counters for keys that move between servers.
     pub moving: Arc<MovingCounters>,
-    /// How often a server was cleaned.
+    /// The number of completed cleanups, each of which deleted the stale values from one server.
     pub cleaned: AtomicU64,
 }
 
 /// The router's state that `control` changes, and that the admin server, metrics and workers read.
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
-    /// What routes keep from one configuration to the next.
+    /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,
     /// The users that may log in. `None` if no login is required.

@@ -15,8 +15,8 @@ use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
 use crate::control::{ChangeError, KeyMigration, ListChange};
 use crate::route::config::definition::ServerList;
 
-/// How long a request to change servers blocks. A change that waits longer for another one gets 202 and is
-/// applied later.
+/// How long an admin request to change servers blocks. If the change is still queued behind another one by
+/// then, the reply is 202 and the change is applied later.
 pub(super) const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
 
 impl From<ChangeError> for Refusal {
@@ -37,7 +37,8 @@ pub(super) async fn progress(State(admin): State<Admin>) -> Response {
 pub(super) fn to_json(admin: &Admin) -> Value {
     let shared = &admin.shared;
     let progress = shared.change.progress.borrow().clone();
-    // Scripts wait for `steady` without delays, so a change that is being prepared must not look like that.
+    // Scripts treat the phase `steady` with no listed delays as "finished", so report `cleaning` while a change
+    // is still being prepared.
     let is_preparing = !progress.cleaning.is_empty() || progress.is_waiting && progress.delays.is_empty();
     let mut document = match progress.phase {
         Phase::Steady if is_preparing => json!({"phase": "cleaning"}),
@@ -89,7 +90,8 @@ pub(super) struct TopologyChange {
     /// Defaults to the only pool, or to `main` if there are several.
     pool: Option<String>,
     hash: Option<String>,
-    /// An empty list with `force` forces the waiting change.
+    /// The pool's new server list. An empty list together with `force` forces the change that is already
+    /// waiting.
     #[serde(default)]
     servers: Vec<ServerInput>,
     /// Skips the safety checks: servers new to this router are flushed, unreachable ones are accepted, and
@@ -167,7 +169,8 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         servers.any(|used| used.name == server)
     };
     while is_used() || admin.shared.change.progress.borrow().phase != Phase::Steady {
-        // Ask again, because a request at another router may have replaced this one.
+        // Request the removal again, because a server list sent to another router may have replaced this
+        // request.
         if is_used() {
             admin.control.leave(server.clone()).await?;
         }
@@ -189,13 +192,14 @@ enum Reach {
 }
 
 impl Reach {
-    /// The reach of a change. `agreed` is whether the cluster manages the pool, or `None` without a cluster.
+    /// Decides which routers apply a change of servers. `agreed` is whether the cluster manages the pool, or
+    /// `None` without a cluster.
     const fn of(agreed: Option<bool>, is_replicated: bool) -> Self {
         match agreed {
             Some(true) => Self::Cluster,
             Some(false) => Self::OnlyThisOfSeveral,
-            // We cannot detect other routers here, and one that writes to fewer replicas leaves stale values
-            // on the rest.
+            // Without a cluster, other routers cannot be detected, so assume that they exist. A router that
+            // writes to fewer replicas would leave stale values on the rest.
             None if is_replicated => Self::OnlyThisOfSeveral,
             None => Self::OnlyThis,
         }

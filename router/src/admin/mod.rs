@@ -223,7 +223,7 @@ fn config_json(shared: &Shared) -> Value {
 /// invalid.
 async fn reload(State(admin): State<Admin>) -> Answer {
     admin.control.reread(ReloadMode::Always).await;
-    // A change that waits longer for another one is made later.
+    // Ignore the timeout. A change of servers that is still queued behind another one is applied later.
     let _ = tokio::time::timeout(change::CHANGE_PATIENCE, admin.control.applied()).await;
     let document = config_json(&admin.shared);
     match document["last_error"].as_str() {

@@ -48,7 +48,8 @@ const FORMER_MODULES: &[(&str, &str)] = &[
     ("router::worker::sessions", "router::worker::dispatch"),
 ];
 
-/// The module paths that a filter for `module` covers: itself, and all that moved out of it or out of a parent.
+/// Returns the module paths that a log filter for `module` covers: the module itself, and the new paths of code
+/// that has moved out of it or out of a parent.
 fn present_paths(module: &str) -> impl Iterator<Item = String> {
     let moved = FORMER_MODULES
         .iter()
@@ -71,7 +72,7 @@ pub(crate) fn levels(text: &str) -> Result<Targets, String> {
             None => default = level(word)?,
         }
     }
-    // Of two filters for one path, the later one counts. Put the more specific one last.
+    // If two log filters name the same module path, the later one wins, so sort the more specific one last.
     modules.sort_by_key(|(module, _)| module.len());
     let modules = modules
         .into_iter()

@@ -7,7 +7,8 @@ use service::logins::without_login;
 
 use super::Options;
 
-/// clap quotes the arguments that it refuses. This returns the error for the same arguments without their logins.
+/// Returns clap's error for the command line with user names and passwords removed, because clap quotes the
+/// arguments that it rejects.
 pub(super) fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
     let hidden = args
         .iter()

@@ -55,7 +55,8 @@ pub(super) fn admin(text: &str) -> Result<String, String> {
     }
 }
 
-/// The address for clients, in the spellings of `cache-node`. A list must amount to one address, such as `0.0.0.0,::`.
+/// Parses the listen address for clients, in the formats that `cache-node` accepts. A list must be equivalent
+/// to one address, such as `0.0.0.0,::`.
 pub(super) fn listen(text: &str) -> Result<std::net::IpAddr, String> {
     use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
     const ALL: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);

@@ -18,12 +18,12 @@ use crate::route::pool::transition::{Moving, Transitions};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 
-/// How many earlier configurations are kept, and how many placements of each pool.
+/// Maximum number of earlier configurations to keep, and of cached placements (hash and server list) per pool.
 const EARLIER_MAX: usize = 8;
 
 pub(super) type Records = BTreeMap<String, PoolRecord>;
 
-/// A pool with one placement, and a configuration that has it.
+/// A pool built with one particular hash and server list, and the configuration that it was built from.
 #[derive(Clone)]
 pub(super) struct Placed {
     placement: Placement,
@@ -34,10 +34,12 @@ pub(super) struct Placed {
 pub(super) struct Builder {
     shared: Arc<Shared>,
     mode: Mode,
-    /// The configurations that were in use, oldest first. A record may still name one of their placements.
+    /// The configurations that were in use, oldest first. A pool's record may still refer to the server list of
+    /// one of them.
     pub earlier: Vec<Definition>,
     placed: BTreeMap<String, VecDeque<Placed>>,
-    /// By record, the two sides of its change and their state.
+    /// The changes of servers in progress, by pool record name: the old placement, the new placement and the
+    /// state of the key migration.
     moving: BTreeMap<String, (Placement, Placement, Arc<Moving>)>,
 }
 
@@ -52,7 +54,7 @@ impl Builder {
         }
     }
 
-    /// Checks a configuration as it is written, without changes or ejected servers.
+    /// Validates a configuration as it is written, ignoring changes of servers in progress and ejected servers.
     pub(super) fn check(&self, definition: &Definition) -> Result<Config, ConfigError> {
         self.check_with(definition, self.shared.live.clone())
     }
@@ -63,7 +65,7 @@ impl Builder {
         Config::check(definition.clone(), &self.shared.settings.defaults, &live, epoch)
     }
 
-    /// Keeps the pools of `config` at hand, for records that name their placements.
+    /// Caches the hashed pools of `config`, so that they can be found later by their hash and server list.
     pub(super) fn remember(&mut self, config: &Config) {
         for view in config.pools.iter().filter(|view| view.ring().is_some()) {
             self.remember_pool(view, &config.definition);
@@ -84,7 +86,8 @@ impl Builder {
         placed
     }
 
-    /// Notes that `config` is in use. Earlier configurations are dropped unless `earlier_matter`.
+    /// Adds `config` to the history as the configuration in use. Earlier configurations are dropped unless
+    /// `earlier_matter` is set.
     pub(super) fn used(&mut self, config: &Config, earlier_matter: bool) {
         let json = config.definition.to_json();
         self.earlier
@@ -96,7 +99,8 @@ impl Builder {
         self.placed.retain(|name, _| earlier_matter || is_used(name));
     }
 
-    /// The pool with this placement, as `base` or an earlier configuration would have it.
+    /// Returns `pool` with the hash and servers of `placement`. The pool's other settings come from `base` or
+    /// from an earlier configuration.
     pub(super) fn find(&mut self, base: &Definition, pool: &str, placement: &Placement) -> Option<Placed> {
         let mut known = self.placed.get(pool).into_iter().flatten();
         if let Some(placed) = known.find(|placed| placed.placement == *placement) {
@@ -120,11 +124,13 @@ impl Builder {
     fn fits(&self, view: &PoolView, placement: &Placement) -> bool {
         let found = Placement::of(view, self.mode);
         let addresses = |placement: &Placement| cluster::transition::addresses(&placement.servers);
-        // In a cluster, weights may stand in a router's own routes. All routers then have the same ones.
+        // In a cluster, compare only the addresses. Weights may be set in each router's own routes, and are
+        // then the same on all routers.
         found == *placement || self.mode == Mode::Cluster && addresses(&found) == addresses(placement)
     }
 
-    /// The configuration with the routes of `base` and the servers of `layout` and `records`.
+    /// Builds the configuration for the workers: the routes of `base`, with the server lists from `layout` and
+    /// from the pool records.
     pub(super) fn build(
         &mut self,
         base: &Definition,
@@ -173,7 +179,8 @@ impl Builder {
         {
             return Ok(config);
         }
-        // The hash or the settings of single servers change with the list, so a list alone cannot say it.
+        // Replacing the server list was not enough, because the hash or per-server settings differ too. Pin
+        // each such pool to the version that matches its record.
         let mut pinned = BTreeMap::new();
         for (name, placement) in differing {
             let placed = placement.and_then(|placement| self.find(base, &name, &placement));
@@ -183,7 +190,8 @@ impl Builder {
         Ok(self.check_with(base, live)?)
     }
 
-    /// The pools whose records are in the middle of a change.
+    /// Returns the pools that have a change of servers in progress, each with its phase and key migration
+    /// state.
     fn transitions(&mut self, base: &Definition, layout: &Layout, records: &Records) -> Transitions {
         let mut known = std::mem::take(&mut self.moving);
         for (name, record) in records.iter().filter(|(_, record)| record.phase != Phase::Steady) {
@@ -193,7 +201,8 @@ impl Builder {
                 Some((old, new, moving)) if old == before && new == after => Some(moving),
                 _ => self.find(base, name, &before).and_then(|placed| {
                     let moving = Moving::new(&placed.view, &self.shared.change.moving)?;
-                    // An earlier process may have died while it held claims.
+                    // An earlier router process may have crashed while copying keys, and left its claims
+                    // (placeholder items) on the servers.
                     if record.phase != Phase::Fence && !record.cold {
                         moving.expect_claims();
                     }
@@ -214,13 +223,14 @@ impl Builder {
         self.moving.get(record).map(|(.., moving)| Arc::clone(moving))
     }
 
-    /// The state of each change, by the name of its record.
+    /// Returns the key migration state of each change of servers in progress, by pool record name.
     pub(super) fn all_moving(&self) -> impl Iterator<Item = (&String, &Arc<Moving>)> {
         self.moving.iter().map(|(name, (.., moving))| (name, moving))
     }
 }
 
-/// Fails if a pool of `layout` has another hash than its cluster.
+/// Fails if a pool of `layout` is configured with a different hash function than the one that the cluster has
+/// agreed on.
 pub(super) fn expect_same_hashes(layout: &Layout, records: &Records) -> Result<(), ChangeError> {
     let pairs = layout
         .pools

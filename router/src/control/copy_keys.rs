@@ -41,11 +41,13 @@ const WORKS: u32 = 3;
 const RESTS: u32 = 7;
 /// How often to read a new owner's eviction statistics.
 const EVICTIONS_LOOK: Duration = Duration::from_secs(1);
-/// How often a memcached's keys are listed. It leaves out items that move between its queues meanwhile.
+/// Maximum number of passes over a server's key list. One pass may not be enough, because memcached skips items
+/// that move between its LRU queues during the dump.
 const LISTS_MAX: usize = 4;
-/// How many keys of one server are remembered as handled, at 16 bytes each. Others are claimed again in each list.
+/// Maximum number of a server's keys that are remembered as already processed, at 16 bytes each. Further keys
+/// are processed again in each pass over the key list.
 const HANDLED_MAX: usize = 2_000_000;
-/// Poll interval while abandoned claims expire.
+/// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
 const CLAIMS_TICK: Duration = Duration::from_millis(100);
 
 /// The progress of one attempt to copy from one server.
@@ -81,7 +83,8 @@ impl Copying {
         if self.is_complete() { 1.0 } else { share.min(1.0) }
     }
 
-    /// The most items that are not copied yet. `None` if the server has not listed any.
+    /// An upper bound on the number of items that are not copied yet. `None` if the server has not started to
+    /// list its keys.
     pub(super) fn left(&self) -> Option<u64> {
         let unexamined = self
             .items
@@ -100,7 +103,8 @@ pub(super) struct Source {
     pub moving: Arc<Moving>,
     pub after: Arc<KeyRing>,
     pub targets: Vec<Arc<Server>>,
-    /// The new owners drop orders of earlier epochs when they hear of this one.
+    /// The scope and epoch number of this change of servers. A destination `cache-node` that receives it
+    /// rejects work from earlier epochs.
     pub epoch: (String, u64),
     pub copying: Arc<Copying>,
 }
@@ -108,17 +112,18 @@ pub(super) struct Source {
 /// The result of copying one list of keys.
 #[derive(Debug, Default)]
 struct Copies {
-    /// Keys that no earlier list had.
+    /// The number of keys to copy that no earlier pass over the server's key list had returned.
     new: usize,
     copied: u64,
     /// Why some items were not copied, though another attempt could copy them.
     failure: Option<String>,
-    /// A new owner cannot hold claims.
+    /// Whether copying is impossible, because a server lacks the meta commands or cas uniques that it needs.
     are_refused: bool,
 }
 
 impl Source {
-    /// Makes one attempt. `Done` means that the server has no item left that is worth a copy.
+    /// Makes one attempt to copy the moving keys off this server. `Done` means that no item worth copying is
+    /// left.
     pub(super) async fn copy(self) -> Outcome {
         let name = &self.server.name;
         match self.copy_lists().await {
@@ -152,7 +157,8 @@ impl Source {
     async fn copy_lists(&self) -> Result<Copies, InspectError> {
         let (mut handled, mut copied, mut lists) = (AHashSet::new(), 0, 0);
         loop {
-            // A key with an abandoned claim looks as if it were copied.
+            // An abandoned claim (placeholder item) on the new server makes its key look already copied, so
+            // another pass is needed after it expires.
             let has_claims = !self.moving.claims_are_over();
             let (copies, is_exact) = self.copy_list(&mut handled).await?;
             (copied, lists) = (copied + copies.copied, lists + 1);
@@ -172,7 +178,8 @@ impl Source {
         }
     }
 
-    /// Lists all keys of the server and copies those that move. Also returns whether its lists leave nothing out.
+    /// Lists all keys of the server and copies those that move. Also returns whether this kind of server
+    /// guarantees a complete key list.
     async fn copy_list(&self, handled: &mut AHashSet<u64>) -> Result<(Copies, bool), InspectError> {
         let mut connection = open(&self.server, &self.shared.settings.tls).await?;
         if !connection
@@ -317,8 +324,8 @@ impl Source {
         (self.moving.servers[old].address == self.server.address).then(|| self.after.placing().owner(key))
     }
 
-    /// Claims keys at their new owner, reads the claimed ones here, and stores them. Returns how many were stored, or
-    /// why some were not. Fails if this server does not answer.
+    /// Copies a batch: claims the keys on their new server, reads them from the old one, and stores them.
+    /// Returns the number stored, or why some were not. Fails if the old server does not reply.
     async fn copy_items(
         &self,
         from: &mut Connection,
@@ -344,20 +351,21 @@ impl Source {
             Some((key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
         });
         let claimed: Vec<(OwnedRequest, u64)> = claimed.collect();
-        // Ask the ledger only now. A write that missed this server before the claim is known by now, and a later one
-        // removes the claim.
+        // Check for pending deletes only after claiming the keys. A write that missed the old server before the
+        // claim has a pending delete by now, and a later write removes the claim.
         let may_read = |key: &[u8]| self.shared.invalidations.may_read(&self.server, key);
         let reads = claimed
             .iter()
             .map(|(key, _)| key.read_with_cas().filter(|_| may_read(&key.key)));
         let reads: Vec<_> = reads.collect();
-        // No item has this key, so only a doubt about the whole server covers it.
+        // No item can have the key " ", so this tests whether reads are blocked for the whole server.
         let is_closed = !may_read(b" ");
         let (found, failure) = match ask_all(from, reads).await {
             Ok(found) => (found, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        // Clients read the source again if the change is aborted, so they must still win its stale items.
+        // Reading a stale item took its recache token (meta flag `W`). Return the token, because clients read
+        // the old server again if the change is aborted.
         let returns = claimed.iter().zip(&found).filter_map(|((key, _), reply)| {
             let won = reply.as_ref().filter(|reply| reply.has_won_stale_item())?;
             Some(key.return_win(won.meta_flag(b'c')?, None))
@@ -368,7 +376,7 @@ impl Source {
             false => ask_all(from, returns).await.err(),
         };
         let mut found = found.into_iter();
-        // Each claim must be filled or given back.
+        // End every claim on the new server: store the copied value, or release the claim if there is none.
         let ends = claimed.iter().map(|(key, claim)| {
             let item = found.next().flatten().and_then(|reply| reply.item());
             let value = item.and_then(|item| Some((item.flags, item.exptime(unix())?, item.data)));
@@ -413,7 +421,7 @@ impl Source {
 /// Why items of a batch were not copied, although their old server answers.
 enum Missed {
     NewOwner,
-    /// The ledger allows no reads from the old server.
+    /// Reads from the old server are blocked until its pending deletes are applied.
     Closed,
 }
 
@@ -422,7 +430,7 @@ struct List<'h> {
     list: KeyList<Connection>,
     /// The server's clock when the listing began, in Unix seconds.
     its_time: u64,
-    /// The hashes of the keys that this list or an earlier one had.
+    /// The hashes of the keys already processed, in this pass over the server's key list or in an earlier one.
     handled: &'h mut AHashSet<u64>,
 }
 

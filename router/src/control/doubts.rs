@@ -15,22 +15,24 @@ use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::transition::Moving;
 use crate::route::tree::Config;
 
-/// How many rings a doubt keeps. Above it, the doubt covers more keys than needed.
+/// Maximum number of hash rings that describe one server's possibly stale keys. Above it, the description is
+/// simplified and covers more keys than needed.
 const RINGS_MAX: usize = 8;
-/// How many servers that have left are remembered. One that left before them is a stranger when it returns.
+/// Maximum number of removed servers whose possibly stale keys are remembered. A server that was removed before
+/// those is treated as unknown if it returns.
 const LEFT_MAX: usize = 256;
 
-/// The keys that a server has in one pool.
+/// The set of keys that one pool assigns to a server.
 #[derive(Debug, Clone)]
 pub(super) enum Share {
-    /// Those that the ring gives it.
+    /// The server owns the keys that this hash ring assigns to it.
     Of(Arc<KeyRing>),
-    /// Any, as in a replicated pool.
+    /// The server may hold any key, as in a replicated pool.
     Any,
 }
 
 impl Share {
-    /// Whether `other` has all its keys. False if that is not certain.
+    /// Whether every key of this set is also in `other`. Returns false if that cannot be proved.
     fn is_within(&self, other: &Self) -> bool {
         match (self, other) {
             (_, Self::Any) => true,
@@ -52,12 +54,13 @@ fn are_within(these: &[Share], those: &[Share]) -> bool {
     these.all(|share| those.iter().any(|other| share.is_within(other)))
 }
 
-/// The keys of each server, by its address, with the names of their pools.
+/// The key sets that each server owns, by server address. Each set comes with the name of its pool.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shares(BTreeMap<String, Vec<(String, Share)>>);
 
 impl Shares {
-    /// During a change, a server has the keys of both rings.
+    /// Collects the key sets of all servers in `config`. During a change of servers, a server owns its keys in
+    /// both the old and the new hash ring.
     pub(super) fn of<'m>(
         config: &Config,
         moving: impl Iterator<Item = (&'m String, &'m Arc<Moving>)>,
@@ -94,14 +97,16 @@ impl Shares {
     }
 }
 
-/// The keys that one server must forget: those that it had, except those that it has had all the time.
+/// The possibly stale keys that must be deleted from one server: those that it once owned, except those that it
+/// has owned without interruption.
 #[derive(Debug, Clone)]
 pub(super) struct Doubt {
     address: Address,
     had: Vec<Share>,
-    /// A key stays only if each of these has it.
+    /// The key sets that the server owned after each change. A key is kept only if the server owned it after
+    /// every change.
     keeps: Vec<Vec<Share>>,
-    /// Grows when the doubt covers more keys.
+    /// A version number that increases whenever more keys become possibly stale on this server.
     pub version: u64,
 }
 
@@ -115,12 +120,12 @@ impl Doubt {
         }
     }
 
-    /// Whether a server with these keys may be asked for a key that it must forget.
+    /// Whether a server that owns the key sets `shares` could be asked for one of its possibly stale keys.
     pub(super) fn is_due_with(&self, shares: &[Share]) -> bool {
         !self.keeps.iter().all(|keeps| are_within(shares, keeps))
     }
 
-    /// Whether the server certainly still has all keys that it had.
+    /// Whether the server is certain to still own every key that it owned, so that nothing needs to be deleted.
     pub(super) fn is_void(&self) -> bool {
         !self.is_due_with(&self.had)
     }
@@ -165,15 +170,15 @@ impl Rings for Doubt {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(into = "SavedDoubts", from = "SavedDoubts")]
 pub(super) struct Doubts {
-    /// The keys of each server in the configuration in use.
+    /// The key sets that each server owns in the current configuration.
     pub shares: Shares,
     by_address: BTreeMap<String, Doubt>,
     version: u64,
 }
 
 impl Doubts {
-    /// Notes that servers have the keys `next` from now on. Losses in pools that `are_recorded` are left to the
-    /// cluster's records. Returns the addresses of the servers that have left.
+    /// Switches to the key ownership `next`, and marks the keys that servers lose as possibly stale, except in
+    /// pools that the cluster tracks (`are_recorded`). Returns the removed servers.
     pub(super) fn advance(&mut self, next: Shares, are_recorded: impl Fn(&str) -> bool) -> Vec<String> {
         let before = std::mem::replace(&mut self.shares, next);
         let mut left = Vec::new();
@@ -208,7 +213,7 @@ impl Doubts {
         known.version = self.version;
     }
 
-    /// Removes a doubt, unless it has grown since `version`.
+    /// Marks a server as free of stale keys, unless more keys have become possibly stale since `version`.
     pub(super) fn settle(&mut self, address: &str, version: u64) {
         if self.get(address).is_some_and(|doubt| doubt.version == version) {
             self.by_address.remove(address);
@@ -223,14 +228,15 @@ impl Doubts {
         self.by_address.is_empty()
     }
 
-    /// The doubts of servers that have keys now, and whether each is due.
+    /// Returns the configured servers that may hold stale keys, each with those keys and whether clients could
+    /// request one of them.
     pub(super) fn in_use(&self) -> impl Iterator<Item = (&String, &Doubt, bool)> {
         let used = self.by_address.iter();
         let used = used.filter(|(address, _)| self.shares.0.contains_key(*address));
         used.map(|(address, doubt)| (address, doubt, doubt.is_due_with(&self.shares.at(address))))
     }
 
-    /// The addresses of all servers whose history is known.
+    /// The addresses of all servers that are in use, or whose possibly stale keys are still tracked.
     pub(super) fn met(&self) -> BTreeSet<String> {
         self.shares
             .0
@@ -240,7 +246,8 @@ impl Doubts {
             .collect()
     }
 
-    /// Goes on with servers under the new spelling of their addresses.
+    /// Replaces server addresses that are now written differently, such as `localhost` for `127.0.0.1`, and
+    /// keeps the servers' state.
     pub(super) fn rename(&mut self, renames: &BTreeMap<String, String>) {
         if renames.is_empty() {
             return;
@@ -264,7 +271,8 @@ impl Doubts {
     }
 }
 
-/// [`Doubts`] with each ring written once. A share is the index of its ring, or `None` for any key.
+/// The on-disk form of [`Doubts`], which stores each hash ring once. A key set is stored as the index of its
+/// ring, or as `None` for all keys.
 #[derive(Serialize, Deserialize)]
 struct SavedDoubts {
     rings: Vec<KeyRing>,

@@ -2,7 +2,7 @@
 
 use crate::route::config::check::ConfigError;
 
-/// The router goes on as before.
+/// Why a new configuration or server list was rejected. The router keeps using the old one.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
     #[error(transparent)]

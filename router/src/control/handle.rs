@@ -20,7 +20,7 @@ use crate::route::tree::{Config, NAMES_ROUNDS};
 use crate::shared::Shared;
 use crate::worker::WorkerHandle;
 
-/// How many orders wait for the driver. Further callers wait for room.
+/// Capacity of the command queue to the control loop. When it is full, callers wait.
 const ORDERS_MAX: usize = 64;
 /// How long a starting router waits for its coordinator, before it reports that it has started.
 const MEET_MAX: Duration = Duration::from_secs(5);
@@ -34,7 +34,8 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Returns the handle, and the driver's work until the router has `ended`.
+    /// Returns the handle for sending commands, and the future that runs the control loop until the router has
+    /// `ended`.
     pub(crate) fn new(
         shared: Arc<Shared>,
         driver: Driver,
@@ -59,12 +60,12 @@ impl Control {
 
     async fn order<T>(&self, order: impl FnOnce(Answer<T>) -> Order) -> Result<T, ChangeError> {
         let (answer, answered) = oneshot::channel();
-        // A driver that has ended drops the answer.
+        // If the control loop has ended, the reply channel is dropped, and the next line reports that.
         let _ = self.orders.send(order(answer)).await;
         answered.await.unwrap_or(Err(ChangeError::Ending))
     }
 
-    /// Waits until the router serves, or for a few seconds.
+    /// Waits until the router can send requests to servers, or for a few seconds at most.
     pub(crate) async fn started(&self) {
         let mut progress = self.shared.change.progress.subscribe();
         let serves = progress.wait_for(|progress| progress.since.is_some() && self.shared.gate.is_open());
@@ -78,20 +79,20 @@ impl Control {
     /// Waits until the requested servers are in use, or until it is known why they are not.
     pub(crate) async fn applied(&self) {
         let mut progress = self.shared.change.progress.subscribe();
-        // The sender lives as long as `shared`.
+        // Waiting cannot fail, because the channel's sender lives as long as `shared`.
         let _ = progress
             .wait_for(|progress| !progress.is_unapplied || !progress.delays.is_empty())
             .await;
     }
 
-    /// Looks up the names in a configuration, so that the driver does not wait for them.
+    /// Resolves the DNS names in a configuration in advance, so that the control loop does not block on them.
     async fn resolve_names(&self, definition: &Definition) {
         for _ in 0..NAMES_ROUNDS {
             let live = LiveState {
                 names: self.shared.names.table(),
                 ..self.shared.live.clone()
             };
-            // The driver reports errors.
+            // Ignore an invalid configuration here. The control loop validates it again and reports the error.
             let Ok(config) = Config::check(definition.clone(), &self.shared.settings.defaults, &live, 0)
             else {
                 return;
@@ -102,7 +103,8 @@ impl Control {
         }
     }
 
-    /// Makes `definition` the router's own configuration. Other servers come into use afterwards.
+    /// Makes `definition` the router's own configuration. Changes to its server lists take effect later, after
+    /// this returns.
     pub(crate) async fn load(
         &self,
         definition: Definition,
@@ -112,7 +114,8 @@ impl Control {
         self.order(|answer| Order::Load(definition, file, answer)).await
     }
 
-    /// Asks for other servers. Returns true once they are in use, or false if the change is known to wait.
+    /// Requests a new server list for a pool. Returns true once the list is in use, or false if the change is
+    /// known to be delayed.
     pub(crate) async fn change(&self, change: ListChange) -> Result<bool, ChangeError> {
         let definition = self
             .shared
@@ -123,22 +126,23 @@ impl Control {
         self.order(|answer| Order::Change(change, answer)).await
     }
 
-    /// Forces the changes that wait for an operator.
+    /// Forces the waiting changes of servers, skipping the safety checks that delay them.
     pub(crate) async fn force(&self) -> Result<(), ChangeError> {
         self.order(Order::Force).await
     }
 
-    /// Gives up the changes that wait or run. Returns why that is not possible, if it is not.
+    /// Cancels the waiting or running changes of servers. Returns the reason if that is not possible.
     pub(crate) async fn abort(&self) -> Result<Option<&'static str>, ChangeError> {
         self.order(Order::Abort).await
     }
 
-    /// Asks for the pools without the server called `name`.
+    /// Requests the removal of the server called `name` from all its pools.
     pub(crate) async fn leave(&self, name: String) -> Result<(), ChangeError> {
         self.order(|answer| Order::Leave(name, answer)).await
     }
 
-    /// Reads the file of users again. One that cannot be used changes nothing.
+    /// Reloads the file of users that may log in. If the file is unreadable or invalid, the old users stay in
+    /// effect.
     pub(crate) fn reread_users(&self) {
         if let Some(users) = &self.shared.users
             && let Err(error) = users.reload()
@@ -154,7 +158,8 @@ impl Control {
             let _ = tokio::task::spawn_blocking(move || shared.settings.tls.reread(mode)).await;
             return;
         };
-        // Versions of the file must reach the driver in the order in which they were read.
+        // Hold the lock, so that concurrent reloads apply versions of the file in the order in which they were
+        // read.
         let _turn = file.turn.lock().await;
         let (shared, watched) = (Arc::clone(&self.shared), Arc::clone(&file));
         let read = tokio::task::spawn_blocking(move || {

@@ -18,7 +18,7 @@ use super::doubts::Doubt;
 use crate::server_lists::other_routers;
 use crate::shared::Shared;
 
-/// The least time that a server gets for a probe, beside the time to connect.
+/// Minimum timeout for probing a server, in addition to the connect timeout.
 const PROBE_MIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
@@ -44,7 +44,7 @@ async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
     Ok(Outcome::Items { count, are_saved })
 }
 
-/// Deletes the keys of `doubt` at the server.
+/// Deletes the possibly stale keys that `doubt` describes from the server.
 pub(super) async fn clean(shared: &Shared, server: &Server, doubt: Doubt, order: SweepOrder) -> Outcome {
     let (name, emptied) = (&server.name, doubt.keeps_nothing());
     match shared.invalidations.sweep(server, Arc::new(doubt), order).await {
@@ -73,7 +73,8 @@ pub(super) async fn clean(shared: &Shared, server: &Server, doubt: Doubt, order:
     }
 }
 
-/// The order for a cleaning that a change or a client waits for, or that nothing waits for.
+/// Builds the options for deleting a server's stale keys. If a change or a client is waiting, the cleanup runs
+/// fast, and also on servers that other programs use.
 pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> SweepOrder {
     SweepOrder {
         pace: if is_awaited { Pace::Hurry } else { Pace::Leisure },
@@ -82,7 +83,8 @@ pub(super) fn sweep_order(is_awaited: bool, epoch: Option<(String, u64)>) -> Swe
     }
 }
 
-/// Fails if the server does not own most of its items. It then probably belongs to another cluster.
+/// Fails if most of a server's items have keys that it does not own. Such a server probably belongs to another
+/// cluster.
 pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(), String> {
     let name = &server.name;
     match survey(shared, server, doubt).await {
@@ -91,12 +93,13 @@ pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Dou
              send POST /topology with the same servers and \"force\": true"
         )),
         Err(error) if error.is_retryable() => Err(format!("cannot delete old values from {name}: {error}")),
-        // Keys that a server does not list are not deleted either.
+        // A server that refuses to list its keys passes the check, because the cleanup deletes only listed
+        // keys.
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// How many items the server must forget, and how many it has.
+/// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
 async fn survey(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(u64, u64), InspectError> {
     let tls = &shared.settings.tls;
     if proxy::kind(server, tls).await? == ServerKind::Proxy {

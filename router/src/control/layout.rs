@@ -10,7 +10,8 @@ use coordination::records::{PoolRecord, PoolShape, Shape, fingerprint};
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
-/// The kinds of pool that cannot share a name in one cluster.
+/// The names of two pool kinds. A pool must not be sharded on one router of a cluster and replicated on
+/// another.
 pub(super) const SHARDED: &str = "sharded";
 pub(super) const REPLICATED: &str = "replicated";
 
@@ -24,7 +25,8 @@ pub(super) struct Placement {
 impl Placement {
     pub(super) fn of(view: &PoolView, mode: Mode) -> Self {
         let kind = view.topology.as_ref().map(|topology| topology.hash.to_string());
-        // Older routers of a cluster compare the bare name of the hash.
+        // In a cluster, leave out the hash's settings, because routers of older releases compare only the
+        // hash's name.
         let settings = view.hashed.as_ref().filter(|_| mode == Mode::Alone);
         let detail = settings.map(|settings| (settings.checksum(), &settings.tags));
         let detail = detail.filter(|(checksum, tags)| *checksum != 0 || tags.is_some());
@@ -49,7 +51,7 @@ impl Placement {
         }
     }
 
-    /// The placement that a record has, or leads to.
+    /// Returns the hash and servers of a pool record. During a change of servers, these are the new ones.
     pub(super) fn after(record: &PoolRecord) -> Self {
         Self {
             hash: record.hash.clone(),
@@ -57,7 +59,7 @@ impl Placement {
         }
     }
 
-    /// The placement that a record's change began with.
+    /// Returns the hash and servers that a pool had before the change in `record`.
     pub(super) fn before(record: &PoolRecord) -> Self {
         Self {
             hash: record.old_hash.as_ref().unwrap_or(&record.hash).clone(),
@@ -75,9 +77,10 @@ impl Placement {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Layout {
-    /// The pools that have a record: each key has one owner, and no other pool places keys differently there.
+    /// The sharded pools, whose server lists are tracked in records. Each key has one owner, and no other pool
+    /// hashes keys differently to the same servers.
     pub pools: BTreeMap<String, Pool>,
-    /// Pools with the same ring as another pool, whose record they follow.
+    /// Maps each pool that has the same hash ring as another pool to that pool, whose record it shares.
     pub twins: BTreeMap<String, String>,
     pub shape: Shape,
 }
@@ -93,7 +96,8 @@ impl Layout {
             let Placement { hash, mut servers } = Placement::of(view, mode);
             let list = config.definition.servers(name);
             let is_replicated = config.replicated.iter().any(|pool| pool.name == *name);
-            // Other routers can take over only a list that the pool has for itself.
+            // In a cluster, a pool needs its own plain server list to get a record, because other routers must
+            // be able to adopt the list.
             let can_have_record = view.pool.eject.is_none() && (list.is_some() || mode == Mode::Alone);
             let kind = if is_replicated {
                 REPLICATED.to_owned()
@@ -125,7 +129,7 @@ impl Layout {
         layout
     }
 
-    /// The name of the record that `pool` follows, if it is sharded.
+    /// The name of the record that holds the server list of `pool`. `None` if the pool is not sharded.
     pub(super) fn record_of<'l>(&'l self, pool: &'l str) -> Option<&'l str> {
         let is_sharded = self.shape.0.get(pool).is_some_and(|shape| shape.kind == SHARDED);
         is_sharded.then(|| self.twins.get(pool).map_or(pool, String::as_str))

@@ -8,25 +8,25 @@ use tokio::sync::oneshot;
 use super::error::ChangeError;
 use crate::route::config::definition::{Definition, ServerList};
 
-/// What becomes of the keys that other servers own after a change.
+/// What happens to the items whose keys move to a different server when a pool's servers change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 pub(crate) enum KeyMigration {
-    /// Their new servers get them from the old ones.
+    /// The items are copied from their old servers to their new ones.
     #[default]
     #[serde(rename = "warm")]
     Copy,
-    /// They are misses.
+    /// The items are not copied, so gets of the moved keys miss.
     #[serde(rename = "cold")]
     Drop,
 }
 
-/// A request for other servers in one pool.
+/// A request to replace the server list of one pool.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListChange {
     pub pool: String,
     pub list: ServerList,
     pub hash: Option<String>,
-    /// Skips the checks: many servers may go at once, and new ones are emptied.
+    /// Skips the safety checks: many servers may be removed at once, and new servers are flushed.
     pub force: bool,
     pub how: KeyMigration,
 }
@@ -34,13 +34,14 @@ pub(crate) struct ListChange {
 pub(super) type Answer<T> = oneshot::Sender<Result<T, ChangeError>>;
 
 pub(super) enum Order {
-    /// Use this configuration, which was read from that file.
+    /// Load this configuration. The path is the file that it was read from, if any.
     Load(Definition, Option<PathBuf>, Answer<()>),
-    /// The answer is whether the servers are in use. If not, the change waits.
+    /// Replace a pool's server list. The reply is true once the new list is in use, or false if the change is
+    /// delayed.
     Change(ListChange, Answer<bool>),
-    /// Force the changes that wait.
+    /// Force the waiting changes of servers, skipping their safety checks.
     Force(Answer<()>),
-    /// Give up the changes that run or wait. The answer says why that is not possible.
+    /// Cancel the running or waiting changes of servers. The reply holds the reason if that is not possible.
     Abort(Answer<Option<&'static str>>),
     /// Take the server with this name out of its pools.
     Leave(String, Answer<()>),

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 
 use crate::route::tree::Config;
 
-/// The new spelling of each address that only `old` has.
+/// Maps each server address that only `old` has to the address in `new` that resolves to the same IP addresses
+/// and port.
 pub(super) fn between(old: &Config, new: &Config) -> BTreeMap<String, String> {
     let (before, after) = (places(old), places(new));
     let gone = before

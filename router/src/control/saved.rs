@@ -16,15 +16,15 @@ use super::doubts::Doubts;
 use crate::server_lists::PublishedList;
 
 const FILE: &str = "configurations.json";
-/// The version of the fields that all releases read.
+/// The state file's format version. It covers only the fields that all releases read.
 const FORMAT: u32 = 1;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Saved {
     format: u32,
-    /// Oldest first. The last one was in use.
+    /// The router's recent configurations, oldest first. The last one was in use when the file was written.
     pub configurations: Vec<Value>,
-    /// The server list that clients got last, with its version.
+    /// The server list and version that `config get cluster` last returned to clients.
     #[serde(rename = "told_list", default, skip_serializing_if = "Option::is_none")]
     pub published: Option<PublishedList>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,13 +35,14 @@ pub(crate) struct Saved {
 pub(super) struct SavedRecord {
     /// The name of the cluster that the records are from. `None` for a router without a coordinator.
     pub cluster: Option<String>,
-    /// The fingerprint of the file or command line as it was read.
+    /// A hash of the configuration file or command line, without changes made through the admin API.
     pub source: String,
-    /// That configuration with the lists that operators have sent since.
+    /// The router's own configuration, including the server lists set through the admin API.
     pub own: Value,
     pub shape: Shape,
     pub pools: Records,
-    /// The lists that wait, for a router without a coordinator.
+    /// The outstanding requests for new server lists, by pool. They are saved only by a router without a
+    /// coordinator.
     pub wants: BTreeMap<String, Want>,
     pub doubts: Doubts,
 }

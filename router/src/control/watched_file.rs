@@ -7,26 +7,30 @@ use config_file::{self, BuildContext, Source};
 use parking_lot::Mutex;
 use servers::tls::ReloadMode;
 
-/// Files and their texts.
+/// The path and contents of each file that a configuration was read from.
 type Files = Vec<(PathBuf, String)>;
 
 pub(crate) struct ConfigFile {
     pub(super) path: PathBuf,
-    /// All files that were read for it; none if it was gone.
+    /// The files that the configuration was last read from, with their contents. `None` if the main file could
+    /// not be read.
     seen: Mutex<Option<Files>>,
-    /// Held from reading the file until its contents are in use.
+    /// Serializes reloads. It is held from reading the configuration file until the router has loaded its
+    /// contents.
     pub(super) turn: tokio::sync::Mutex<()>,
 }
 
 impl ConfigFile {
-    /// The configuration in use was read from the files `seen`.
+    /// Creates the watcher state for the configuration file at `path`. `seen` holds the files that the current
+    /// configuration was read from.
     pub(crate) fn new(path: PathBuf, seen: Option<Files>) -> Self {
         let seen = Mutex::new(seen);
         let turn = tokio::sync::Mutex::default();
         Self { path, seen, turn }
     }
 
-    /// Reads the file. Returns `None` if it is unchanged and `mode` allows that, so an error is returned once.
+    /// Reads the configuration file. Returns `None` if it is unchanged and `mode` does not force a reload, so
+    /// that each error is reported only once.
     pub(super) fn read(
         &self,
         mode: ReloadMode,
@@ -36,7 +40,8 @@ impl ConfigFile {
         // The path is followed anew each time, so that a swapped symbolic link is seen.
         let text = match config_file::text(&self.path) {
             Ok(text) => text,
-            // A file that is being replaced is gone for a moment.
+            // The file may be missing only briefly while it is replaced. Report the error once, and read the
+            // file again next time.
             Err(message) => {
                 let path = self.path.display().to_string();
                 return seen.take().map(|_| Err(ConfigError { path, message }));

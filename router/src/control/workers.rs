@@ -11,18 +11,19 @@ use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use crate::worker::{Control, WorkerHandle, config_barrier};
 
-/// How long a worker may take to name a request's servers.
+/// How long the router waits for a worker to report which servers a request would be routed to.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How often workers are asked to meet, and the pause in between.
+/// Maximum attempts to switch all workers to a new configuration together, and the pause between attempts.
 const ATTEMPTS_MAX: usize = 20;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Whether workers may use different configurations for a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SwitchMode {
-    /// They meet, and their clients wait for the slowest.
+    /// All workers switch together at a barrier, so their clients wait for the slowest worker.
     Barrier,
-    /// Neighbouring phases of a change work together, so no worker waits.
+    /// Each worker switches without waiting for the others. This is safe between consecutive phases of a change
+    /// of servers.
     Independent,
 }
 

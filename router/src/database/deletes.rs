@@ -76,10 +76,10 @@ fn encode(key: &[u8], out: &mut BytesMut) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Said {
     Deleted,
-    /// Servers have missed the delete, and the ledger has it for them.
+    /// Some servers missed the delete, and a pending delete is queued for them.
     Pending,
     Failed,
-    /// A server or a route does not accept the request. It may after its settings have changed.
+    /// A server or a route rejected the delete. A retry may succeed after its settings have changed.
     Refused,
 }
 
@@ -93,26 +93,29 @@ fn said(reply: &[u8]) -> Said {
     }
 }
 
-/// Keys whose deletes are in the ledger, and whether the ledger has saved them.
+/// Keys that have pending deletes, and whether those were saved to disk.
 type Kept = (Vec<Key>, AckOutcome);
 
 /// The task that sends the deletes.
 pub(super) struct Sender<'d> {
     database: &'d Database,
     ledger: &'d Ledger,
-    /// The keys of `POST /changes` until their repeat, which no log would bring again after a restart.
+    /// The file that keeps keys from `POST /changes` until their second, delayed delete. Unlike changes from
+    /// the database log, they are not delivered again after a restart.
     repeats: Option<&'d KeyFile>,
     saved_repeats: AHashSet<Key>,
     outbox: Outbox,
     /// The keys that wait for a reply, in the order of their requests.
     sent: VecDeque<Key>,
-    /// Each key of the outbox is in this channel at most once.
+    /// The channel that reports when pending deletes have been saved. It is bounded in practice, because each
+    /// queued key is in it at most once.
     kept: (mpsc::UnboundedSender<Kept>, mpsc::UnboundedReceiver<Kept>),
     was_refused: bool,
 }
 
 impl<'d> Sender<'d> {
-    /// `left` are the keys that an earlier process has left in `repeats`.
+    /// Creates the sender of deletes. `left` holds the keys that an earlier process saved in `repeats` and did
+    /// not finish deleting.
     pub(super) fn new(
         database: &'d Database,
         ledger: &'d Ledger,
@@ -205,7 +208,8 @@ impl<'d> Sender<'d> {
         if let (Durability::Own, Some(repeats)) = (durability, self.repeats) {
             self.saved_repeats.insert(Arc::clone(&delete.key));
             let batch = delete.batch.upgrade().inspect(|batch| batch.expect(1));
-            // If the key is not saved, only a restart loses its repeat.
+            // Ignore a failure to save the key. Its second, delayed delete is then lost only if the router
+            // restarts.
             repeats.insert(&delete.key, move |_is_saved| {
                 if let Some(batch) = batch {
                     batch.one_applied();

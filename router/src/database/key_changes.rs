@@ -7,36 +7,37 @@ use std::collections::BTreeSet;
 
 use invalidation::Pattern;
 
-/// With more variants of one template, the pattern matches every key.
+/// Maximum number of rewritten variants of one key template. Above it, a pattern that matches every key is used
+/// instead.
 const VARIANTS_MAX: usize = 256;
 
-/// The literal parts of a key, with any bytes between them.
+/// A key pattern, given as its literal parts. Any bytes may appear between two parts.
 type Parts = Vec<Vec<u8>>;
 
-/// What the routes of a configuration can do to a key.
+/// The ways in which a configuration's routes may rewrite a key before it reaches a server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeyChanges {
     pub strips_routing_prefix: bool,
     pub adds_prefix: bool,
     pub adds_suffix: bool,
-    /// Text may be inserted before a hash stop.
+    /// Whether a route may insert text into a key before the hash stop (`|#|`).
     pub splits_keys: bool,
-    /// Letters may be inserted between a digit and a colon.
+    /// Whether shard splitting may insert letters into a key, between a digit and a colon.
     pub splits_shards: bool,
-    /// Inner routes come first.
+    /// The key prefix replacements that routes make, with those of inner routes first.
     pub replacements: Vec<Replacement>,
 }
 
-/// A route that puts `new` in the place of the start of a key.
+/// A route's rewrite that replaces the start of a key with `new`.
 #[derive(Debug, Clone)]
 pub(crate) struct Replacement {
-    /// `None` stands for any bytes of the same length as `new`.
+    /// The key prefix that is replaced. `None` stands for any bytes of the same length as `new`.
     pub old: Option<Vec<u8>>,
     pub new: Vec<u8>,
 }
 
 impl KeyChanges {
-    /// Patterns for all keys that routes can make of a key that matches `template`.
+    /// Returns patterns that cover every key into which the routes could rewrite a key that matches `template`.
     pub(crate) fn patterns(&self, template: Pattern) -> Vec<Pattern> {
         if host::without("a truncate follows changed keys") {
             return vec![template];
@@ -63,7 +64,7 @@ impl KeyChanges {
         variants.into_iter().map(widen).collect()
     }
 
-    /// Cuts a literal part where a route may insert text.
+    /// Splits a literal part of a key pattern at each position where a route may insert text.
     fn pieces(&self, part: &[u8]) -> Parts {
         let mut pieces = Parts::new();
         let (mut piece, mut is_after_digit) = (Vec::new(), false);
@@ -84,7 +85,8 @@ impl Replacement {
         let Some((head, rest)) = parts.split_first() else {
             return Vec::new();
         };
-        // An outer route may have added a prefix, so the end of the old text is enough for a match.
+        // An outer route may have added the start of the old prefix, so the key only has to match the end of
+        // that prefix.
         let lengths: Vec<usize> = match &self.old {
             None => vec![self.new.len()],
             Some(old) => {
@@ -95,14 +97,16 @@ impl Replacement {
         };
         let replace = |length: usize| match head.get(length..) {
             Some(left) => [&[self.new.clone(), left.to_vec()], rest].concat(),
-            // The replaced text reaches into a column, and perhaps beyond it.
+            // The replaced prefix extends into a column's value and perhaps beyond, so anything may follow the
+            // new prefix.
             None => vec![self.new.clone(), Vec::new()],
         };
         lengths.into_iter().map(replace).collect()
     }
 }
 
-/// The key behind `/region/cluster/`, if the template starts with a slash.
+/// Returns the key pattern without its routing prefix (`/region/cluster/`), or `None` if it does not start with
+/// a slash.
 fn without_routing_prefix(parts: &Parts) -> Option<Parts> {
     parts.first().filter(|head| head.starts_with(b"/"))?;
     let slashes = parts
@@ -112,13 +116,15 @@ fn without_routing_prefix(parts: &Parts) -> Option<Parts> {
     let Some((number, at)) = { slashes }.nth(2) else {
         return Some(vec![Vec::new(); 2]);
     };
-    // A column may hold slashes, and the prefix then ends earlier.
+    // A column's value may contain slashes, so the routing prefix may end earlier. Allow any bytes at the
+    // start.
     let start = (number > 0).then(Vec::new);
     let behind = start.into_iter().chain([parts[number][at + 1..].to_vec()]);
     Some(behind.chain(parts[number + 1..].iter().cloned()).collect())
 }
 
-/// Drops the empty parts in the middle, which match anything.
+/// Builds a key pattern from its literal parts. Empty parts in the middle are dropped, because they do not
+/// restrict the match.
 fn tidy(parts: Parts) -> Pattern {
     let last = parts.len().saturating_sub(1);
     let parts = parts.into_iter().enumerate();

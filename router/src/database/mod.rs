@@ -56,7 +56,8 @@ use tables::{ALL, Forgetting, Note, Noted};
 
 /// Maximum number of queued deletes. At the limit, reading the log pauses.
 const DELETES_MAX: usize = 200_000;
-/// Maximum number of unfinished orders to forget a table. At the limit, reading the log pauses.
+/// Maximum number of unfinished requests to delete all keys of a table. At the limit, reading the database log
+/// pauses.
 const TABLES_MAX: usize = 1000;
 /// Capacity of the channel to the task that sends the deletes.
 const ORDERS_MAX: usize = 1000;
@@ -86,7 +87,8 @@ pub(crate) enum InvalidateError {
 pub(crate) enum Durability {
     /// The database delivers the change again from its log.
     Log,
-    /// The change is not delivered again, so the router saves its keys for their repeat, if it has a state folder.
+    /// The change is not delivered again, so the router saves its keys in the state folder, if it has one,
+    /// until their second, delayed delete.
     Own,
 }
 
@@ -131,7 +133,7 @@ pub(crate) struct Database {
     pub rules_error: Mutex<Option<String>>,
     poll: Option<Duration>,
     state: Option<PathBuf>,
-    /// Set when the ledger has locked the folder `state`.
+    /// The state folder, if any. It is set only after the pending-delete ledger has locked the folder.
     folder: OnceLock<Option<Folder>>,
     survives: Survives,
     room: Arc<Semaphore>,
@@ -140,7 +142,7 @@ pub(crate) struct Database {
     table_room: Arc<Semaphore>,
     table_orders: mpsc::Sender<Forgetting>,
     note: Note,
-    /// The unfinished deletes for missed changes.
+    /// The unfinished batches that delete all keys of tables whose database changes the router has missed.
     missed: Mutex<Vec<Arc<Batch>>>,
     reported: Mutex<BTreeSet<ColumnProblem>>,
     pub counts: Counts,
@@ -219,7 +221,8 @@ impl Database {
         };
         let is_damaged = left.remove(EVERY_KEY);
         noted.extend(is_damaged.then(|| ALL.to_owned()));
-        // The note must name all of them before it is written again.
+        // Register all tables left by the earlier process first, so that rewriting the file of unfinished
+        // tables loses none.
         let noted: Vec<Noted> = noted.into_iter().map(|table| self.note.add(table)).collect();
         let follow = async {
             for table in noted {
@@ -255,7 +258,8 @@ impl Database {
         }
     }
 
-    /// Opens the file of repeats. Also returns the keys and the tables that an earlier process has left.
+    /// Opens the file of keys that await their second delete. Also returns the keys and tables whose deletes an
+    /// earlier process left unfinished.
     async fn open_files(&self, Folder { path, disk }: &Folder) -> (Option<KeyFile>, Keys, Vec<String>) {
         let tables = Note::read(path, disk).await;
         match KeyFile::open(path, "database", self.survives, disk).await {
@@ -273,7 +277,8 @@ impl Database {
         }
     }
 
-    /// Carries out the orders to forget a table, each at its own pace.
+    /// Executes the requests to delete all keys of a table. They run concurrently, so a slow one does not delay
+    /// the others.
     async fn forget_tables(
         &self,
         mut orders: mpsc::Receiver<Forgetting>,
@@ -422,7 +427,8 @@ impl Database {
         ordered.map_err(|_closed| InvalidateError::Stopping)
     }
 
-    /// Queues the deletes for a table whose changes were missed. Reads that name a position miss meanwhile.
+    /// Queues the deletion of all keys of a table whose changes were missed. Until it finishes, gets that
+    /// require a database log position return misses.
     async fn forget_missed(&self, table: Noted) {
         let rules = self.rules.load_full();
         let templates = match table.name() {
@@ -433,7 +439,8 @@ impl Database {
         self.positions.iter().for_each(|positions| positions.forget());
         self.missed.lock().push(Arc::clone(&batch));
         self.save_note().await;
-        // If the router stops now, the note leaves the table to the next start.
+        // If the router stops now, the table is already saved in the state folder, and the next start deletes
+        // its keys.
         if self
             .delete_all(table, templates, &batch, Durability::Own)
             .await

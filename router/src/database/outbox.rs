@@ -27,15 +27,18 @@ pub(crate) type Key = Arc<[u8]>;
 #[derive(Debug)]
 pub(crate) struct Delete {
     pub key: Key,
-    /// The sender of `POST /changes` may stop waiting, and its batch then ends.
+    /// The batch that tracks this delete. The reference is weak, because the batch ends if the caller of `POST
+    /// /changes` stops waiting.
     pub batch: Weak<Batch>,
-    /// Keeps a batch of the log alive.
+    /// Keeps the batch alive if the change came from the database log.
     _of_log: Option<Arc<Batch>>,
-    /// A request that is sent from this time on finishes the delete.
+    /// When the second, delayed delete is due. A successful request sent at or after this time finishes the
+    /// delete.
     repeat_at: Instant,
     /// Where the key is registered as unfinished, for reads that name a log position.
     positions: Option<Arc<Positions>>,
-    /// Counts against the limit. The deletes that an earlier process has left have none.
+    /// This delete's share of the limit on queued deletes. `None` for deletes recovered from an earlier
+    /// process.
     _room: Option<OwnedSemaphorePermit>,
 }
 
@@ -56,7 +59,8 @@ impl Delete {
         }
     }
 
-    /// Marks the delete as one of the log, and registers its key in `positions` until it is finished.
+    /// Marks the delete as caused by the database log, and registers its key in `positions` until the delete is
+    /// finished.
     pub(crate) fn of_log(mut self, positions: Option<&Arc<Positions>>) -> Self {
         self._of_log = self.batch.upgrade();
         self.positions = positions.inspect(|positions| positions.begin(&self.key)).cloned();
@@ -79,7 +83,7 @@ impl Drop for Delete {
 /// The result of one attempt to delete a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The key is deleted, or the ledger has saved its delete for the servers that missed it.
+    /// The key is deleted, or a pending delete is saved on disk for each server that missed the request.
     Done,
     /// The delete failed and must be retried.
     Failed,
@@ -88,7 +92,7 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Ready,
-    /// The request serves the first `covers` deletes.
+    /// A delete request for the key is in flight. It covers the key's first `covers` queued deletes.
     Sent {
         at: Instant,
         covers: usize,
@@ -101,7 +105,7 @@ enum State {
 /// The unfinished deletes of one key, oldest first.
 struct Entry {
     deletes: VecDeque<Delete>,
-    /// How many of them wait only for their repeat.
+    /// How many of the key's deletes have succeeded once and now wait only for their second, delayed delete.
     applied: usize,
     state: State,
     failures: u32,
@@ -137,7 +141,8 @@ impl Outbox {
                 entry.applied
             }
         };
-        // The new delete replaces those that nobody waits for separately.
+        // The new delete replaces unsent deletes of the same key that belong to the same batch, or to a batch
+        // that has ended.
         let is_replaced =
             |earlier: &Delete| earlier.batch.strong_count() == 0 || earlier.batch.ptr_eq(&delete.batch);
         while entry.deletes.len() > settled
@@ -150,7 +155,7 @@ impl Outbox {
         entry.deletes.push_back(delete);
     }
 
-    /// The number of keys.
+    /// The number of keys with unfinished deletes.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -172,7 +177,7 @@ impl Outbox {
         self.waiting.first().map(|(due, _)| *due)
     }
 
-    /// Returns true if all deletes of the key are finished.
+    /// Records the result of a delete request. Returns true if all deletes of the key are now finished.
     pub(crate) fn answered(&mut self, key: &Key, outcome: Outcome, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(key) else {
             return false;

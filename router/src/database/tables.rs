@@ -23,28 +23,32 @@ use super::key_changes::KeyChanges;
 const FILE: &str = "database-missed.json";
 /// The table name that stands for all tables with an invalidation rule.
 pub(super) const ALL: &str = "*";
-/// How long a change waits for the servers although its entries are saved. Routers without a coordinator read
-/// the keys until they are deleted.
+/// How long to wait for servers to delete a table's keys after the pending deletes are saved. Routers without a
+/// coordinator can read those keys until they are deleted.
 const SERVER_PATIENCE: Duration = Duration::from_secs(2);
 
-/// The tables whose keys the next start must forget.
+/// The tables whose cache keys are not completely deleted yet. The list is saved, so that the next start can
+/// finish the work.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Note(Arc<Mutex<Tables>>);
 
 #[derive(Debug, Default)]
 struct Tables {
-    /// The number of unfinished [`Forgetting`]s of each table.
+    /// For each table, the number of unfinished requests to delete all its keys ([`Forgetting`]).
     unfinished: BTreeMap<String, usize>,
-    /// The next step of the log's reader may reveal missed changes.
+    /// Whether the database log reader may be about to find that it missed changes. While this is set, the
+    /// saved list covers all tables.
     expects_all: bool,
 }
 
-/// A table in the [`Note`]. Dropping it does not write the file.
+/// A guard that keeps a table in the list of unfinished tables ([`Note`]). Dropping it updates the list in
+/// memory, but not the file.
 #[derive(Debug)]
 pub(super) struct Noted(Note, String);
 
 impl Note {
-    /// The tables that an earlier process has left. A file that cannot be read stands for all tables.
+    /// Reads the tables whose keys an earlier process did not finish deleting. An unreadable file counts as
+    /// listing all tables.
     pub(super) async fn read(folder: &Path, disk: &Disk) -> Vec<String> {
         let file = folder.join(FILE);
         let tables = match disk.run(move |files| files.read(&file)).await {
@@ -104,7 +108,7 @@ impl Drop for Noted {
     }
 }
 
-/// The order to forget the keys of one table. It counts as one delete of its batch.
+/// A request to delete all cache keys of one table. It counts as one delete in its batch.
 #[derive(Debug)]
 pub(super) struct Forgetting {
     pub templates: Vec<Template>,
@@ -134,7 +138,8 @@ impl Forgetting {
         self.batch.one_finished();
     }
 
-    /// Returns when the servers have forgotten the keys, or will do so even after a restart of this router.
+    /// Queues pending deletes for the table's key patterns on all servers. Returns once they are applied or, if
+    /// they are saved on disk, after a short wait at most.
     async fn record(&self, ledger: &Ledger, changes: &KeyChanges) {
         let templates = self.templates.iter().map(|template| Pattern(template.literals()));
         let patterns: BTreeSet<Pattern> = templates

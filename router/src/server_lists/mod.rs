@@ -68,7 +68,7 @@ impl ServerLists {
         }
     }
 
-    /// The list that clients get now. `control` saves it.
+    /// The server list that `config get cluster` currently returns, for saving in the state file.
     pub(crate) fn last_published(&self) -> PublishedList {
         self.published.lock().clone()
     }

@@ -23,11 +23,12 @@ use super::version;
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
-/// The key of the shared item. Server changes neither copy nor delete it.
+/// The key of the item in which routers record their server lists. A change of servers neither copies nor
+/// deletes it.
 const KEY: &str = "hearth.routers";
 /// The TTL of the item `hearth.routers`, in seconds.
 const TTL_SECONDS: u64 = 60;
-/// Maximum age of a line, allowing for clock skew between machines.
+/// Maximum age of a router's line in the item `hearth.routers`, allowing for clock skew between machines.
 const LINE_SECONDS_MAX: u64 = 120;
 /// The maximum number of router lines in the item `hearth.routers`, and of pools in one line.
 const LINES_MAX: usize = 64;
@@ -49,7 +50,7 @@ fn fingerprint(text: &str) -> u64 {
     spooky64(text.as_bytes())
 }
 
-/// One router's line in the shared item.
+/// One router's line in the item `hearth.routers`, which describes the server lists that it uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
     router: String,
@@ -121,7 +122,7 @@ impl Line {
     }
 }
 
-/// The item's new lines: other routers' recent lines, plus `own`.
+/// Returns the new lines of the item `hearth.routers`: the recent lines of other routers, plus `own`.
 fn merged(found: &[Line], own: &Line) -> Vec<Line> {
     let is_fresh =
         |line: &&Line| line.unix.abs_diff(own.unix) <= LINE_SECONDS_MAX && line.router != own.router;

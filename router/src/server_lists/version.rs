@@ -15,9 +15,9 @@ const BEGIN_UNIX: u64 = 1_735_689_600;
 /// The source of a server list's version.
 pub(crate) enum VersionBy<'r> {
     ThisRouter,
-    /// The cluster. The version is derived from these rings.
+    /// The version is derived from these hash rings, which the cluster has agreed on.
     Cluster(&'r BTreeMap<String, ResizeRecord>),
-    /// The cluster, which this router has not reached yet.
+    /// The version is unknown, because this router has not reached its cluster yet.
     Unknown,
 }
 

@@ -44,7 +44,8 @@ pub(crate) struct Checked {
     status: ConfigStatus,
 }
 
-/// The parts of a router. Run the ledger with `membership`, start workers, and give `driver` to `Control::new`.
+/// The components of a router before it starts. The caller runs the pending-delete ledger with `membership`,
+/// starts the workers, and passes `driver` to `Control::new`.
 pub(crate) struct Assembled {
     pub shared: Arc<Shared>,
     pub common: Arc<Common>,
@@ -81,7 +82,8 @@ impl Checked {
         })
     }
 
-    /// Continues from the state folder, which `ledger` has locked. Other routers know this one as `name`.
+    /// Builds the router's components from the saved state in the state folder, which `ledger` has locked.
+    /// `name` identifies this router to the others.
     pub(crate) fn assemble(
         self,
         options: &Options,

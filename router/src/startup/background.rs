@@ -26,7 +26,7 @@ pub(crate) struct Background {
     pub workers: Arc<Common>,
     pub driver: Driver,
     pub file: Option<ConfigFile>,
-    /// The routes by which other routers reach this one as their coordinator.
+    /// The HTTP endpoints through which other routers use this router as their coordinator.
     pub store_routes: axum::Router,
     pub stop: Stop,
     pub signals: Signals,
@@ -99,7 +99,7 @@ impl Background {
             drop(hears);
         };
         host::spawn(started);
-        // The driver runs in this task, so that a panic in it stops the router.
+        // The control loop runs in this task, so that a panic in it stops the router.
         driver.await;
     }
 }

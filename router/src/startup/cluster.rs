@@ -38,7 +38,8 @@ pub(super) fn resolver(
     }))
 }
 
-/// The store of the coordinator. If that is this router, also the routes by which the others reach it.
+/// Returns the coordinator's record store. If this router is the coordinator, also returns the HTTP endpoints
+/// that serve the store to other routers.
 pub(super) fn coordinator(
     options: &Options,
     etcd: Option<Arc<Etcd>>,

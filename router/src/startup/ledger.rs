@@ -13,7 +13,7 @@ use super::error::StartError;
 use super::running::Vital;
 use crate::args::{Coordinator, Options};
 
-/// Opens the ledger. With a state folder, it locks the folder and loads the saved entries.
+/// Opens the ledger of pending deletes. With a state folder, it locks the folder and loads the saved entries.
 pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk) -> Result<Arc<Ledger>, StartError> {
     let limits = BacklogConfig {
         limit_bytes: options.spool_limit as u64,
@@ -35,13 +35,14 @@ pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk) -> Result<Arc<Ledg
     })?)
 }
 
-/// The thread that runs the ledger. It ends when `ended` becomes true or is dropped.
+/// The thread that runs the ledger of pending deletes. It ends when `ended` becomes true or is dropped.
 pub(crate) struct LedgerThread {
     pub ended: watch::Sender<bool>,
     pub thread: JoinHandle<()>,
 }
 
-/// Starts the ledger's thread, and waits for its first look at the notices of other routers.
+/// Starts the thread that handles pending deletes, and waits until it has checked once for pending deletes
+/// announced by other routers.
 pub(crate) fn start(
     ledger: &Arc<Ledger>,
     cluster: Option<Membership>,

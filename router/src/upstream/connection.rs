@@ -144,12 +144,13 @@ pub(crate) struct ServerConnection {
     /// An operator has drained the server. In-flight requests complete, but no new ones are sent.
     drained: bool,
     ledger: Arc<Ledger>,
-    /// The server's account in the ledger.
+    /// The state of this server's pending deletes, shared by all workers.
     pub account: Arc<ServerBacklog>,
-    /// The newest socket, as the ledger knows it.
+    /// The registration of the latest socket with the pending-delete ledger, which tracks timed-out writes that
+    /// may still be executed.
     pub(super) named: Option<NamedConnection>,
-    /// Equals the account's `is_behind`, but is always true while the server is drained or retired. The fast path then
-    /// needs only one check.
+    /// Whether some keys may not be read on this server because of pending deletes. It is also true while the
+    /// server is drained or removed, so the fast path needs only one check.
     is_special: Arc<AtomicBool>,
     /// Number of the worker's server connections that have closed.
     pub ended: Rc<Cell<u64>>,
@@ -335,7 +336,8 @@ impl ServerConnection {
         self.link = ConnectionState::Greeting(Box::pin(greeting), by);
     }
 
-    /// Handles a server that accepts the connection and does not answer the greeting.
+    /// Handles a server that accepts the connection but does not reply to the router's initial handshake
+    /// commands.
     pub(super) fn greeting_timed_out(&mut self, now: Micros) {
         self.counters.failures.add(1);
         let change = match self.health.tko() {
@@ -348,7 +350,8 @@ impl ServerConnection {
         self.abandon(UpstreamError::Late);
     }
 
-    /// Replaces an idle connection that was opened before the server's kind was known.
+    /// Reconnects if this idle connection skipped the initial handshake commands, because the type of server
+    /// was not known when it was opened.
     #[inline]
     pub(crate) fn greet_again(&mut self, now: Micros) {
         if self.named.as_ref().is_some_and(NamedConnection::lacks_greeting)
@@ -363,7 +366,8 @@ impl ServerConnection {
     pub(super) fn greeted(&mut self, mut socket: Socket, named: NamedConnection, now: Micros) {
         self.connected_at = now;
         if named.found_unclean() && self.flight.tags().any(|asked| !asked.op.ignores_item()) {
-            // These requests were admitted before the server's contents were known.
+            // The handshake showed that the server may hold stale values. Fail the requests that were queued
+            // before that was known.
             self.abandon(UpstreamError::Enqueued);
         }
         self.named = Some(named);

@@ -10,10 +10,12 @@ use servers::server::Server;
 
 use crate::net::socket::{Read, Socket};
 
-/// The size of one read, and the longest line of the reply.
+/// The read buffer size, and the maximum line length, for a server's reply to the handshake on a new
+/// connection.
 const LINE_MAX_BYTES: usize = 4096;
 
-/// Names the connection and checks the server's contents, as far as the server can do that.
+/// Runs the handshake on a new server connection: names the connection and checks whether the server may hold
+/// stale values, as far as the server supports that.
 pub(super) async fn greet(
     mut socket: Socket,
     ledger: Arc<Ledger>,
@@ -33,7 +35,8 @@ pub(super) async fn greet(
     Ok((socket, greeting.finish()?))
 }
 
-/// Sends and reads as much as possible. Returns whether the reply is complete.
+/// Sends the handshake and reads its reply as far as possible without blocking. Returns whether the reply is
+/// complete.
 fn exchange(
     socket: &mut Socket,
     cx: &mut Context<'_>,

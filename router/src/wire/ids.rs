@@ -51,6 +51,7 @@ pub(crate) struct Watcher(pub u8);
 impl Watcher {
     /// No handle watches the request.
     pub(crate) const NONE: Self = Self(0);
-    /// The name that `upstream` uses for [`Watcher::NONE`].
+    /// An alias of [`Watcher::NONE`], meaning that no route handle is notified of misses. The module `upstream`
+    /// uses it.
     pub(crate) const NOBODY: Self = Self::NONE;
 }

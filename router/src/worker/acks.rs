@@ -12,17 +12,17 @@ use crate::wire::request::ReplyFormat;
 /// The request that waits for a pending delete to be saved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Waiter {
-    /// A task. It gets the outcome in place of a server's reply.
+    /// A routing task waits. It gets the result of saving the pending delete in place of a server's reply.
     Task { id: TaskId, place: u32 },
     /// A client whose delete missed a server.
     Client { to: ReplyTo, quiet: bool },
     /// A client whose set missed a server of a pool with `set_errors: not-stored`.
     Set { to: ReplyTo, expect: ReplyFormat },
-    /// A client that is sent no reply until then.
+    /// A client whose replies are held back until the pending delete for its failed write is saved.
     Withheld(ClientId),
 }
 
-/// The outcomes that a worker has not processed yet.
+/// The results of saving pending deletes that a worker has not processed yet.
 #[derive(Debug)]
 pub(crate) struct AckQueue {
     outcome: Mutex<Vec<(Waiter, AckOutcome)>>,

@@ -35,12 +35,14 @@ pub(crate) struct Core {
     pub sessions: Sessions,
     pub servers: Arena<ServerConnection, ServerTag>,
     pub root: Handle,
-    /// It takes the place of the routes while the gate is not open, and keeps them meanwhile.
+    /// The route that replaces the route tree while the router may not send requests to servers. It keeps the
+    /// real route tree meanwhile.
     closed: Rc<ClosedRoute>,
     is_open: bool,
-    /// When the worker's clock began, in the unit of the gate.
+    /// When the worker's clock started, in microseconds of the process-wide clock.
     began_micros: u64,
-    /// When to check again that the ledger has looked for the notices of other routers.
+    /// When the worker must next verify that the router has recently checked for pending deletes announced by
+    /// other routers.
     lease_until: Micros,
     trees: RetiredRoutes,
     pub config: Arc<Config>,

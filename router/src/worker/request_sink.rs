@@ -153,8 +153,8 @@ impl RequestSink for Core {
     }
 
     fn task_began(&mut self, id: TaskId, to: ReplyTo, request: &Rc<OwnedRequest>) {
-        // Only classic gets go untracked. A meta read may wait for the server's version, and a later delete
-        // must not overtake it.
+        // Track every request except classic gets. A meta read may wait for the server's `version` reply, and
+        // the client's later delete must not overtake it.
         if request.op.is_get() && request.expect == ReplyFormat::Retrieval {
             return;
         }
@@ -222,8 +222,8 @@ fn refused(
 }
 
 impl Core {
-    /// Delays the reply to a failed write until the ledger has saved its entry and the other routers know it. That is
-    /// needed if the write may still arrive, and if a route handle may answer with a success.
+    /// Delays the reply to a failed write until its pending delete is saved and announced to other routers.
+    /// This is needed if the write may still execute, or if a route handle may report success.
     #[cold]
     fn write_failed(&mut self, server: ServerId, (op, to): (Op, ReplyTo), error: UpstreamError) {
         let entries = match to {

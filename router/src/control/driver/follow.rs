@@ -26,15 +26,17 @@ use crate::route::state::gate::GateState;
 use crate::route::tree::{Config, NAMES_PATIENCE};
 use crate::shared::Shared;
 
-/// How long to wait after records could not be followed.
+/// How long the router waits before it retries after failing to apply the pool records or to switch routes.
 const FAILURE_REST: Duration = Duration::from_millis(500);
-/// How long a router that starts or was paused looks at the servers for newer records, before it serves without its coordinator.
+/// How long a router that has started or was suspended checks the cache servers for signs of a newer server
+/// list, before it serves without its coordinator.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
-/// The epochs of the shortest change, and of one change after all servers were called unclean.
+/// How far one change of servers advances a pool's epoch: at least, and at most if all servers were first
+/// marked as possibly holding stale values.
 const EPOCHS_OF_A_CHANGE: u64 = 4;
 const EPOCHS_OF_ONE_CHANGE_MAX: u64 = 5;
 
-/// Waits until these names have been looked up, or for a few seconds. Returns whether any was unknown.
+/// Waits until these DNS names are resolved, or for a few seconds. Returns whether any name needed a lookup.
 pub(in crate::control) async fn resolve<'q>(
     shared: &Shared,
     queries: impl IntoIterator<Item = &'q Query>,
@@ -50,7 +52,8 @@ pub(in crate::control) async fn resolve<'q>(
 }
 
 impl Driver {
-    /// Routes new requests by the records in the view.
+    /// Makes the workers route new requests by the latest pool records (server lists and phases) read from the
+    /// store.
     pub(super) async fn follow(&mut self) {
         let view = Arc::clone(&self.view);
         let records = view
@@ -125,7 +128,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Makes a router without saved records place keys like the routers that already serve.
+    /// Makes a router that joins a cluster without saved state place keys like the routers that are already
+    /// serving.
     fn join_routes(&mut self) -> Result<(), ChangeError> {
         let (view, own) = (Arc::clone(&self.view), self.own.layout.shape.clone());
         let serving = view
@@ -168,7 +172,7 @@ impl Driver {
         }
     }
 
-    /// Keeps what is known of servers whose address a record spells in another way now.
+    /// Carries a server's state over to its new address when a pool record writes the same address differently.
     fn carry_over_renames(&mut self, records: &Records) {
         let mut renames = BTreeMap::new();
         for (pool, record) in records.iter().filter(|(_, record)| record.phase == Phase::Steady) {
@@ -184,7 +188,8 @@ impl Driver {
             renames.extend(renamed.map(|(old, new)| (old.address.clone(), new.address.clone())));
         }
         self.doubts.rename(&renames);
-        // The ledger knows a server by its address, so its entries would not reach the server any more.
+        // Pending deletes are stored by address and would no longer reach the renamed server, so treat all its
+        // keys as stale.
         for status in self.shared.pending().iter().filter(|status| status.depth > 0) {
             if let Some(address) = renames.get(&status.replica.address.to_string()) {
                 self.doubts.add(Doubt::new(address, vec![Share::Any], Vec::new()));
@@ -192,7 +197,8 @@ impl Driver {
         }
     }
 
-    /// The router served by the records `served` while the others went on: its writes may have missed the owners.
+    /// Marks keys as possibly stale if the servers changed while this router was cut off and used the old pool
+    /// records `served`. Its writes may have gone to the wrong servers.
     fn doubt_what_became_old(&mut self, served: &Records) {
         for (pool, was) in served {
             let Some(now) = self.seen.followed.get(pool).cloned() else {
@@ -220,7 +226,8 @@ impl Driver {
         self.watch_doubts();
     }
 
-    /// Uses the routes that this router offers.
+    /// Switches the workers to this router's own new routes, which have been waiting for other routers or for
+    /// servers.
     pub(super) async fn switch_routes(&mut self) {
         let (layout, records) = (self.own.layout.clone(), self.seen.followed.clone());
         match self.adopt(layout, records, SwitchMode::Barrier).await {
@@ -232,12 +239,13 @@ impl Driver {
         }
     }
 
-    /// Builds the configuration in use anew, if something that it depends on has changed.
+    /// Rebuilds the configuration in use if DNS results, ejected servers or the router's own configuration have
+    /// changed.
     pub(super) async fn rebuild_if_needed(&mut self) {
         if self.is_stale
             && let Err(error) = self.rebuild().await
         {
-            // An error in the configuration stays until the next change.
+            // Retry only temporary errors. An invalid configuration stays invalid until something changes.
             self.is_stale = error.is_temporary();
             self.failed(error);
         }
@@ -260,7 +268,8 @@ impl Driver {
         self.adopt_if(true, layout, records, mode).await
     }
 
-    /// Makes all workers use `layout` and `records`. Without `serves`, the gate stays closed and nothing is recorded.
+    /// Switches all workers to `layout` and `records`. If `serves` is false, the router still sends no requests
+    /// to servers and saves no state.
     async fn adopt_if(
         &mut self,
         serves: bool,
@@ -278,7 +287,7 @@ impl Driver {
         }
         let config = Arc::new(config);
         self.take_note(serves, &config, layout, records);
-        // The file comes first: no worker may act on a record that a restart would not find.
+        // Save the state file first, so that no worker uses a pool record that would be lost in a restart.
         self.save_if_needed().await;
         self.is_stale = !self.workers.switch(&config, mode).await;
         if self.is_stale {
@@ -288,7 +297,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Updates everything that follows from using `config`, before the workers get it.
+    /// Updates the state that depends on `config`, such as possibly stale keys and the recipients of pending
+    /// deletes. Call this before the workers get `config`.
     pub(super) fn take_note(&mut self, serves: bool, config: &Config, layout: Layout, records: Records) {
         let before = std::mem::replace(&mut self.layout, layout);
         self.seen.followed = records;
@@ -307,7 +317,8 @@ impl Driver {
             let ended = ended
                 .filter(|(pool, _)| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
             for (pool, record) in ended {
-                // No leader cleans this pool any more. What a server holds beside its own keys is old.
+                // The pool no longer has a record, so the leading router will not clean its servers. Treat
+                // every key that a server does not own as stale.
                 let placed = self
                     .builder
                     .find(&config.definition, pool, &Placement::after(record));
@@ -340,7 +351,8 @@ impl Driver {
         self.update_offer(config);
     }
 
-    /// Gives each sharded pool a record, and no other pool. A router alone needs no store to agree on them.
+    /// Creates a record for each sharded pool and drops the records of other pools. A router without a
+    /// coordinator can do this without consulting the store.
     fn found_own_records(&mut self) {
         let (records, terms) = (&mut self.seen.followed, &self.place.terms);
         records.retain(|pool, _| self.layout.pools.contains_key(pool));
@@ -404,7 +416,8 @@ impl Driver {
         }
     }
 
-    /// Says so if the router's own configuration has other servers than the record.
+    /// Logs a warning if the router's own configuration lists different servers for `pool` than the cluster has
+    /// agreed on.
     pub(super) fn warn_of_other_list(&self, pool: &str, record: &PoolRecord) {
         let own = self.own.layout.pools.get(pool);
         let Some(own) = own.filter(|own| !self.is_alone() && !own.is_discovered && own.servers != record.new)
@@ -422,7 +435,8 @@ impl Driver {
         );
     }
 
-    /// Makes discovery go on from the servers that the cluster uses, whatever this router has found.
+    /// Resets service discovery's current server list to the one that the cluster uses, whatever this router
+    /// has discovered itself.
     fn hold_discovered(&self) {
         let records = self.seen.followed.iter().filter(|_| !self.is_alone());
         for (pool, record) in records.filter(|(_, record)| record.phase == Phase::Steady) {
@@ -440,7 +454,8 @@ impl Driver {
         }
     }
 
-    /// Compares the router's own layout with that of `used`, for the crate `control`.
+    /// Compares the key placement of the router's own configuration with that of `used`, and records the
+    /// difference as a proposed change for the crate `control`.
     pub(super) fn update_offer(&mut self, used: &Config) {
         let (own, mode) = (&self.own.layout, self.place.terms.mode);
         let pools = self
@@ -471,7 +486,7 @@ impl Driver {
         });
     }
 
-    /// Keeps clients from reading keys at servers whose doubts are due.
+    /// Blocks reads of possibly stale keys on servers that own those keys again, until the keys are deleted.
     pub(super) fn watch_doubts(&mut self) {
         let mut earlier = std::mem::take(&mut self.watched);
         for (address, doubt, is_due) in self.doubts.in_use() {
@@ -503,7 +518,7 @@ impl Driver {
         self.is_unsaved = true;
     }
 
-    /// The names of the servers that are read again only after they have been emptied.
+    /// The names of the servers that get no reads until they have been emptied.
     pub(super) fn withheld(&self) -> Vec<String> {
         let held = self
             .doubts
@@ -519,7 +534,8 @@ impl Driver {
         server.map_or(address, |(_, server)| &server.name).to_owned()
     }
 
-    /// Holds the clients' requests while the routers of this shape decide on a switch.
+    /// Pauses client requests while the routers with the same key placement decide whether to switch to new
+    /// routes together.
     pub(super) fn pause_for_switch(&mut self) {
         let routes = &self.seen.routes;
         let switch = self.view.switches.get(&routes.shape.fingerprint());
@@ -530,12 +546,13 @@ impl Driver {
         if pausing != self.pausing {
             (self.pausing, self.seen.routes.paused) = (pausing, 0);
             self.set_gate();
-            // Requests count as old only once their routes have been replaced.
+            // Force a rebuild of the routes. The router can only wait for in-flight requests whose route tree
+            // has been replaced.
             self.is_stale |= pausing.is_some();
         }
     }
 
-    /// Notes that all requests of earlier configurations have ended, if they have.
+    /// Checks whether all requests that began under earlier configurations have ended, and records it if so.
     pub(super) async fn confirm(&mut self) {
         let has_claims = |(pool, moving): (&String, &Arc<crate::route::pool::transition::Moving>)| {
             let is_pull = self
@@ -549,7 +566,8 @@ impl Driver {
         if !self.is_confirming || self.is_stale || self.builder.all_moving().any(has_claims) {
             return;
         }
-        // A request that ends may leave a claim behind, so look at the claims again afterwards.
+        // A request that ends may leave a claim (placeholder item) on a server, so check for claims again
+        // afterwards.
         if !self.workers.old_requests_ended().await || self.builder.all_moving().any(has_claims) {
             return;
         }
@@ -585,7 +603,8 @@ impl Driver {
             .pools
             .keys()
             .any(|pool| !self.seen.followed.contains_key(pool));
-        // The others go on without a router only after its session and `--router-dead-after`.
+        // The other routers change servers without this one only after its session has expired and
+        // `--router-dead-after` has passed.
         let horizon = now + SESSION_TTL + terms.lost_router_after / 2;
         if let Some(until) = self.in_touch_until() {
             return match terms.on_partition {
@@ -611,7 +630,8 @@ impl Driver {
         if self.open_until.is_some_and(|until| until <= now) {
             self.looks_until = Some(now + LOOK_AGAIN);
         }
-        // A router that reaches the coordinator is about to get the newest records there.
+        // If the coordinator is reachable, current pool records will arrive soon, so do not start serving by
+        // the old ones.
         if self.is_reachable || !self.peers.has_looked || self.looks_until.is_some_and(|until| now < until) {
             let open = self.open_until.filter(|until| now < *until);
             return open.map_or(GateState::Closed, GateState::OpenUntil);

@@ -28,16 +28,18 @@ use state::Written;
 pub(super) use state::report_failure;
 pub(crate) use state::{Driver, Place};
 
-/// The longest time between two decisions.
+/// The longest interval between two runs of the control loop.
 const TICK: Duration = Duration::from_secs(1);
-/// The same while the router waits for old requests to end, and while it copies or watches for ejections.
+/// Shorter intervals of the control loop: while waiting for requests of an earlier configuration to end, and
+/// while copying keys or watching for servers to eject.
 const CONFIRM_TICK: Duration = Duration::from_millis(2);
 const BUSY_TICK: Duration = Duration::from_millis(100);
-/// How long a router that ends tries to remove its record.
+/// How long a stopping router tries to deregister from the coordinator.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
 impl Driver {
-    /// Runs until the router has `ended`. A change that is under way stays in the records.
+    /// Runs the control loop until the router has `ended`. An unfinished change of servers stays in the pool
+    /// records, so that it can be continued.
     pub(super) async fn run(
         mut self,
         workers: Workers,
@@ -60,7 +62,7 @@ impl Driver {
             reads_all.send_replace(self.seen.offer.is_some());
             tokio::select! {
                 biased;
-                // An error means that the sender is gone, which is an end too.
+                // An error means that the channel's sender was dropped, which also ends the loop.
                 _ = ended.wait_for(|ended| *ended) => break,
                 Some(report) = reports.recv() => self.learn(report),
                 Some(done) = self.work.join_next() => self.job_ended(done),
@@ -73,11 +75,13 @@ impl Driver {
         }
         link.abort();
         self.work.abort_all();
-        // If this fails, the others wait for `--router-dead-after`.
+        // If deregistering fails, the other routers wait for `--router-dead-after` before they continue without
+        // this one.
         let _ = timeout(LEAVE_MAX, link::leave(&*store, &terms.prefix, &terms.id)).await;
     }
 
-    /// Decides and acts once. Returns when to do so again.
+    /// Runs one iteration of the control loop: decides on the next step and executes it. Returns when to run
+    /// again.
     async fn round(&mut self, requests: &mpsc::UnboundedSender<Request>) -> Instant {
         self.poll_sources();
         self.pause_for_switch();
@@ -117,7 +121,8 @@ impl Driver {
         soonest.fold(clock::now() + tick, Instant::min)
     }
 
-    /// Returns whether the action is complete. If not, the link reports its end.
+    /// Executes a control action. Returns false if it is a write to the record store, whose result is reported
+    /// later.
     async fn act(
         &mut self,
         action: Action,
@@ -127,7 +132,7 @@ impl Driver {
         self.add_notes(std::mem::take(&mut decision.notes));
         let mut write = |swap: Swap, free: Vec<String>, written: Written| {
             self.written = Some(written);
-            // The link runs as long as this task.
+            // Sending cannot fail, because the task that talks to the record store runs as long as this one.
             let _ = requests.send(Request::Write { swap, free });
             false
         };
@@ -161,7 +166,8 @@ impl Driver {
         }
         let id = |session: Option<_>| session.map(|(id, _)| id);
         if id(session) != id(self.seen.session) {
-            // The others may have gone on without this router.
+            // The coordinator session has changed, so other routers may have changed the servers without
+            // waiting for this one.
             self.seen.heard = 0;
         }
         self.seen.session = session;
@@ -175,7 +181,8 @@ impl Driver {
         if !view.routers.contains_key(&self.place.terms.id) || view.revision < self.seen.heard {
             (self.seen.heard, self.seen.confirmed, self.was_unlisted) = (0, 0, true);
             if was_listed && self.place.terms.mode == Mode::Cluster {
-                // If the store has lost its data, other routers follow lost records until their sessions end.
+                // The coordinator may have lost its data. Start no change until the sessions of other routers
+                // expire, because they may still use the lost records.
                 self.seen.rests_until = Some(clock::now() + SESSION_TTL);
             }
         }
@@ -186,14 +193,16 @@ impl Driver {
         self.view = view;
     }
 
-    /// Brings the observations up to date that no event reports.
+    /// Refreshes the inputs of the next control decision that no event updates, such as the time and the state
+    /// of other routers.
     fn observe(&mut self) {
         let seen = &mut self.seen;
         seen.unix_ms = u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX);
         seen.out_of_touch.clone_from(&self.peers.out_of_touch);
         seen.used_by_others = self.peers.epochs.keys().cloned().collect();
         if self.has_failed_to_save {
-            // A restart would not know of a change that began now.
+            // Start no change of servers while the state file cannot be written, because a restart would lose
+            // it.
             seen.rests_until = seen.rests_until.max(Some(clock::now() + TICK));
         }
         self.observe_doubts();

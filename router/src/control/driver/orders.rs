@@ -18,9 +18,11 @@ use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
 
 impl Driver {
-    /// The caller may have stopped waiting, so errors of sending are ignored.
+    /// Executes a command from the admin API or the file watcher. Errors in sending the result are ignored,
+    /// because the caller may have stopped waiting.
     pub(super) async fn obey(&mut self, order: Order) {
-        // The caller may read the progress before the next round has published it.
+        // Mark a change as waiting now, because the caller may read the progress before the control loop next
+        // updates it.
         self.shared
             .change
             .progress
@@ -39,7 +41,7 @@ impl Driver {
         }
     }
 
-    /// Checks a configuration that is to become the router's own.
+    /// Validates a new configuration for this router, and checks that its hash functions match the cluster's.
     fn check(&self, definition: &Definition, file: Option<&Path>) -> Result<(Config, Layout), ChangeError> {
         let checked = self.builder.check(definition).map_err(|error| match file {
             Some(file) => error.of_file(file),
@@ -53,7 +55,7 @@ impl Driver {
         Ok((config, layout))
     }
 
-    /// Replaces the router's own configuration. Returns the layout of the one before.
+    /// Replaces the router's own configuration. Returns the key placement of the previous one.
     pub(super) fn set_own(&mut self, config: Config, layout: Layout) -> Layout {
         self.builder.remember(&config);
         if layout.shape != self.own.layout.shape {
@@ -91,7 +93,8 @@ impl Driver {
         let before = self.set_own(config, layout);
         for (name, pool) in self.own.layout.pools.clone() {
             let earlier = before.pools.get(&name);
-            // In a cluster, a file that says what it said before asks for nothing, whatever the cluster has decided since.
+            // In a cluster, request a change only if the file's server list was edited. An unchanged list must
+            // not undo what the cluster has decided since.
             let is_edited =
                 earlier.is_some_and(|earlier| earlier.servers != pool.servers) && !pool.is_discovered;
             if is_edited || self.is_alone() {
@@ -110,7 +113,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The request for the servers that the router's own configuration gives a pool.
+    /// Builds the request to change a pool's servers to those in the router's own configuration.
     pub(super) fn want_of(&mut self, name: &str, pool: &Pool, cause: &str) -> Want {
         let mut want = Want {
             cold: self.shared.settings.warm_for.is_zero(),
@@ -129,14 +132,16 @@ impl Driver {
                     .clone();
             }
             if !want.renames.is_empty() && self.builder.find(&self.base(), name, &renamed).is_none() {
-                // Copying would take each item from the server that it is meant for.
+                // The address renames cannot be applied, so change servers without copying. The source and the
+                // destination of a copy would be the same server.
                 (want.renames, want.cold) = (Default::default(), true);
             }
         }
         want
     }
 
-    /// Queues a list for the store. It replaces the one that waited.
+    /// Queues a requested server list for writing to the record store. It replaces any request for this pool
+    /// that is still queued.
     pub(super) fn request(&mut self, pool: &str, want: Want) {
         if self.layout.record_of(pool) != Some(pool) {
             return;
@@ -166,7 +171,8 @@ impl Driver {
         }
     }
 
-    /// Returns the name of the record and the placement that it will have, if the pool has a record.
+    /// Starts an operator's change of servers. Returns the pool's name and, if the pool has a record, its
+    /// future hash and servers.
     async fn begin_change(
         &mut self,
         change: &ListChange,
@@ -182,7 +188,8 @@ impl Driver {
             .get(name)
             .filter(|_| self.layout.record_of(name) == Some(name))
             .cloned();
-        // A cluster keeps the list in its record. Routers take a discovered list only when most of them find it.
+        // In a cluster, a fixed server list goes into the pool's record, not into this router's configuration.
+        // A discovered list is adopted only when most routers find it.
         if self.is_alone() || pool.as_ref().is_none_or(|pool| pool.is_discovered) {
             self.set_own(config, layout);
             self.offer.force |= change.force && self.seen.offer.is_some();
@@ -222,7 +229,8 @@ impl Driver {
         self.update_offer(&self.shared.config.load_full());
     }
 
-    /// Withdraws the changes that wait, or else takes back those that run. Returns why neither is possible.
+    /// Cancels the waiting changes of servers or, if there are none, rolls back the running ones. Returns the
+    /// reason if neither is possible.
     fn abort(&mut self) -> Option<&'static str> {
         let records = self.seen.followed.clone();
         let waiting = records.iter().filter(|(pool, record)| {
@@ -289,7 +297,7 @@ impl Driver {
         None
     }
 
-    /// Makes a configuration that was valid before the router's own again.
+    /// Restores an earlier valid configuration as the router's own configuration.
     fn take_own(&mut self, definition: &Definition) {
         if let Ok((config, layout)) = self.check(definition, None) {
             self.set_own(config, layout);

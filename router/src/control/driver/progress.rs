@@ -70,7 +70,8 @@ impl Driver {
             self.wanted_names.clear();
             self.want_names();
         }
-        // In a cluster, the delays may be those of an earlier request.
+        // Reply early to a delayed change only without a cluster. In a cluster, the reported delays may belong
+        // to an earlier request.
         let is_delayed = self.is_alone() && !progress.delays.is_empty();
         self.shared.change.progress.send_replace(progress);
         for waiter in std::mem::take(&mut self.waiters) {

@@ -26,7 +26,8 @@ impl Driver {
         self.update_ejections();
     }
 
-    /// Checks the router's own configuration again, because names may stand for other servers now.
+    /// Rebuilds the router's own configuration after DNS or discovery results have changed, because its pools
+    /// may now have different servers.
     pub(super) fn names_changed(&mut self) {
         let used = self.shared.config.load_full();
         if self.own.config.queries.is_empty() && used.queries.is_empty() {
@@ -59,7 +60,7 @@ impl Driver {
         self.is_stale |= built.is_ok_and(|config| !config.has_the_servers_of(&used));
     }
 
-    /// Takes over the lists of DNS and other sources that have settled.
+    /// Adopts the server lists from DNS and other discovery sources once they have stopped changing.
     pub(super) fn adopt_discovered(&mut self) {
         let now = clock::now();
         self.discovered_at = now;
@@ -94,7 +95,8 @@ impl Driver {
             pools.insert(pool.name.as_str());
             let seen = pool.servers.iter().map(|server| {
                 let seen = self.shared.registry.seen(&server.name);
-                // A server that cannot be emptied gets no reads, so these would not show its failure.
+                // Count a server as failing if deleting its stale values fails. Reads of those keys are
+                // blocked, so they would not reveal the failure.
                 let is_failing = self.cannot_be_cleaned(&server.address.to_string());
                 (
                     server.name.as_str(),

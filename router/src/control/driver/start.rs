@@ -24,8 +24,8 @@ use crate::route::tree::Config;
 use crate::shared::Shared;
 
 impl Driver {
-    /// Replaces the configuration in `shared`, which is the router's own, by the one that the saved records call for.
-    /// It may wait for DNS.
+    /// Creates the driver at startup, and replaces the configuration in `shared` with one that uses the server
+    /// lists from the saved state. It may block on DNS.
     pub(crate) fn new(shared: Arc<Shared>, place: Place, saved: Saved) -> Result<Self, ChangeError> {
         let mut driver = Self::fresh(shared, place, &saved);
         let cluster = driver.shared.cluster.as_ref().map(|cluster| cluster.name.clone());
@@ -51,7 +51,7 @@ impl Driver {
             .for_each(|(pool, record)| driver.warn_of_other_list(pool, record));
         driver.take_note(driver.has_records, &config, driver.layout.clone(), records);
         driver.announce(Arc::new(config));
-        // Clients wait until the first round has saved the records.
+        // Send no client requests to servers until the control loop has run once and saved the pool records.
         driver.shared.gate.set(if driver.is_alone() {
             GateState::Paused
         } else {
@@ -125,7 +125,8 @@ impl Driver {
 
     fn restore(&mut self, record: SavedRecord) {
         let mode = self.place.terms.mode;
-        // Lists that operators have sent stay in force until the file or the command line changes.
+        // Server lists set through the admin API stay in force until the configuration file or the command line
+        // changes.
         let is_same_source = record.source == self.own.source;
         let is_edited = is_same_source && record.own != *self.own.config.definition.written();
         if let Some(config) = is_edited.then(|| self.checked(&record.own.into())).flatten() {
@@ -157,7 +158,8 @@ impl Driver {
             let (before, after) = (Placement::before(&saved), Placement::after(&saved));
             let continues = after == Placement::wanted(own) || is_same_source && !own.is_discovered;
             let mut is_known = |placement| self.builder.find(&base, &pool, placement).is_some();
-            // Otherwise the new list is used at once, and the doubts cover the keys that move.
+            // Resume the saved record only if its server lists still apply. Otherwise the configured list is
+            // used at once, and the keys that move are marked as possibly stale.
             if continues && is_known(&after) && (saved.phase == Phase::Steady || is_known(&before)) {
                 let want = record.wants.get(&pool).filter(|_| is_same_source);
                 self.seen
@@ -168,7 +170,8 @@ impl Driver {
         }
     }
 
-    /// Derives the doubts from the configurations that an earlier release has saved.
+    /// Works out which servers may hold stale keys from a state file of an earlier release, which contains only
+    /// past configurations.
     fn doubt_earlier_configurations(&mut self) {
         for definition in self.builder.earlier.clone() {
             if let Some(config) = self.checked(&definition) {

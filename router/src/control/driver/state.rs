@@ -28,51 +28,53 @@ use crate::route::tree::Config;
 use crate::server_lists::PublishedList;
 use crate::shared::Shared;
 
-/// Where a router keeps its records.
+/// Where a router stores its pool records (server lists and change phases): the record store and the state
+/// folder.
 pub(crate) struct Place {
     pub terms: Terms,
     pub store: Arc<dyn Store>,
     pub disk: Disk,
-    /// `--state`
+    /// The state folder, from `--state`.
     pub folder: Option<PathBuf>,
 }
 
-/// The write that the link is making.
+/// The write to the record store that is in progress: a record, or a requested server list for a pool.
 pub(super) enum Written {
     Record,
     Want(String, Box<Want>),
 }
 
-/// The router's own configuration: its file or command line, with the lists that operators have sent to it.
+/// The router's own configuration: its file or command line, plus the server lists set through its admin API.
 pub(super) struct Own {
-    /// The fingerprint of the file or command line alone.
+    /// A hash of the configuration file or command line, without changes made through the admin API.
     pub source: String,
     pub config: Config,
     pub layout: Layout,
 }
 
-/// An operator who waits until other servers are in use.
+/// An admin request that waits until a pool's new server list is in use.
 pub(super) struct Waiter {
     pub pool: String,
-    /// `None` for a pool without a record.
+    /// The requested hash and servers. `None` if the pool has no record, as with a replicated pool.
     pub placement: Option<Placement>,
     pub answer: Answer<bool>,
 }
 
-/// What the driver knows of a doubt that a server in use has.
+/// The cleanup state of a configured server that may hold stale keys.
 pub(super) struct Watched {
     pub version: u64,
-    /// When the last request had ended that could store such keys there.
+    /// Since when no in-flight request can still write the possibly stale keys to this server.
     pub quiet_since: Option<Instant>,
-    /// Set while the doubt is due.
+    /// Blocks reads of the possibly stale keys. It is set while clients could request them from this server.
     pub hold: Option<Hold>,
 }
 
 pub(super) struct Running {
     pub task: AbortHandle,
-    /// A copy is not aborted, because it has to give its claims back.
+    /// Set if the job copies keys. Such a job is asked to stop instead of being aborted, because it must
+    /// release its claims on the servers.
     pub copying: Option<Arc<Copying>>,
-    /// The version of the doubt that the server had when a cleaning began.
+    /// For a cleanup job, the version of the server's set of possibly stale keys when the job began.
     pub version: Option<u64>,
 }
 
@@ -82,9 +84,11 @@ pub(crate) struct Driver {
     pub(super) workers: Workers,
     pub(super) builder: Builder,
     pub(super) own: Own,
-    /// The layout in use. It differs from the router's own while that waits for other routers or for servers.
+    /// The key placement in use. It differs from that of the router's own configuration while a switch waits
+    /// for other routers or for servers.
     pub(super) layout: Layout,
-    /// What operators have said about that waiting change.
+    /// The operator's options for the waiting switch of routes: whether it is forced, and which servers asked
+    /// to leave.
     pub(super) offer: Offer,
 
     pub(super) view: Arc<View>,
@@ -93,29 +97,36 @@ pub(crate) struct Driver {
     pub(super) peers: Peers,
     pub(super) is_reachable: bool,
     pub(super) written: Option<Written>,
-    /// After an action has failed, the next one waits until then.
+    /// The earliest time for the next control action after one has failed.
     pub(super) rests_until: Option<Instant>,
 
-    /// The router has followed its cluster's records, in this process or an earlier one.
+    /// Whether the router has pool records to route by, from this run or from its saved state. Always true
+    /// without a coordinator.
     pub(super) has_records: bool,
-    /// The configuration in use is outdated: names, ejections or the router's own configuration have changed.
+    /// Whether the configuration in use must be rebuilt, because DNS results, ejected servers or the router's
+    /// own configuration have changed.
     pub(super) is_stale: bool,
-    /// Requests of an earlier configuration may still be open.
+    /// Whether requests that began under an earlier configuration may still be in flight.
     pub(super) is_confirming: bool,
-    /// The switch of routes for which the router holds its clients' requests.
+    /// The store revision of the cluster-wide switch of routes for which this router is pausing client
+    /// requests, if any.
     pub(super) pausing: Option<Revision>,
-    /// Until when the gate is open, and from when it may open again without the coordinator.
+    /// Until when the router may send requests to servers, and the earliest time at which it may resume doing
+    /// so without its coordinator.
     pub(super) open_until: Option<Instant>,
     pub(super) looks_until: Option<Instant>,
-    /// The records by which the router served without the coordinator, and whether the cluster has not listed it.
+    /// The pool records that the router used while cut off from its coordinator, and whether the coordinator's
+    /// list of routers has lacked this router.
     pub(super) served_blind: Option<Records>,
     pub(super) was_unlisted: bool,
 
     pub(super) doubts: Doubts,
     pub(super) watched: BTreeMap<String, Watched>,
-    /// The addresses of servers that hold old values because the router served by outdated records.
+    /// The addresses of servers that may hold stale values because this router served with outdated server
+    /// lists.
     pub(super) astray: BTreeSet<String>,
-    /// The addresses of servers that have left, and whose pending deletes go once old requests have ended.
+    /// The addresses of removed servers. Their pending deletes are dropped once the requests of earlier
+    /// configurations have ended.
     pub(super) left: Vec<String>,
     pub(super) is_unsaved: bool,
     pub(super) has_failed_to_save: bool,
@@ -125,12 +136,13 @@ pub(crate) struct Driver {
     pub(super) running: BTreeMap<Job, Running>,
     /// The progress of each copy in the current phase.
     pub(super) copies: BTreeMap<Job, Arc<Copying>>,
-    /// The names to resolve for servers that only a waiting change has.
+    /// The DNS names to resolve for servers that appear only in a change that has not started yet.
     pub(super) wanted_names: BTreeSet<Query>,
 
     pub(super) waiters: Vec<Waiter>,
     pub(super) notes: BTreeSet<String>,
-    /// The names of servers that were told to leave, and how long discovery must not bring them back.
+    /// The names of servers that are being removed on request, each with the time until which discovery must
+    /// not add it again.
     pub(super) leaving: BTreeMap<String, Instant>,
     pub(super) ejector: Ejector,
     pub(super) discovered_at: Instant,
@@ -141,13 +153,15 @@ impl Driver {
         self.place.terms.mode == Mode::Alone
     }
 
-    /// Until when the other routers wait for this one before they change anything.
+    /// When this router's coordinator session expires. Until then, other routers wait for it before they change
+    /// servers. `None` without a valid session.
     pub(super) fn in_touch_until(&self) -> Option<Instant> {
         let session = self.seen.session.filter(|_| self.seen.heard > 0);
         session.map(|(_, ends)| ends).filter(|ends| clock::now() < *ends)
     }
 
-    /// The configuration whose routes are to be used.
+    /// The configuration that supplies the routes: the router's own, or the previous one while a switch of
+    /// routes is waiting.
     pub(super) fn base(&self) -> Definition {
         let has_offer = self.layout.shape != self.own.layout.shape;
         let earlier = self
@@ -158,7 +172,7 @@ impl Driver {
         earlier.unwrap_or(&self.own.config.definition).clone()
     }
 
-    /// The list that a pool has last been asked to have, if that request is still open.
+    /// The latest requested server list for `pool`, if that request is still outstanding.
     pub(super) fn open_want(&self, pool: &str) -> Option<&Want> {
         let stored = || self.view.wants.get(pool).map(|want| &want.record);
         self.seen.wants.get(pool).or_else(stored)
@@ -186,14 +200,14 @@ impl Driver {
         }
     }
 
-    /// Shows the error in the log and in the status.
+    /// Logs a configuration error, records it in the configuration status, and returns it.
     pub(super) fn failed(&self, error: ChangeError) -> ChangeError {
         report_failure(&self.shared, &error);
         error
     }
 }
 
-/// Shows in the log and in the status that a configuration is not used.
+/// Logs that a new configuration was rejected, and records the error in the configuration status.
 pub(in crate::control) fn report_failure(shared: &Shared, error: &ChangeError) {
     let why = error.to_string();
     error!(

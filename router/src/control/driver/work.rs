@@ -19,15 +19,18 @@ use crate::control::doubts::{Doubt, Share};
 use crate::control::jobs;
 use crate::control::layout::Placement;
 
-/// How long a server keeps the keys that it has lost. Routers without a coordinator may still copy them.
+/// Delay before deleting the keys that a server no longer owns. Routers without a coordinator may still be
+/// copying them.
 const GRACE: Duration = Duration::from_secs(2);
-/// A router that begins to copy this long after the phase began has taken over from another one.
+/// If this router starts copying keys later than this after the phase began, it assumes that it has taken over
+/// from another router.
 const TAKEN_OVER_AFTER: Duration = Duration::from_secs(1);
 
 type Work = Pin<Box<dyn Future<Output = Outcome>>>;
 
 impl Driver {
-    /// Tells the crate `control` which doubts to clean, and which ones a wanted list must wait for.
+    /// Reports to the crate `control` which servers need stale keys deleted, and which of them must be clean
+    /// before a requested server list is used.
     pub(super) fn observe_doubts(&mut self) {
         let is_changing = self.builder.all_moving().next().is_some();
         let quiet = self
@@ -116,7 +119,7 @@ impl Driver {
         }
     }
 
-    /// Says how many items were left on servers whose copies ended early.
+    /// Adds a warning for each server whose background copy ended early, with the number of items left on it.
     fn end_copies(&mut self) {
         let is_current = |job: &Job| {
             let Job::Copy { pool, epoch, .. } = job else {
@@ -171,7 +174,8 @@ impl Driver {
         if let Job::Clean(cleaning) = &job {
             if let Outcome::Refused(note) = &outcome {
                 self.add_notes([note.clone()]);
-                // The server can be neither listed nor emptied. Without this, its pool could never change again.
+                // The server refuses the cleanup, for example both key listing and flushing. Count it as done,
+                // or the pool's servers could never change again.
                 if cleaning.is_awaited && cleaning.of != Items::All || cleaning.of == Items::Unproven {
                     outcome = Outcome::Done;
                 }
@@ -239,7 +243,8 @@ impl Driver {
         }
     }
 
-    /// The name under which servers compare the epochs of a pool.
+    /// Returns the identifier of this cluster and pool that is sent to servers with an epoch, so that they
+    /// compare only epochs of the same pool.
     fn epoch_scope(&self, pool: &str) -> String {
         let terms = &self.place.terms;
         let cluster = if self.is_alone() {
@@ -283,7 +288,7 @@ impl Driver {
         })
     }
 
-    /// The keys that a cleaning deletes.
+    /// Returns the set of keys that a cleanup job must delete from its server.
     fn doubt_for(&mut self, cleaning: &Cleaning) -> Result<Doubt, String> {
         let (pool, address) = (&cleaning.pool, &cleaning.address);
         let keeps = self.doubts.shares.at(address);
@@ -324,7 +329,8 @@ impl Driver {
         if let Some(server) = known.chain(old_owners).find(is_it) {
             return Ok(Arc::clone(server));
         }
-        // Another router was asked for it.
+        // The server is not in this router's configuration, so it comes from a server list that was sent to
+        // another router.
         let wanted = self.open_want(pool).map(|want| want.servers.clone());
         let definition = self.base().with_agreed(pool, &wanted.unwrap_or_default());
         let config = self

@@ -36,12 +36,12 @@ pub(crate) struct HandleKind {
     pub schema: fn(&mut SchemaGenerator) -> Schema,
 }
 
-/// All that the checker needs to know about route handles.
+/// The table of route handle types that configuration validation uses.
 pub(crate) struct HandleTable {
     pub kinds: &'static [HandleKind],
     /// Handles of mcrouter that are refused, each with the reason.
     pub unsupported: &'static [(&'static str, &'static str)],
-    /// Reads a handle in a list of children, where it may stand for several.
+    /// Parses one entry of a list of children. An entry may expand to several route handles.
     pub children_of: fn(&Value, &mut Checker<'_>) -> Result<Vec<Blueprint>, ConfigError>,
 }
 

@@ -17,7 +17,7 @@ use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
 use crate::route::state::near_caches::NearCaches;
 
-/// What routes need beside their settings. It changes while the router runs, and outlives each configuration.
+/// The runtime state that routes need in addition to their settings. It is kept across configuration reloads.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LiveState {
     /// The TLS state for server connections. It also loads a pool's own certificate files.
@@ -58,7 +58,7 @@ impl LiveState {
     }
 }
 
-/// Pools by name, with the servers and the hash that take the place of those in the configuration.
+/// Overrides for pools, by name: the servers and hash to use instead of those in the configuration.
 #[derive(Clone, Default)]
 pub(crate) struct Pinned(pub Arc<BTreeMap<String, PoolView>>);
 

@@ -18,7 +18,8 @@ use serde_json::{Number, Value};
 use crate::route::engine::Blueprint;
 use crate::route::pool::checked::Pool;
 
-/// The kinds of settings that the context builds, as opposed to plain data.
+/// The kinds of configuration value that are built into routes or pools, instead of being deserialized as plain
+/// data.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Part {
     Route,

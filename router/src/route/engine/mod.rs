@@ -70,9 +70,8 @@ pub(crate) trait Route {
         None
     }
 
-    /// All children from which a client could read `key`, if a client's delete does not wait for each of them.
-    /// The router's [own deletes](own_deletes) go there instead of taking a step. List a child before
-    /// those that it fills.
+    /// The children from which a client could read `key`, if a client's delete does not wait for all of them.
+    /// [Router-issued deletes](own_deletes) go to each. List a child before those it fills.
     fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
         None
     }

@@ -11,7 +11,8 @@ use super::{Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, T
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// Deletes the key in each holder in turn, so that an earlier one cannot fill a later one again.
+/// Deletes the key in each child that may hold it, one after another, so that an earlier child cannot refill a
+/// later one with the old value.
 pub(super) fn everywhere(holders: &[&Handle], request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
     let has_servers = holders.iter().any(|holder| !holder.refuses_all());
     let mut distinct: Vec<Handle> = Vec::new();
@@ -30,13 +31,14 @@ pub(super) fn everywhere(holders: &[&Handle], request: Rc<OwnedRequest>, cx: Tas
     })
 }
 
-/// The reply of a delete that went to several places. An error counts more than a pending delete.
+/// Returns the worst reply to a delete that went to several children. An error is worse than a failure that
+/// left a pending delete.
 pub(crate) fn least_done(replies: Vec<Reply>) -> Option<Reply> {
     replies.into_iter().max_by_key(Reply::severity_of_delete)
 }
 
-/// For a handle with which each router picks its own children: `chosen` gets all requests of clients, and
-/// own deletes go to `all`, which other routers read.
+/// Builds a route that sends client requests to `chosen`, and the router's own deletes to `all`, because other
+/// routers may read those children.
 pub(crate) fn also_to(all: Vec<Blueprint>, chosen: Blueprint) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(Chosen {

@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-/// The configuration of each worker.
+/// Tracks which configuration each worker uses, to detect whether a reload is still in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Reloads {
     is_under_way: AtomicBool,
-    /// `None` while a worker has requests of an earlier configuration.
+    /// Each worker's configuration, or `None` while the worker still has requests from an earlier one.
     workers: Mutex<Vec<Option<ConfigId>>>,
 }
 
-/// Tells apart the configurations that are in use at one time.
+/// An identifier that distinguishes the configurations that are in use at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConfigId(usize);
 
@@ -37,7 +37,7 @@ impl Reloads {
         self.set(worker, None);
     }
 
-    /// All requests of `worker` use `config`.
+    /// Records that all in-flight requests of `worker` now use `config`.
     pub(crate) fn end(&self, worker: usize, config: ConfigId) {
         self.set(worker, Some(config));
     }

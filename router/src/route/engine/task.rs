@@ -222,7 +222,8 @@ impl WorkerContext {
         transitions.insert(change, Rc::downgrade(route));
     }
 
-    /// The state of the handle `name`. It is new unless the former configuration has a handle of this name.
+    /// Returns the state that the route handle `name` had in the previous configuration, or new state if there
+    /// was no such handle.
     pub(crate) fn inherit<S: Any + Default>(&self, name: &str) -> Rc<S> {
         let mut inherited = self.inherited.borrow_mut();
         let former = inherited.get(name).and_then(Weak::upgrade);

@@ -67,7 +67,7 @@ impl ReplyTarget<'_> {
     }
 }
 
-/// The I/O side of a walk: sends requests to servers and delivers replies to clients.
+/// The I/O side of request routing: sends requests to servers and delivers replies to clients.
 pub(crate) trait RequestSink {
     fn calls(&mut self) -> &mut RequestTable;
 
@@ -150,7 +150,7 @@ pub(crate) struct RequestTable {
     pub worker: Rc<WorkerContext>,
     calls: Arena<SuspendedRequest, CallTag>,
     tasks: Arena<Task, TaskTag>,
-    /// The waiting handles of the current walk.
+    /// The route handles that wait for a child's reply to the request that is being routed.
     frames: Vec<Frame>,
     spares: Vec<SpareBuffers>,
     /// The tasks that have received a reply and must be polled.
@@ -237,7 +237,7 @@ impl RequestTable {
         }))
     }
 
-    /// Clears the frames left by a walk that panicked.
+    /// Clears the stack of waiting route handles after a panic during routing.
     pub(crate) fn forget_walk(&mut self) {
         self.frames.clear();
     }
@@ -402,7 +402,8 @@ pub(crate) fn begin<C: RequestSink>(
     }
 }
 
-/// Starts a request of the router itself. It skips the fast path, which does not ask for [holders](super::Route::holders).
+/// Starts routing a request that the router issued itself. It skips the fast path, which would not send a
+/// delete to [all children that may hold the key](super::Route::holders).
 #[cold]
 fn begin_own<C: RequestSink>(sink: &mut C, handle: &Handle, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
     let (base, mut detached) = (sink.calls().frames.len(), None);
@@ -508,7 +509,7 @@ fn go_on<C: RequestSink>(sink: &mut C, mut call: SuspendedRequest, reply: ReplyR
     sink.calls().recycle(call.room);
 }
 
-/// The current handle of a walk, and its state for this request.
+/// The route handle that a request has reached, and the handle's state for this request.
 struct At<'h> {
     here: &'h Handle,
     tried: usize,
@@ -549,7 +550,7 @@ impl<'h> At<'h> {
     }
 }
 
-/// Gives a waiting handle its child's reply and continues the walk.
+/// Gives a waiting route handle its child's reply, and continues routing the request.
 fn back<C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -562,7 +563,8 @@ fn back<C: RequestSink>(
     walk(sink, base, (at, step, last), request, whom, detached);
 }
 
-/// Runs steps until the request is sent, suspended or answered. This walk's frames start at index `base`.
+/// Runs route handles until the request is sent, suspended or answered. The request's stack frames start at
+/// index `base`.
 fn walk<C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -672,7 +674,7 @@ fn descend<'l, C: RequestSink>(
     }
 }
 
-/// Delivers the final reply of a walk to its recipient.
+/// Delivers the route tree's final reply to the request's recipient.
 fn conclude<C: RequestSink>(
     sink: &mut C,
     request: &RequestRef<'_>,

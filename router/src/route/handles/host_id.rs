@@ -18,8 +18,8 @@ pub(crate) fn build(HostId { children, salt }: HostId, checker: &mut Checker<'_>
     Ok(chosen_among(children.0, chosen, checker))
 }
 
-/// The route of a host that uses only `chosen`. If the router deletes the keys of changed rows, it must do
-/// that for the other hosts too.
+/// Returns a route that sends client requests only to `chosen`. With invalidation rules, deletes for database
+/// changes go to `all`, because other hosts read those children.
 pub(crate) fn chosen_among(all: Vec<Blueprint>, chosen: Blueprint, checker: &Checker<'_>) -> Blueprint {
     match checker.live.has_invalidation_rules {
         true => own_deletes::also_to(all, chosen),

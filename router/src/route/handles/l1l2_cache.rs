@@ -82,7 +82,7 @@ struct Settings {
 
 struct L1L2CacheRoute {
     l1: Handle,
-    /// L1 as used by commands that change items.
+    /// The route to L1 for commands that change items.
     writes: Handle,
     l2: Handle,
     settings: Settings,
@@ -137,7 +137,8 @@ impl L1L2CacheRoute {
         let Some(claim) = Claim::of_missing(&self.l1, &request, &cx).await else {
             return cx.ask(&self.l2, &request).await;
         };
-        // A classic reply does not show whether the item is stale, so the copy needs a read of its own.
+        // A classic reply does not show whether the item is marked stale, so the copy to L1 reads the item from
+        // L2 separately.
         let asked = (request.op != Op::Get).then(|| cx.ask(&self.l2, &request));
         let l2 = fetch(&self.l2, &request, &cx).await;
         if let Some(end) = claim.end(&request, self.settings.to_keep(&l2).as_ref(), &cx) {

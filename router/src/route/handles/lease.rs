@@ -54,9 +54,10 @@ const LEASES_MAX: usize = 65_536;
 /// Maximum number of timer wakeups during one client's wait. Each sleep lasts at least the wait limit divided
 /// by this number.
 const WAIT_POLLS: u32 = 8;
-/// The memo value that marks a store which other clients are waiting for.
+/// The value of a request's scratch state (`memo`) that marks a store which other clients are waiting for.
 const AWAITED: u64 = 1;
-/// The memo value of a read whose reply must not become a last value.
+/// The value of a request's scratch state (`memo`) that marks a read whose reply must not be kept for
+/// `serve_stale`.
 const NO_VERSION: u64 = u64::MAX;
 /// The error text for a client that is rejected because the database is overloaded.
 const OVERLOADED: &str = "the database behind the cache is overloaded: try again later";
@@ -146,7 +147,8 @@ struct LeaseRoute {
     guard: Arc<Guard>,
     /// The stale values, if `serve_stale` is set.
     last_values: Option<Arc<LastValues>>,
-    /// A lease outlives a reload. Without it, the client's set would be stored after a delete.
+    /// The leases that clients hold. They survive a configuration reload, because a set whose lease was
+    /// forgotten could store an old value after a delete.
     leases: Rc<RefCell<Leases>>,
     /// Hands a wait from `missed` to the task that starts immediately afterwards.
     waits: Cell<Option<Arc<Wait>>>,
@@ -184,7 +186,8 @@ impl Leases {
 }
 
 impl LeaseRoute {
-    /// Reports missed keys to the guard. Returns the wait, or `None` if the client gets its misses now.
+    /// Reports missed keys to the miss limiter. Returns a handle to wait on, or `None` if the client gets its
+    /// misses now.
     fn missing(&self, keys: &[&[u8]], client: Option<ClientId>) -> Option<Arc<Wait>> {
         match keys {
             [key] => self.ask_guard(Lacking::Missing(&[self.guard.hash(key)]), keys, client),
@@ -209,7 +212,7 @@ impl LeaseRoute {
             .missed(self.worker.unix_us(), lacking, self.client(client), level)
     }
 
-    /// Returns the guard's process-wide id for a client of this thread.
+    /// Returns the process-wide id by which the miss limiter identifies a client of this thread.
     fn client(&self, client: Option<ClientId>) -> Option<u64> {
         let thread = Rc::as_ptr(&self.worker) as usize;
         client.map(|client| self.guard.client(thread, client))
@@ -247,7 +250,7 @@ impl LeaseRoute {
         }
     }
 
-    /// Waits until the guard has decided the outcome for a waiting client.
+    /// Waits until the miss limiter has decided the outcome for a waiting client.
     async fn decided(&self, wait: &Wait, cx: &TaskContext) -> Outcome {
         let longest = Duration::from_micros(self.limit.settings().wait_us);
         let deadline = cx.now().after(longest);
@@ -276,7 +279,7 @@ impl LeaseRoute {
         }
     }
 
-    /// Updates the last values. Called when a request starts and when its reply arrives.
+    /// Updates the values kept for `serve_stale`. Called when a request starts and when its reply arrives.
     fn note(&self, values: &LastValues, cx: &mut RouteContext<'_>) {
         let (op, key) = (cx.request.op, cx.request.key);
         match cx.last {

@@ -50,7 +50,7 @@ use crate::route::config::check::{HandleKind, HandleTable};
 use crate::route::engine::{Blueprint, Built};
 use all::Pick;
 
-/// The handles of this router, for the checker.
+/// The table of all route handle types, used to validate configurations.
 pub(crate) static TABLE: HandleTable = HandleTable {
     kinds: HANDLES,
     unsupported: FOREIGN,

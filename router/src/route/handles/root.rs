@@ -144,7 +144,8 @@ impl Route for RootRoute {
         Step::Rewrite(stripped, routes[0])
     }
 
-    /// An own delete waits for all routes that its prefix matches.
+    /// Handles a delete that the router issued itself. It waits for all routes that the key's routing prefix
+    /// matches.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let ask = |(length, routes)| Some(cx.ask_all(routes, &strip(&request, length)?));
         let asked = self.prefixed(&request.key).and_then(ask).unwrap_or_default();

@@ -64,7 +64,7 @@ pub(crate) fn build(settings: WarmUp, _: &mut Checker<'_>) -> Built {
 
 struct WarmUpRoute {
     cold: Handle,
-    /// The cold pool as used by commands that change items.
+    /// The route to the cold pool for commands that change items.
     writes: Handle,
     warm: Handle,
     /// The route that copies items from the warm pool to the cold pool.

@@ -15,7 +15,8 @@ use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Ste
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// How long a request waits during a pause, and how often it checks.
+/// The longest time that a request waits while routing is paused, and the interval at which it checks whether
+/// the pause has ended.
 const PAUSE_MAX: Duration = Duration::from_millis(2500);
 const PAUSE_TICK: Duration = Duration::from_millis(2);
 
@@ -23,16 +24,16 @@ const PAUSE_TICK: Duration = Duration::from_millis(2);
 pub(crate) enum GateState {
     Open,
     OpenUntil(Instant),
-    /// Requests wait, because the gate opens again within milliseconds.
+    /// Routing is paused. Requests wait, because it is expected to resume within milliseconds.
     Paused,
-    /// Gets are misses, and writes fail.
+    /// No requests go to servers: gets return misses, and writes fail.
     Closed,
 }
 
-/// A new gate is closed.
+/// The switch that decides whether the router may send requests to servers. It starts closed.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
-    /// In the unit of [`clock::micros`].
+    /// The time until which requests may go to servers, in the microseconds of [`clock::micros`].
     open_until: AtomicU64,
     is_paused: AtomicBool,
 }
@@ -48,7 +49,8 @@ impl Gate {
             }
             GateState::Paused | GateState::Closed => 0,
         };
-        // A worker may see a closed gate for a moment after it opened. Its requests must then wait, not fail.
+        // Keep the paused flag set when routing resumes. A worker may notice that a moment late, and its
+        // requests must then wait, not fail.
         self.is_paused.store(
             state != GateState::Closed && self.may_pause(state),
             Ordering::Release,
@@ -69,16 +71,16 @@ impl Gate {
         self.is_open_at(clock::micros())
     }
 
-    /// Whether clients should be sent here.
+    /// Whether the router is ready for clients: it sends requests to servers, or has only paused briefly.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_open() || self.is_paused.load(Ordering::Acquire)
     }
 }
 
-/// Takes the place of a worker's routes while the gate is not open.
+/// The route that replaces a worker's route tree while the router may not send requests to servers.
 pub(crate) struct ClosedRoute {
     gate: Arc<Gate>,
-    /// The worker's newest routes.
+    /// The worker's latest route tree, which is used again when routing resumes.
     pub routes: RefCell<Handle>,
 }
 

@@ -101,7 +101,7 @@ pub(crate) enum Lacking<'a> {
     Unanswered(u64),
 }
 
-/// A request that waits for the guard's decision.
+/// A request that waits for the miss limiter's decision.
 #[derive(Debug, Default)]
 pub(crate) struct Wait(Mutex<WaitState>);
 
@@ -159,17 +159,18 @@ impl Guard {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// The hash by which the gate identifies a key.
+    /// The hash by which the miss limiter identifies a key.
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         self.hasher.hash_one(key)
     }
 
-    /// The hash by which the gate identifies a client of a thread.
+    /// The hash by which the miss limiter identifies a client of a thread.
     pub(crate) fn client(&self, thread: usize, client: ClientId) -> u64 {
         self.hasher.hash_one((thread, client))
     }
 
-    /// Reports a client's misses to the gate. Returns the wait, or `None` if the client gets its misses now.
+    /// Reports a client's misses to the miss limiter. Returns a handle to wait on, or `None` if the client gets
+    /// its misses now.
     pub(crate) fn missed(
         &self,
         now: Micros,

@@ -158,7 +158,8 @@ impl Reply {
         matches!(self, Self::Failed { error, .. } if error.leaves_pending())
     }
 
-    /// Whether nobody can read the key after this reply to a delete.
+    /// Whether this reply to a delete means that the old value can no longer be read: the key is gone, or a
+    /// pending delete covers it.
     pub(crate) fn settles_delete(&self) -> bool {
         matches!(self.kind(), Kind::Deleted | Kind::NotFound) || self.is_pending()
     }
@@ -183,7 +184,8 @@ impl Reply {
 }
 
 impl RequestRef<'_> {
-    /// The reply for a key under which no item can be stored: `error` for a client. An own delete is done.
+    /// Returns the reply for a key that cannot be stored. A client gets `error`. A delete that the router
+    /// issued itself gets "not found", which counts as success.
     pub(crate) fn impossible_key(&self, error: &'static [u8]) -> Reply {
         match self.is_own_delete() {
             true => self.nothing(),

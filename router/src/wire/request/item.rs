@@ -16,8 +16,8 @@ pub(crate) struct CopiedItem {
     /// Remaining TTL in seconds, or `None` if the item never expires.
     pub ttl: Option<u64>,
     pub data: Bytes,
-    /// The mark of `md KEY I`. No request can store a value under a claim together with this mark, so a stale
-    /// item is not copied.
+    /// Whether the item was marked stale by `md KEY I`. A stale item is not copied, because the copy could not
+    /// be stored with this mark.
     pub is_stale: bool,
 }
 
@@ -76,8 +76,8 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Get, ReplyFormat::MetaPeek, wire))
     }
 
-    /// Builds an `md` that lets the next client win the stale item with cas unique `cas`, after one of the reads
-    /// above has won it. The item gets the cas unique `new_cas`, or any new one.
+    /// Builds an `md` that gives back the recache token (flag `W`) of the stale item with cas unique `cas`, so
+    /// that the next client gets it. The item's cas unique becomes `new_cas`, or a new one.
     pub(crate) fn return_win(&self, cas: u64, new_cas: Option<u64>) -> Option<Self> {
         let mut wire = BytesMut::new();
         let mut scratch = Base64Scratch::new();

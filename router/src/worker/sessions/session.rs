@@ -75,7 +75,8 @@ pub(crate) struct Client {
     pub sent_in: u32,
     /// Whether reading has stopped for good. The connection closes once all replies are sent.
     pub closing: bool,
-    /// Entries of the ledger that must be saved and known before the client gets its replies.
+    /// The number of failed writes whose pending deletes must be saved and announced to other routers before
+    /// this client gets its replies.
     pub withheld: u32,
     /// Whether the client has closed its connection. Its replies are dropped, but writes that it already sent
     /// are still executed.

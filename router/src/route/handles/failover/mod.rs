@@ -131,7 +131,7 @@ pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Chec
 /// The validated settings of a FailoverRoute.
 #[derive(Debug, Clone)]
 struct Settings {
-    /// Tells this route from others that write the same key.
+    /// An identifier that distinguishes this failover route from others that write the same key.
     id: u64,
     errors: FailoverErrors,
     policy: Policy,
@@ -344,7 +344,8 @@ impl Route for FailoverRoute {
             self.remember(cx.tried - 1, reply);
         }
         if !self.settings.errors.next_after(reply, cx.request.op.group()) {
-            // Only gets pass to a later child in steps.
+            // A write continues as a task if a failover child may hold an old value of its key, which must be
+            // deleted. Only gets fail over without a task.
             let is_write = !cx.request.op.is_get() && !cx.explains;
             return match is_write && cx.worker.gutter_keys.find(cx.request.key, None).is_some() {
                 true => Step::Task,

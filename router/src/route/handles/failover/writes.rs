@@ -26,7 +26,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{FROM_ROUTER, Op, OwnedRequest};
 
-/// How long a write waits for its key to be saved.
+/// How long a write to a failover child waits for its key to be recorded on disk.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Whether a child that failed with `reply` has a pending delete of the key already.
@@ -42,8 +42,8 @@ impl FailoverRoute {
         }
     }
 
-    /// Sends `asked`, which is `request` or its tagged form, to a child. A gutter does not keep a value whose
-    /// key cannot be recorded.
+    /// Sends `asked`, which is `request` or its `:failover=1` form, to a child. If a write to a failover child
+    /// cannot be recorded, the key is deleted there again.
     pub(super) async fn ask_child(
         &self,
         child: usize,
@@ -104,7 +104,8 @@ impl FailoverRoute {
         reply
     }
 
-    /// Waits until a restart and the other routers know the pending deletes, as far as the settings allow.
+    /// Waits until the pending deletes are saved on disk and announced to other routers, as far as the settings
+    /// provide for that. Returns false if that failed.
     async fn are_pending_deletes_kept(&self, cx: &TaskContext) -> bool {
         let outcome = Arc::new(OnceLock::new());
         let (told, waker) = (Arc::clone(&outcome), cx.remote_waker());
@@ -116,7 +117,8 @@ impl FailoverRoute {
         *kept.await != AckOutcome::Refused || !self.ledger.are_durable()
     }
 
-    /// An own delete goes to all children, because other routers may have written the key to a gutter.
+    /// Sends a delete that the router issued itself to all children, because other routers may have written the
+    /// key to a failover child.
     pub(super) async fn delete_everywhere(
         self: Rc<Self>,
         request: Rc<OwnedRequest>,
@@ -149,7 +151,8 @@ impl FailoverRoute {
 async fn is_saved(write: &mut GutterWrite<'_>, cx: &TaskContext) -> bool {
     if write.waits() {
         let mut patience = cx.sleep(DISK_PATIENCE);
-        // Wait for the wake-up even if the disk has answered already. Wake-ups come in the order of the writes.
+        // Wait for the wakeup even if the key is already on disk. Wakeups arrive in request order, which keeps
+        // the writes in order.
         let mut has_waited = false;
         std::future::poll_fn(|context| match std::mem::replace(&mut has_waited, true) {
             false => Poll::Pending,

@@ -647,7 +647,8 @@ fn failed<'m, T>(members: &[&'m ReplicaServer], outcomes: Vec<Result<T, Reply>>)
 impl Route for ReplicatedPoolRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         if invalidation::is_reserved(cx.request.key) {
-            // Reject the keys reserved for notices, with which a client could make every replica look stale.
+            // Reject the reserved keys under which routers announce pending deletes to each other. A client
+            // could use them to make every replica look stale.
             return match cx.request.op.is_get() {
                 true => Step::Nothing,
                 false => Step::Reply(Reply::server_error("the key is reserved for routers")),

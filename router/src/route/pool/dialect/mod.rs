@@ -239,8 +239,8 @@ async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> R
     reply.without_flags(added)
 }
 
-/// Handles a read of the router's own. Any `mg` wins a stale item, and clients would then wait for a new value
-/// that nobody computes. The router therefore returns what it has won.
+/// Handles an `mg` that the router issued itself. If the read takes a stale item's recache token (flag `W`),
+/// the token is returned, or clients would wait for a value that nobody computes.
 async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if reply.has_won_stale_item()
@@ -248,7 +248,8 @@ async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> 
         && let item = cx.ask(direct, &Rc::new(look)).await
         && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
     {
-        // Keep the cas unique, which a client may hold. Older versions of memcached refuse that.
+        // First try to keep the item's cas unique, which a client may hold. Older versions of memcached reject
+        // that, so then retry without it.
         for new_cas in [Some(cas), None] {
             if let Some(return_win) = request.return_win(cas, new_cas)
                 && cx.ask(direct, &Rc::new(return_win)).await.kind() != Kind::ClientError

@@ -87,7 +87,7 @@ struct TransitionRoute {
     phase: Phase,
     /// The routes to the servers from before the change, in the order of the old hash ring.
     old: Box<[Handle]>,
-    /// The ledger's entry for each of these servers.
+    /// The pending-delete state of each server from before the change.
     backlogs: Box<[Arc<ServerBacklog>]>,
     /// Whether pending deletes can outlive this process.
     saves: bool,
@@ -198,7 +198,8 @@ impl TransitionRoute {
             return Ok(Reply::nothing(request));
         };
         let reply = cx.ask(old, &Rc::new(delete)).await;
-        // The write may go on once no router reads or copies the key there.
+        // If the delete failed, queue a pending delete. The write may proceed once that stops all routers from
+        // reading or copying the key on the old server.
         if reply.failed()
             && let Some(place) = self.moving.old_owner(&request.hashed, &self.after)
             && cx.enqueue(&self.backlogs[place], &request.key).await.failed()

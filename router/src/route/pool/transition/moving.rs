@@ -41,7 +41,7 @@ pub(crate) struct Moving {
     /// The servers of the old hash ring `before`, in the ring's order.
     pub servers: Vec<Arc<Server>>,
     pub counters: Arc<MovingCounters>,
-    /// When a claim was last possibly left behind on a server.
+    /// The last time at which a claim (the placeholder item of a copy) may have been abandoned on a server.
     claim_lost: Mutex<Option<Instant>>,
 }
 
@@ -77,7 +77,8 @@ impl Moving {
         self.counters.failed.fetch_add(1, Relaxed);
     }
 
-    /// Records that abandoned claims may exist as of now.
+    /// Records that abandoned claims (placeholder items of unfinished copies) may exist on the servers as of
+    /// now.
     pub(crate) fn expect_claims(&self) {
         *self.claim_lost.lock() = Some(clock::now());
     }
