@@ -15,13 +15,14 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// The worst event after which the new contents must still be there.
+/// How durable a file write must be: whether it survives a crash of the process or a power loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Survives {
-    /// The call does not wait for the disk. After a power failure, the file may be old or empty.
+    /// The write survives a process crash, and does not wait for the disk. After a power loss, the file may be
+    /// old or empty.
     ProcessCrash,
-    /// The call returns when the file and its name are on the disk.
+    /// The write survives a power loss. The call returns when the file and its folder entry are on the disk.
     PowerFailure,
 }
 
@@ -31,7 +32,8 @@ pub enum Survives {
 /// The folder does not exist, or the file cannot be written.
 pub fn replace(path: &Path, contents: &[u8], survives: Survives) -> io::Result<()> {
     let new = path.with_added_extension("new");
-    // A leftover may be a link, which must not be followed.
+    // Remove any temporary file left by an earlier attempt. It may be a symbolic link, which must not be
+    // followed.
     match fs::remove_file(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -108,7 +108,8 @@ impl Template {
                 continue;
             };
             let text = text.as_bytes();
-            // Taking the first match is enough, because it leaves the most text for the remaining parts.
+            // Match each literal part of the template at its first occurrence. That is enough, because it
+            // leaves the most text for the remaining parts.
             let found = match is_open {
                 false => rest.starts_with(text).then_some(0),
                 true if number == last => rest.ends_with(text).then(|| rest.len() - text.len()),
@@ -121,7 +122,8 @@ impl Template {
         is_open || rest.is_empty()
     }
 
-    /// The text before, between and behind the columns. The first and the last part may be empty.
+    /// The template's literal text before, between and after its column placeholders. The first and the last
+    /// part may be empty.
     #[must_use]
     pub fn literals(&self) -> Vec<Vec<u8>> {
         let text = |parts: &[Part]| match parts {

@@ -30,15 +30,17 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-/// Defines `chart`, `amount`, `moment`, `make` and `pageData`.
+/// The JavaScript that all status pages share. It defines `chart`, `amount`, `moment`, `make` and `pageData`.
 const SCRIPT: &str = include_str!("charts.js");
 
 /// Colours for light and dark mode, cards, tables and charts.
 const STYLE: &str = include_str!("charts.css");
 
-/// The charts that the pages of the router and of cache-node have in common. Put these texts before those of the page.
+/// The charts that the status pages of the router and of cache-node share. A page puts this HTML, CSS and
+/// JavaScript before its own.
 pub mod dashboard {
-    /// HTML for the top of `<main>`. The page adds an element with the id `events`.
+    /// The dashboard's HTML, which goes at the top of `<main>`. The page must add an element with the id
+    /// `events`.
     pub const BODY: &str = include_str!("dashboard.html");
     /// CSS for the dashboard's HTML, and for tables with bars.
     pub const STYLE: &str = include_str!("dashboard.css");
@@ -69,7 +71,7 @@ pub struct Page<'p> {
 }
 
 impl Page<'_> {
-    /// The whole page. `pageData()` returns `data` to the script.
+    /// Renders the whole HTML page. The page's script gets `data` by calling `pageData()`.
     ///
     /// # Panics
     /// If `data` cannot be written as JSON: a map has keys that are not text.

@@ -52,7 +52,7 @@ pub fn without_placeholders(body: &[u8], expect: ReplyFormat) -> (ReplyKind, Byt
                     _ => {}
                 }
             }
-            // A miss repeats the key and the opaque token.
+            // The miss that replaces a meta reply must still return the key and the opaque token.
             Response::Meta(reply) => {
                 encode::meta::begin_reply(&mut out, Code::En);
                 for flag in reply

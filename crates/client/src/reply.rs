@@ -17,7 +17,8 @@ pub enum ReplyFormat {
     MetaDelete,
     MetaArith,
     MetaDebug,
-    /// The replies to `mg` and `me`, without hiding placeholders. See [`crate::PLACEHOLDER_FLAGS`].
+    /// The replies to `mg` and `me`, in which internal placeholder items are not turned into misses. See
+    /// [`crate::PLACEHOLDER_FLAGS`].
     MetaPeek,
     /// The reply to `flush_all`.
     Flush,

@@ -74,25 +74,26 @@ pub struct Server {
     pub name: String,
     /// The address in configuration syntax: `HOST:PORT`, optionally with `:ascii:tls`, or `unix:PATH`.
     pub address: String,
-    /// See [`Weight`].
+    /// The server's relative share of the keys. See [`Weight`].
     pub weight: Weight,
 }
 
 /// The limit on the total number of servers in a pool's former server lists. It keeps the record small.
 const FORMER_SERVERS_MAX: usize = 2000;
 
-/// The earlier server lists under which a pool's unclean servers may have received keys since they were last
-/// cleaned.
+/// A pool's earlier server lists. They show which stale keys a server may still hold until it is cleaned.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Former {
     /// Earlier server lists, oldest first.
     pub lists: Vec<Vec<Server>>,
-    /// Addresses of unclean servers whose history is unknown, so they may hold any key.
+    /// The addresses of servers that may hold a stale value of any key, because the earlier server lists are
+    /// unknown for them.
     pub unknown: BTreeSet<String>,
 }
 
 impl Former {
-    /// Drops the lists that no `unclean` server needs, then the oldest lists until the size limit is met.
+    /// Drops the earlier server lists that no server with stale items (`unclean`) needs. Then drops the oldest
+    /// lists until the size limit is met.
     fn prune(&mut self, unclean: &BTreeSet<String>) {
         self.unknown.retain(|address| unclean.contains(address));
         let is_of_use = |unknown: &BTreeSet<String>, list: &[Server]| {
@@ -111,7 +112,7 @@ impl Former {
 /// A pool's server list and the state of the resize in progress, if any.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ResizeRecord {
-    /// [`FORMAT`] or [`FORMAT_OF_SEVERAL`].
+    /// The format version of this record: [`FORMAT`] or [`FORMAT_OF_SEVERAL`].
     pub format: u32,
     /// A counter that increases with every phase change.
     pub epoch: u64,
@@ -131,12 +132,12 @@ pub struct ResizeRecord {
     pub new: Vec<Server>,
     /// Addresses of servers that may have values of keys which they do not own.
     pub unclean: BTreeSet<String>,
-    /// The unclean servers that have not been checked since the pool was first seen. They may hold another
-    /// application's data.
+    /// The servers that have not been checked since the pool was created. They may hold another application's
+    /// data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unproven: BTreeSet<String>,
-    /// The history of which keys the unclean servers may hold. Older releases drop this field when they write
-    /// the record. The history is then unknown for all servers.
+    /// The earlier server lists, which show what stale keys each server may hold. Older releases drop this
+    /// field when they write the record, and any key may then be stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Former>,
     /// What requested the change, such as `POST /topology`.
@@ -198,7 +199,8 @@ impl fmt::Display for AlarmingLoss {
 }
 
 impl ResizeRecord {
-    /// The first record of a new pool. All servers start as unclean, because their contents are unknown.
+    /// The first record of a new pool. All servers are marked as possibly holding stale items, because their
+    /// contents are unknown.
     pub fn first(epoch: u64, hash: String, servers: Vec<Server>, cause: String) -> Self {
         Self {
             format: FORMAT,
@@ -265,7 +267,7 @@ impl ResizeRecord {
         }
     }
 
-    /// A copy of the record in which every server is unclean and may hold any key.
+    /// A copy of the record that marks every server as possibly holding a stale value of any key.
     #[must_use]
     pub fn distrusted(&self) -> Self {
         let mut distrusted = self.at(self.phase);

@@ -31,7 +31,8 @@ pub(super) fn json(text: &str) -> Result<String, String> {
     Ok(writer.json)
 }
 
-/// Settings that are true or false. Elsewhere, `yes`, `no`, `on` and `off` are text: a pool may have such a name.
+/// The settings whose YAML values are booleans. Elsewhere, `yes`, `no`, `on` and `off` stay text, because a
+/// pool may have such a name.
 const SWITCHES: &[&str] = &[
     "all_sync",
     "auto_eject_hosts",
@@ -81,7 +82,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Writes a value. `name` is the name that it belongs to, if it is in a mapping.
+    /// Writes a YAML value as JSON. `name` is the value's key, if it is in a mapping.
     fn value(&mut self, node: &Node, name: &str) {
         self.go_to(node.line);
         match &node.content {
@@ -108,7 +109,8 @@ impl Writer {
         self.json.push(close);
     }
 
-    /// Writes newlines until the output is on `line`.
+    /// Writes newlines until the JSON output reaches `line`, so that its line numbers match those of the YAML
+    /// file.
     fn go_to(&mut self, line: usize) {
         while self.lines + 1 < line {
             self.json.push('\n');

@@ -11,7 +11,8 @@ const RANGES: [(&str, &str); 2] = [
     ("key_fraction_range_rv", "key_fraction_range"),
     ("index_range_rv", "index_range"),
 ];
-/// The hash function that takes its weights from a variable, and the one that replaces it after substitution.
+/// The name of mcrouter's hash function that takes its weights from a runtime variable, and the name that
+/// replaces it once the weights are filled in.
 const WEIGHTED: (&str, &str) = ("WeightedCh3Rv", "WeightedCh3");
 const WEIGHTS_RV: &str = "weights_rv";
 

@@ -14,7 +14,7 @@ pub(super) struct Node {
 
 #[derive(Debug)]
 pub(super) enum Content {
-    /// A scalar without quotes, which may also be a number, a boolean or nothing.
+    /// An unquoted YAML scalar, which may also be a number, a boolean or null.
     Plain(String),
     /// A scalar in quotes, or a block of text.
     Quoted(String),

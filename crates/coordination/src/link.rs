@@ -34,19 +34,21 @@ pub enum LinkError {
 
 #[derive(Debug)]
 pub enum Request {
-    /// Changes a record, unless one of the addresses `free` belongs to another cluster.
+    /// Writes a record with compare-and-swap, unless one of the server addresses in `free` belongs to another
+    /// cluster.
     Write { swap: Swap, free: Vec<String> },
     /// Reads all records again.
     Read,
 }
 
-/// What the link has learned.
+/// The router's latest session and records, as reported by the task that talks to the coordination store.
 #[derive(Debug)]
 pub struct Report {
-    /// The session, and when it ends by this router's clock.
+    /// The router's session in the coordination store, and when it expires by this router's clock.
     pub session: Option<(SessionId, Instant)>,
     pub view: Result<Arc<View>, LinkError>,
-    /// Set if a write has ended, to whether it is known to be made. The view is from after it.
+    /// `Some` if a write to the store has finished since the last report, and true if it certainly succeeded.
+    /// `view` was read after that write.
     pub wrote: Option<bool>,
 }
 
@@ -61,7 +63,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// The link of the router `id` to the records under `prefix`.
+    /// Creates the client through which the router `id` reads and writes the coordination records under
+    /// `prefix`.
     pub fn new(store: Arc<dyn Store>, prefix: String, id: String) -> Self {
         Self {
             reading: Reading::new(prefix.clone(), id.clone(), SMALL_MAX),
@@ -92,7 +95,8 @@ impl Link {
                 continue;
             }
             let seen = view.as_ref().ok().cloned();
-            // A write that waits was decided by records that may be outdated when the store is back.
+            // Drop queued writes while the store is unreachable. They are based on records that may be outdated
+            // when the store is back.
             while seen.is_none()
                 && let Ok(request) = requests.try_recv()
             {
@@ -178,7 +182,8 @@ impl Link {
     }
 }
 
-/// Fails if one of these addresses belongs to another cluster in the store, whose items this one would delete.
+/// Fails if one of these server addresses belongs to another cluster in the store, because this cluster would
+/// delete that cluster's items.
 pub async fn expect_free(store: &dyn Store, prefix: &str, addresses: &[String]) -> Result<(), LinkError> {
     if addresses.is_empty() {
         return Ok(());
@@ -194,7 +199,7 @@ pub async fn expect_free(store: &dyn Store, prefix: &str, addresses: &[String]) 
     }
 }
 
-/// Removes the record of the router `id`, which ends, so that no change waits for it.
+/// Deregisters the router `id` when it shuts down, so that no server list change waits for it.
 pub async fn leave(store: &dyn Store, prefix: &str, id: &str) -> Result<(), StoreError> {
     for record in store.read(&format!("{prefix}router/{id}")).await?.records {
         let gone = Swap {

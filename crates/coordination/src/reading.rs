@@ -20,7 +20,7 @@ pub enum News {
     Nothing,
     /// The leader may have died.
     Leader,
-    /// A pool's servers may have changed as well.
+    /// A pool's server list may have changed, and the leader may have died.
     Rings,
     Anything,
 }
@@ -76,8 +76,8 @@ impl Reading {
         self.note_change(News::Anything);
     }
 
-    /// The key prefix to read next, and the kind of news that it covers. `None` if [`Self::view`] is recent
-    /// enough.
+    /// The key prefix to read next from the store, and the kind of change that this read covers. `None` if
+    /// [`Self::view`] is recent enough.
     pub fn next(&self, now: Instant) -> Option<(News, String)> {
         let is_recent = self
             .read_everything

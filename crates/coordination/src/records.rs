@@ -35,19 +35,20 @@ pub struct Want {
     /// The fingerprint of the discovered servers. See [`ResizeRecord::found`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
-    /// Another hash. Only a router without a coordinator can change it.
+    /// The hash scheme to change to, if any. Only a router without a coordinator can change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
     /// When the list was requested, in Unix milliseconds.
     #[serde(default)]
     pub unix_ms: u64,
-    /// If the list is from a configuration file: the fingerprints of the file's list before and now.
+    /// If the server list comes from an edited configuration file: the fingerprints of the file's list before
+    /// and after the edit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub edit: Option<(String, String)>,
     /// The addresses of servers that asked to leave.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<String>,
-    /// The new spelling of addresses that lead to the same server, such as `localhost` for `127.0.0.1`.
+    /// Maps old to new spellings of addresses that lead to the same server, such as `127.0.0.1` to `localhost`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub renames: BTreeMap<String, String>,
 }
@@ -58,19 +59,21 @@ pub struct Want {
 pub struct PoolRecord {
     #[serde(flatten)]
     pub ring: ResizeRecord,
-    /// The hash of the old servers, if the change has another one.
+    /// The hash scheme of the old server list, if the change also switches the scheme.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_hash: Option<String>,
     /// The addresses of old servers that did not answer when the change began.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub silent: BTreeSet<String>,
-    /// How often the next change was withdrawn because open requests did not end.
+    /// How often the requested server list change was aborted because requests in flight did not finish in
+    /// time.
     #[serde(default)]
     pub withdrawn: u32,
-    /// When the last list that took effect was requested, in Unix milliseconds.
+    /// When the most recently applied server list was requested, in Unix milliseconds.
     #[serde(default)]
     pub wanted_unix_ms: u64,
-    /// The last lists that came from configuration files: fingerprint and Unix milliseconds, oldest first.
+    /// The most recent server lists from configuration files, as fingerprint and Unix milliseconds, oldest
+    /// first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub edits: Vec<(String, u64)>,
 }
@@ -89,7 +92,7 @@ impl From<ResizeRecord> for PoolRecord {
 }
 
 impl PoolRecord {
-    /// The same record with another `ring`.
+    /// Returns a copy of this pool record with its server list and resize state replaced by `ring`.
     #[must_use]
     pub fn with(&self, ring: ResizeRecord) -> Self {
         Self { ring, ..self.clone() }
@@ -104,17 +107,17 @@ impl Deref for PoolRecord {
     }
 }
 
-/// How a router's routes place keys: the kind of each pool, and the servers of pools that have no record.
-/// Routers with the same shape change it together.
+/// The shape of a router's routes: each pool's kind, and the servers of pools without a shared record. Routers
+/// with the same shape switch to a new one together.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Shape(pub BTreeMap<String, PoolShape>);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PoolShape {
-    /// Such as `sharded` or `replicated`.
+    /// The pool's kind, such as `sharded` or `replicated`.
     pub kind: String,
-    /// Empty if the pool's record has the servers.
+    /// The pool's servers. Empty if they are kept in the pool's shared record instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<Server>,
 }
@@ -125,29 +128,33 @@ impl Shape {
     }
 }
 
-/// A short text that is the same in all routers for equal values.
+/// A short hash of `value` as text. Equal values give the same text in all routers.
 pub fn fingerprint(value: &impl Serialize) -> String {
     let json = serde_json::to_vec(value).expect("records have nothing that JSON has not");
     format!("{:08x}", crc32fast::hash(&json))
 }
 
-/// A router's part in a switch of routes.
+/// What a router publishes for a coordinated switch of routes: its current routes, the proposed ones, and
+/// whether it has paused.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Routes {
-    /// The shape in use.
+    /// How the routes in use map keys to servers.
     pub shape: Shape,
-    /// The fingerprint of the shape in the router's configuration, if that is another one.
+    /// The fingerprint of the routes that the router proposes to switch to. `None` if its configuration maps
+    /// keys like the routes in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offers: Option<String>,
-    /// The revision of the [`Switch`] for which the router holds its clients' requests, or 0.
+    /// The revision of the [`Switch`] record for which the router has paused its clients' requests. 0 if it has
+    /// not paused.
     #[serde(default)]
     pub paused: Revision,
 }
 
-/// All routers of one shape switch to another. They pause until it is decided.
+/// A proposal that all routers with the same routes switch to new ones together. They pause client requests
+/// until it is decided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
-    /// The fingerprint of the next shape.
+    /// The fingerprint of the routes to switch to.
     pub to: String,
     pub is_decided: bool,
 }
@@ -197,7 +204,7 @@ pub struct Router {
     /// Why the router, as leader, cannot continue a server change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
-    /// The same for changes that continue if an operator forces them.
+    /// Why the router, as leader, delays server list changes that would continue if an operator forced them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for_force: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -215,13 +222,14 @@ pub struct Delay {
 /// A notice that a router has pending deletes for a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The reader ID of the process that will replay the deletes.
+    /// The id of the router process that will replay the pending deletes.
     pub by: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reader {
-    /// The router's new reads respect all marks up to this revision.
+    /// The router's new reads respect all pending deletes that other routers have announced up to this
+    /// revision.
     pub heard: Revision,
 }
 
@@ -236,11 +244,11 @@ pub struct Seen<T> {
 #[derive(Debug, Clone, Default)]
 pub struct View {
     pub revision: Revision,
-    /// Only the rings are current at `revision`. The other records are older.
+    /// Whether only the pools' server lists are current at `revision`, and the other records are older.
     pub is_partial: bool,
     pub rings: BTreeMap<String, Seen<PoolRecord>>,
     pub wants: BTreeMap<String, Seen<Want>>,
-    /// By the fingerprint of the shape that ends.
+    /// The route switches in progress, by the fingerprint of the routes that each one replaces.
     pub switches: BTreeMap<String, Seen<Switch>>,
     pub routers: BTreeMap<String, Seen<Router>>,
     pub alive: BTreeSet<SessionId>,
@@ -337,7 +345,8 @@ impl View {
         };
         let delay = |needs_force| move |why| Delay { why, needs_force };
         let waits = leader.waits.iter().cloned().map(delay(false));
-        // An older leader does not report the guard, and applies it to all servers.
+        // A leader of an older release does not report that a change removes too many servers. Compute that
+        // here as it does, counting all servers.
         let guarded = self.wants.keys().filter(|_| leader.knows < KNOWS);
         let guarded = guarded.filter_map(|pool| Some(format!("pool {pool}: {}", self.loss(pool)?)));
         let for_force = leader.waits_for_force.iter().cloned().chain(guarded);

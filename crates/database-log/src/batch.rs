@@ -21,7 +21,7 @@ pub enum Stage {
 /// Tracks the deletes caused by one database transaction or one `POST /changes` request.
 #[derive(Debug)]
 pub struct Batch {
-    /// Deletes not yet applied, plus one until the batch is complete.
+    /// The number of deletes not yet applied. It is one higher while deletes can still be added to the batch.
     unapplied: AtomicUsize,
     unfinished: AtomicUsize,
     stage: watch::Sender<Stage>,
@@ -58,7 +58,8 @@ impl Batch {
         self.unfinished.fetch_add(deletes, Ordering::AcqRel);
     }
 
-    /// Seals the batch. [`Batch::expect`] must not be called afterwards.
+    /// Marks the batch as complete, so that no more deletes are added. [`Batch::expect`] must not be called
+    /// afterwards.
     pub fn seal(&self) {
         self.one_applied();
         self.one_finished();

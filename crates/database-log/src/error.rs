@@ -1,12 +1,13 @@
 //! Why the log cannot be read, and whether a quick retry can help.
 
-/// Why a follower stopped reading the log. The text ends with advice for the operator, if there is any.
+/// Why the router stopped reading the database's change log. The text ends with advice for the operator, if
+/// there is any.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FollowError {
     /// The connection failed, or the database cannot send its log at present.
     #[error("{0}")]
     Interrupted(String),
-    /// The database refuses the user, the password or a right. An operator must change that.
+    /// The database rejects the user or the password, or the user lacks a privilege. An operator must fix that.
     #[error("{0}")]
     Refused(String),
 }

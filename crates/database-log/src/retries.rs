@@ -14,7 +14,8 @@ use super::url::DatabaseUrl;
 /// Initial and maximum backoff after a database error.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Minimum pause after an error that only an operator can end. It spares the database a burst of failed logins.
+/// The minimum pause after an error that only an operator can fix. It spares the database a burst of failed
+/// logins.
 const REFUSED_MIN: Duration = Duration::from_secs(1);
 
 /// Exponential backoff between attempts to read the log.

@@ -18,10 +18,11 @@ pub trait ChangeSink: Send + Sync {
     /// the changes lack.
     async fn carry_out(&self, changes: &[Change], batch: &Arc<Batch>) -> io::Result<BTreeSet<ColumnProblem>>;
 
-    /// The log lacks changes of `table`, or of all tables if it is `None`.
+    /// Reports that changes of `table` are missing from the database log. `None` means all tables.
     async fn missed_changes(&self, table: Option<&Table>, reason: &str);
 
-    /// The reader's next step may reveal missed changes. The sink saves that, in case the process ends first.
+    /// Saves a note that database changes may have been missed, before a step that can reveal this. The note
+    /// survives if the process ends during that step.
     async fn expect_missed_changes(&self);
 
     /// Cancels [`ChangeSink::expect_missed_changes`].

@@ -22,13 +22,15 @@ struct Read<P> {
     samples: Vec<Sample>,
 }
 
-/// The sending half, which takes transactions in log order.
+/// The sending half of the queue that tracks the deletes of database transactions. It takes transactions in log
+/// order.
 pub(crate) struct Tracker<P> {
     to_apply: mpsc::Sender<Read<P>>,
     to_finish: mpsc::Sender<Read<P>>,
 }
 
-/// The receiving half, which waits for each transaction's deletes.
+/// The receiving half of the queue that tracks database transactions. It waits until each transaction's deletes
+/// are done.
 pub(crate) struct Tracked<P> {
     to_apply: mpsc::Receiver<Read<P>>,
     to_finish: mpsc::Receiver<Read<P>>,

@@ -67,10 +67,12 @@ fn decoded(text: &str) -> String {
         .into_owned()
 }
 
-/// Advice for a URL whose password may have been taken for another part. Such errors quote nothing of the URL.
+/// The advice for a database URL whose password may have been parsed as another part. To protect the password,
+/// such errors do not quote the URL.
 const ENCODE: &str = "Write / @ : and ? in a password as %2F %40 %3A and %3F";
 
-/// Refuses a URL if a piece of its password could become the host, the database or a setting. Messages show those.
+/// Rejects a database URL in which part of the password could be parsed as the host, the database or a setting,
+/// because messages show those.
 fn check_password_is_apart(authority: &str, database: &str, settings: &str) -> Result<(), String> {
     const MAY_CONTAIN_AT: [&str; 9] = [
         "sslrootcert",

@@ -6,7 +6,8 @@ pub enum LookupError {
     /// The source did not answer, refused, or has no usable answer at present.
     #[error("{0}")]
     Unavailable(String),
-    /// The command line does not say how to reach the source. That holds until the router restarts.
+    /// The command line does not say how to reach this discovery source. Retries cannot help until the router
+    /// restarts.
     #[error("{0}")]
     NotConfigured(String),
 }

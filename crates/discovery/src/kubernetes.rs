@@ -90,7 +90,7 @@ fn with_port(host: &str, port: impl std::fmt::Display) -> String {
 
 /// Returns the `HOST:PORT` of the API's URL, and whether it uses TLS.
 fn api_address(text: &str) -> Result<(String, bool), String> {
-    // Check this first, because the other error shows the URL.
+    // Check for a login in the URL first, because the next error message would show it.
     if text.contains('@') {
         return Err("the URL of the Kubernetes API cannot contain a login".to_owned());
     }

@@ -70,7 +70,7 @@ const SYSTEM_FILES_CHECK: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub struct LookupState {
     pub last_error: Option<String>,
-    /// When the next lookup is due. `None` while one is in flight, and after an error that no retry can help.
+    /// When the next lookup is due. `None` while one is in flight, and after an error that a retry cannot fix.
     due: Option<Instant>,
     /// The lookup in flight may be outdated, so repeat it as soon as it returns.
     ask_again: bool,
@@ -241,7 +241,8 @@ impl Resolver {
         });
     }
 
-    /// Applies the server lists that have settled. `standing` reports the health of a server in use.
+    /// Applies the discovered server lists that have stayed unchanged for long enough. `standing` reports the
+    /// health of a server in use.
     pub fn adopt_stable_lists(
         &self,
         standing: impl Fn(&DiscoveredServer) -> Standing,
@@ -506,7 +507,8 @@ impl Inner {
                     actual = answer,
                     "name resolved"
                 );
-                // Addresses and the first server list apply at once. Later lists must settle first.
+                // Host addresses and the first server list apply at once. Later server lists must first stay
+                // unchanged for a while.
                 if !is_known || matches!(found, Answer::Addresses(_)) {
                     self.edit_table(&standings, |table| {
                         table.learn(query.clone(), found);

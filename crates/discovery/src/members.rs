@@ -25,7 +25,7 @@ pub struct Gossip {
     pub key: Vec<u8>,
     /// The port on which this router accepts clients.
     pub port: u16,
-    /// Receives the round-trip estimates.
+    /// The table in which the router stores the round-trip times to servers that gossip estimates.
     pub round_trips: RoundTrips,
 }
 

@@ -24,7 +24,8 @@ pub enum Standing {
     Leaves,
 }
 
-/// The damping state for one discovery source.
+/// The state that delays server list changes from one discovery source, so that short fluctuations do not move
+/// keys.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MembershipDamping {
     /// Since when each unreachable server has been silent.

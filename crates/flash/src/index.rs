@@ -29,7 +29,8 @@ pub(crate) struct Part {
     tables: Vec<Vec<u64>>,
     /// Bytes allocated for index entries, including spare capacity.
     entry_bytes: usize,
-    /// The next table to sweep for stale entries, and the log's progress when this sweep began.
+    /// The next index table to sweep for entries of overwritten records, and how far the log had advanced when
+    /// this sweep began.
     sweep: usize,
     sweep_began: u64,
 }

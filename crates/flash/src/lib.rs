@@ -132,7 +132,7 @@ pub struct Flash {
     readers: Arc<Readers>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     settings: Settings,
-    /// The marker that the previous process saved with the index.
+    /// The number that the previous process passed to `close`, which was saved with the flash index.
     mark: Option<u64>,
 }
 
@@ -206,7 +206,8 @@ impl Flash {
         let mut part = self.shared.part(hash);
         let mut log = self.shared.log.lock();
         if self.shared.index_bytes.load(Ordering::Relaxed) > self.settings.index_bytes_max {
-            // Drop twice the size of the new record, so that the index shrinks.
+            // The index is at its memory limit. Drop old records of twice the new record's size, so that the
+            // index shrinks.
             log.give_up(2 * record::units_for(key.len(), value_len));
         }
         let appended = if self.shared.is_refusing.load(Ordering::Relaxed)

@@ -167,8 +167,8 @@ impl Flash {
         Ok(())
     }
 
-    /// The marker that the previous process passed to [`close`](Self::close), or `None` if the tier started
-    /// empty.
+    /// The number that the previous process passed to [`close`](Self::close) to identify its saved index.
+    /// `None` if the flash tier started empty.
     #[must_use]
     pub const fn mark(&self) -> Option<u64> {
         self.mark
@@ -219,7 +219,8 @@ impl Drop for Flash {
     }
 }
 
-/// The marker in the saved index of this flash file, if it has one. The index stays as it is.
+/// Reads the identifying number that was saved with the index of this flash file, without loading or removing
+/// the index.
 #[must_use]
 pub fn saved_mark(file: &Path) -> Option<u64> {
     saved::mark(&File::open(index_path(file)).ok()?)

@@ -15,7 +15,7 @@ use crate::record::Record;
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) excerpt: Excerpt,
-    /// The log's id. The record is verified against it and against `position`.
+    /// The id of the flash log. The record that is read must have this id and the expected `position`.
     pub(crate) log: u32,
     pub(crate) position: u64,
     pub(crate) key: Box<[u8]>,

@@ -38,7 +38,7 @@ pub(crate) struct Head {
     pub(crate) forgotten: u64,
     /// The number of tables in each part of the index.
     pub(crate) tables: u64,
-    /// The caller's marker for this index.
+    /// A number that the caller chose to identify this saved index.
     pub(crate) mark: u64,
     /// The item count of each segment slot in the flash file.
     pub(crate) items: Vec<u32>,
@@ -133,7 +133,7 @@ pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, 
     fs::rename(new, path)
 }
 
-/// Reads the marker of a saved index, without verifying it.
+/// Reads the identifying number from a saved index, without verifying the index.
 pub(crate) fn mark(file: &File) -> Option<u64> {
     let mut bytes = [0; FIXED_BYTES];
     file.read_exact_at(&mut bytes, 0).ok()?;

@@ -47,9 +47,9 @@ const EVENTS_MAX: usize = 4 * MEMBERS_MAX;
 /// A wakeup that is later than this means that the process was stalled.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Asks a joining member to repeat its announcement. A member that has just started has no replay state, so
-/// the announcement may be a replay, and a replay cannot answer. SWIM has no such message, so we reuse
-/// `Broadcast`, which `foca` never sends here.
+/// The message that asks a joining member to repeat its announcement, to prove that it is not a replayed
+/// packet. A member that has just started cannot detect replays otherwise. SWIM has no such message, so we
+/// reuse `Broadcast`, which `foca` never sends here.
 const AGAIN: Message<Node> = Message::Broadcast;
 
 /// The current time by the machine's monotonic clock and by its Unix clock.
@@ -90,7 +90,7 @@ pub(crate) struct Gossip {
     outside: Outside,
     seeds: Vec<SocketAddr>,
     rng: StdRng,
-    /// When this member started. It has no replay state from before then.
+    /// When this member started. It cannot detect replays of packets that were sent before then.
     started: Stamp,
     /// Total time for which this process was stalled.
     slept: Duration,
@@ -171,7 +171,8 @@ fn settings() -> Config {
         max_packet_size: number(MESSAGE_MAX),
         notify_down_members: true,
         periodic_announce: every(Duration::from_secs(30), 1),
-        // `announce_to_absent` does this instead, and includes the seeds.
+        // Turn off `foca`'s announcements to dead members. `announce_to_absent` sends them instead, also to the
+        // seeds.
         periodic_announce_to_down_members: None,
         periodic_gossip: every(Duration::from_millis(200), 3),
     }
@@ -234,7 +235,7 @@ impl Gossip {
     #[must_use]
     pub(crate) fn next_wakeup(&self) -> Duration {
         let next = self.outside.timers.first_key_value();
-        // An `Event::Look` timer is always pending.
+        // There is always a timer, because `Event::ContactAbsent` is always scheduled.
         next.map_or(Duration::MAX, |((due, _), _)| *due + self.slept)
     }
 
@@ -268,8 +269,8 @@ impl Gossip {
         }
         self.outside.envelope.record_packet(from, &opened)?;
         if header.dst != *self.me() {
-            // The packet is for an earlier member at this address, or announces itself to any member here. An
-            // announcement may be a replay of one that the earlier member got.
+            // The packet is not addressed to our current identity. Accept only a join announcement for our
+            // address, and only if it cannot be a replay from before our start.
             let asks_us = header.message == Message::Announce && header.dst.address() == self.me().address();
             if !asks_us {
                 return Ok(());
@@ -385,7 +386,8 @@ impl Gossip {
         }
     }
 
-    /// Sends a message outside `foca`. Its probe number and our incarnation are therefore dummies.
+    /// Sends a gossip message without the SWIM library `foca`. The probe number and our incarnation in it are
+    /// therefore dummy values.
     fn write(&mut self, to: Node, message: Message<Node>, about: Option<&foca::Member<Node>>) {
         let header = Header {
             src: *self.me(),

@@ -10,9 +10,11 @@ const READS_MIN: f64 = 10.0;
 /// The number of 5-minute steps in an hour.
 const HOUR: u64 = 3600 / LEVELS[1].seconds;
 
-/// The alerts of a subject that begin with its newest step. `last` has the newest step of each level.
+/// Returns the alerts that start in the newest time step of a series. `last` has the newest step of each
+/// resolution.
 pub(crate) fn beginning(series: &Series, last: &[u64; LEVELS.len()]) -> Vec<(Tone, String)> {
-    // An alert begins when its condition has held for exactly this time.
+    // An alert starts in the step in which its condition has held for exactly `seconds`, so that it is reported
+    // only once.
     let begins = |seconds: u64, holds: &dyn Fn(u64, Point) -> Option<bool>| {
         let steps = seconds / LEVELS[0].seconds;
         let held = (0..=last[0])

@@ -39,7 +39,7 @@ pub const SUBJECTS_MAX: usize = 58;
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct History {
     series: Vec<Series>,
-    /// Number of the newest step of each level: its Unix time divided by the length of a step.
+    /// The number of the newest time step at each resolution: its Unix time divided by the length of a step.
     last: [u64; LEVELS.len()],
     marks: VecDeque<Mark>,
 }

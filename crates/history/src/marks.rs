@@ -32,7 +32,7 @@ impl Tone {
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Mark {
-    /// Unix time.
+    /// When the event occurred, in Unix seconds.
     pub at: u64,
     /// The event's severity.
     pub tone: Tone,

@@ -27,7 +27,7 @@ pub(crate) const LEVELS: [Level; 3] = [
     },
 ];
 
-/// Steps of all levels.
+/// The total number of time steps that a series stores, over all resolutions.
 pub(crate) const STEPS: usize = LEVELS[0].steps + LEVELS[1].steps + LEVELS[2].steps;
 
 /// The maximum length of a subject's name, in bytes.

@@ -11,12 +11,12 @@ use crate::series::{LEVELS, Series, Subject};
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Range {
-    /// In steps of 10 seconds.
+    /// The last hour, in steps of 10 seconds.
     #[default]
     Hour,
-    /// In steps of 5 minutes.
+    /// The last day, in steps of 5 minutes.
     Day,
-    /// In steps of 30 minutes.
+    /// The last week, in steps of 30 minutes.
     Week,
 }
 
@@ -85,7 +85,7 @@ impl View {
         let first_unix = first * level.seconds;
         let series = history.series.iter().map(|series| {
             let point = |step| match index > 0 && step == last {
-                // This step is not complete.
+                // The newest time step is still incomplete, so compute it from the finer steps recorded so far.
                 true => series.partial(index, &history.last),
                 false => series.get(index, step),
             };

@@ -7,7 +7,7 @@ use memchr::memchr;
 const LINE_BYTES_MAX: usize = 2048;
 /// The minimum length of a login line, excluding the LF. A shorter line closes the connection.
 const LINE_BYTES_MIN: usize = 6;
-/// The longest `user password`.
+/// The maximum length of the `user password` value in a text protocol login, in bytes.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// The result of parsing input from a client that has not logged in.

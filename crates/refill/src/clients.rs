@@ -68,7 +68,8 @@ pub(super) struct Clients {
     /// For each slot, 14 bits of the key's hash and its [`Past`].
     keys: Box<[u16]>,
     stored_at: Micros,
-    /// The count of consecutive formerly stored keys that were not stored, and the time of the last one.
+    /// The evidence of a database outage: how many keys in a row were missed and, unlike before, not stored,
+    /// and the time of the last one.
     doubts: (u32, Micros),
     /// The time since which the database appears to be down, if it does.
     away_since: Option<Micros>,

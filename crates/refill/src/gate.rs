@@ -25,12 +25,13 @@ const HOLD_UNKNOWN: Micros = 200_000;
 const LATE: Micros = 10_000_000;
 /// The limit shrinks when clients are waiting and no read has finished for this long.
 const SILENCE: Micros = 1_000_000;
-/// The gate's configuration.
+/// The settings of the gate, which limits how many cache misses reach the database at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The maximum time that the reply to a miss is delayed.
     pub wait_us: Micros,
-    /// What a client gets after waiting `wait_us` for its turn: an error if true, a miss if false.
+    /// What a client gets when its miss has been held back for the whole `wait_us`: an error if true, a miss if
+    /// false.
     pub refuses: bool,
     /// The maximum number of clients that wait at the same time.
     pub waiting_max: usize,
@@ -120,7 +121,8 @@ struct Fill {
     counts: bool,
     /// Whether the client's connection has sent another request since the miss.
     went_on: bool,
-    /// The client has moved on, so the read is no longer in flight. It may still store the value.
+    /// Whether the client has sent its next request, so that its database read is over. It may still store the
+    /// value.
     is_read: bool,
     /// Whether the key was deleted after the miss, so that the value being read may be stale.
     is_old: bool,
@@ -153,7 +155,8 @@ pub struct Gate<T> {
     /// The last key missed by each client that sends one request at a time. Its next request shows that this
     /// database read has ended.
     reads: HashMap<u64, u64, Hashed>,
-    /// Fills that still count, and all tracked fills, oldest first. Both may contain entries that have ended.
+    /// The misses that still count as database reads in progress, and all tracked misses, oldest first. Both
+    /// queues may contain entries that have ended.
     counting: VecDeque<(Micros, u64)>,
     tracked: VecDeque<(Micros, u64)>,
     /// Waiting clients, by arrival number.
@@ -247,8 +250,8 @@ impl<T> Gate<T> {
         Decision::Wait
     }
 
-    /// Like `missed`, for a key whose server is down. The client waits only for its turn, because no other
-    /// client's value can be stored.
+    /// Like `missed`, for a key whose server is down. The client waits only for the limit of database reads,
+    /// because no other client can store the value.
     pub fn unanswered(
         &mut self,
         now: Micros,
@@ -327,7 +330,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Expires fills and waits that are due, and admits queued clients.
+    /// Times out the database reads and client waits that are overdue, and gives queued clients their misses.
     pub fn on_time(&mut self, now: Micros) {
         self.clients.on_time(now);
         let hold = self.hold();
@@ -501,7 +504,8 @@ impl<T> Gate<T> {
             let (keys, client) = (waiter.keys.clone(), waiter.client);
             let request = Missed { keys: &keys, client };
             if self.waits_for_another(&request) {
-                // This client now waits for the other client's value.
+                // Another client is now reading this key from the database, so this client waits for that
+                // value.
                 continue;
             }
             self.give(now, &keys, client);

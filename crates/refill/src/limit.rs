@@ -11,7 +11,7 @@
 
 use super::Micros;
 
-/// The initial limit. An underused limit decays back to this value.
+/// The initial limit of concurrent database reads. An underused limit decays back to this value.
 const INITIAL: f64 = 10.0;
 const LIMIT_MAX: f64 = 10_000.0;
 /// The minimum limit. With fewer concurrent reads, measuring the database would take too long.
@@ -31,7 +31,8 @@ const DRAIN_EVERY: Micros = 5_000_000;
 const DRAIN_SOON: Micros = 1_000_000;
 /// The limit must be saturated for this long before the queue is drained for a measurement.
 const DRAIN_AFTER: Micros = 2_000_000;
-/// During a drain: the fraction of the limit that applies, the responses needed, and the maximum duration.
+/// While the database's queue is drained for a measurement: the fraction of the concurrency limit that applies,
+/// the responses needed, and the maximum duration.
 const DRAIN_SHARE: f64 = 0.25;
 const DRAIN_RESPONSES: f64 = 4.0;
 const DRAIN_MAX: Micros = 1_000_000;

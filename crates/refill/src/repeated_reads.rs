@@ -30,7 +30,8 @@ impl RepeatedReads {
         self.of_key.is_empty()
     }
 
-    /// Registers another read of `key`, and returns its synthetic key.
+    /// Registers another concurrent database read of `key`, and returns a unique stand-in key under which the
+    /// read is tracked.
     pub(super) fn begin(&mut self, key: u64) -> u64 {
         if self.remembered >= READS_MAX {
             self.of_key.clear();

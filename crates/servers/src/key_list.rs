@@ -124,7 +124,8 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
 pub fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
     let written = line.strip_prefix(b"key=")?.split(|byte| *byte == b' ').next()?;
     let key: Vec<u8> = percent_encoding::percent_decode(written).collect();
-    // The decoder keeps a broken escape as text. Each good one makes the key two bytes shorter.
+    // Reject a key with an invalid percent escape, which the decoder leaves as text. Each valid escape makes
+    // the key two bytes shorter.
     let escapes = written.iter().filter(|byte| **byte == b'%').count();
     (key.len() + 2 * escapes == written.len()).then_some(key)
 }

@@ -27,7 +27,7 @@ pub enum ServerKind {
 
 /// Read timeout for proxy detection.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Timeout for the quick proxy check during a server list change.
+/// How long the router waits to learn whether a newly listed server is itself a proxy.
 const GLANCE: Duration = Duration::from_millis(300);
 
 /// Detects whether a server is a cache or a proxy.
@@ -65,7 +65,7 @@ async fn probe_kind(server: &Server, tls: &Tls) -> io::Result<Seen> {
         return Ok(Seen::Router);
     }
     if &line[..] != b"END" {
-        // For example, the server may be at its connection limit.
+        // Any other reply is an error. For example, the server may be at its connection limit.
         let text = String::from_utf8_lossy(&line).into_owned();
         return Err(io::Error::other(text));
     }

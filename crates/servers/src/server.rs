@@ -36,7 +36,7 @@ pub enum Address {
 }
 
 impl Address {
-    /// Parses the text that an [`Address`] is displayed as.
+    /// Parses an [`Address`] from the text that its `Display` implementation writes.
     pub fn written(text: &str) -> Self {
         match text.strip_prefix("unix:") {
             Some(path) => Self::Unix(path.into()),
@@ -289,7 +289,8 @@ impl Listed {
     }
 }
 
-/// Refuses a name that would break a line of `stats` or of the log, or would show a login there.
+/// Rejects a server name that would break a line of `stats` or of the log, or would reveal a user name and
+/// password there.
 pub fn check_name(name: &str) -> Result<(), String> {
     if name.contains("://") && name.contains('@') {
         return Err("expected a name or HOST:PORT, found a URL with a login".to_owned());

@@ -178,7 +178,8 @@ impl Reader<'_> {
         if !text.starts_with('-') {
             return None;
         }
-        // A cluster such as `-vvm64`: the first flag that takes a value ends it.
+        // In combined short flags such as `-vvm64`, the first flag that takes a value uses the rest of the
+        // argument.
         let mut last = None;
         for (at, letter) in text.char_indices().skip(1) {
             if letter.is_whitespace() || letter == '=' {

@@ -52,7 +52,7 @@ pub struct Exposition {
 /// A metric under one of its names.
 struct Family {
     name: String,
-    /// Its `HELP` and `TYPE` lines.
+    /// The metric's `HELP` and `TYPE` lines.
     head: String,
     /// The samples that the recorder does not support: pre-aggregated histograms and fractional counters.
     lines: String,
@@ -133,7 +133,8 @@ impl Exposition {
         }
     }
 
-    /// Like [`Exposition::record`], for a number that is at hand only as text. Text that is no number is left out.
+    /// Like [`Exposition::record`], for a value that is available only as text. A value that is not a number is
+    /// skipped.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         let text = value.to_string();
         let figure = text
@@ -146,7 +147,8 @@ impl Exposition {
         }
     }
 
-    /// Returns what `name` adds to the current metric's name. Any other name begins a metric of the same type.
+    /// Returns the suffix that `name` adds to the current metric's name. If `name` does not start with that
+    /// name, begins a new metric of the same type.
     fn suffix_of<'n>(&mut self, name: &'n str) -> &'n str {
         let current = self.families.get(self.current);
         current

@@ -20,7 +20,7 @@ pub struct Request<'r> {
     pub path: &'r str,
     /// The value of the `Authorization` header, if any.
     pub authorization: Option<&'r str>,
-    /// JSON, or nothing.
+    /// The request's JSON body. Empty if it has none.
     pub body: &'r str,
     /// Whether the body received so far is enough. A streaming response may never end.
     pub enough: fn(&[u8]) -> bool,

@@ -10,7 +10,8 @@ pub fn password_setting(text: &str) -> Option<usize> {
         .min()
 }
 
-/// Replaces all that may be a login with `***`. The text need not be a valid URL.
+/// Replaces anything in `text` that may be a user name or password with `***`. The text need not be a valid
+/// URL.
 pub fn without_login(text: &str) -> String {
     let setting = password_setting(text);
     let Some(at) = text.rfind('@') else {

@@ -15,7 +15,8 @@ const BYTES_MAX: u64 = 1 << 30;
 pub(super) fn inflated(body: &[u8]) -> Option<Vec<u8>> {
     let mut body = Bytes(body);
     let mark = body.u8()?;
-    // The top bit is always set. The next three bits select the algorithm, and zlib is the only one.
+    // In the compression header, the top bit is always set. The next three bits select the algorithm, and zlib
+    // is the only one.
     if mark & 0xF0 != 0x80 {
         return None;
     }

@@ -112,7 +112,7 @@ impl From<Gtids> for String {
     }
 }
 
-/// Uses the database's own format.
+/// Formats the GTID set in the notation of MySQL or MariaDB.
 impl fmt::Display for Gtids {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, gtid) in self.0.values().enumerate() {

@@ -110,7 +110,8 @@ impl Kind {
                     self.fraction(bytes)?
                 )
             }
-            // Skip these time types: how the session would print them is unknown here.
+            // Skip values of these time types, because it is unknown here how the application's database
+            // session would print them.
             TIMESTAMP2 => return self.skip(bytes, 4 + self.fraction_bytes()),
             TIME2 => return self.skip(bytes, 3 + self.fraction_bytes()),
             TIMESTAMP => return self.skip(bytes, 4),

@@ -84,7 +84,8 @@ pub struct Pipeline<T, At> {
     /// How many bytes of the current reply have been parsed.
     scanned: usize,
     values: Vec<ValueAt>,
-    /// The current reply contains a placeholder, which must be hidden from the client.
+    /// Whether the current reply contains a placeholder item, an empty internal item that clients must see as a
+    /// miss.
     has_placeholder: bool,
     /// The offset in the oldest request's key list at which to search for the next VALUE's key, and the
     /// number of keys before it.
@@ -299,7 +300,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.entries.front().map(|entry| &entry.tag)
     }
 
-    /// The request whose reply comes next, and its note.
+    /// The request whose reply comes next, and its list of keys.
     #[must_use]
     pub fn head(&self) -> Option<(&T, &[u8])> {
         let entry = self.entries.front()?;
@@ -370,7 +371,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
 struct Notes {
     bytes: Vec<u8>,
     head: usize,
-    /// Where the last entry's note ends.
+    /// The offset in the buffer at which the key list of the newest request ends.
     end: usize,
 }
 

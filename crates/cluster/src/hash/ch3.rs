@@ -116,7 +116,7 @@ impl WeightedCh3 {
             if spooky32(salted, SPOOKY_SEED) < self.thresholds[owner] {
                 break;
             }
-            // The salt's decimal digits, the last one first.
+            // The decimal digits of the salt that is appended to the key, least significant first.
             let digits = [b'0' + low_digit(salt), b'0' + low_digit(salt / 10)];
             let digits = &digits[..if salt < 10 { 1 } else { 2 }];
             salted = if let Some(room) = buffer.get_mut(..key.len() + digits.len()) {

@@ -16,7 +16,8 @@ use crate::server::Server;
 /// The placement scheme of a client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Client {
-    /// `pymemcache`: its `HashClient`, rendezvous over MurmurHash3 of `SERVER-KEY`.
+    /// `pymemcache`: the `HashClient` of this Python client. It uses rendezvous hashing with MurmurHash3 of
+    /// `SERVER-KEY`.
     Pymemcache,
     /// `python-memcached`: 15 bits of CRC-32 modulo the servers, each listed as often as its weight says.
     PythonMemcached,
@@ -27,16 +28,16 @@ pub enum Client {
     Spymemcached,
     /// `memjs`: the absolute value of Java's `String.hashCode`, modulo the number of servers.
     Memjs,
-    /// `spymemcached-ketama`: its `KetamaConnectionFactory`.
+    /// `spymemcached-ketama`: the `KetamaConnectionFactory` of the Java client spymemcached.
     SpymemcachedKetama,
-    /// `xmemcached-ketama`: its `KetamaMemcachedSessionLocator`.
+    /// `xmemcached-ketama`: the `KetamaMemcachedSessionLocator` of the Java client xmemcached.
     XmemcachedKetama,
     /// `xmemcached-ketama-nginx`: `KetamaMemcachedSessionLocator(true)`, which matches nginx's `consistent`.
     /// It equals `ketama` if all weights are 1.
     XmemcachedKetamaNginx,
     /// `enyim`: the default of .NET's EnyimMemcached (and of EnyimMemcachedCore with `UseLegacyNodeLocator`).
     Enyim,
-    /// `enyim-ketama`: its `KetamaNodeLocator`.
+    /// `enyim-ketama`: the `KetamaNodeLocator` of the .NET client EnyimMemcached.
     EnyimKetama,
     /// `enyimcore`: the default of EnyimMemcachedCore. With host names or TLS, the library names a server
     /// `Unspecified/HOST:PORT`.

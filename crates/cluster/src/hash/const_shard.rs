@@ -1,6 +1,7 @@
 //! ConstShard: mcrouter's hash for keys that carry the number of their server, `anything:17:anything`.
 
-/// The list position that `key` names between its first two colons, if it is one below `servers`.
+/// The server index that `key` contains between its first two colons, as in `any:17:any`. `None` unless it is a
+/// number below `servers`.
 pub(super) fn named(key: &[u8], servers: u32) -> Option<u32> {
     let mut parts = key.splitn(3, |byte| *byte == b':');
     let (_, shard, _) = (parts.next()?, parts.next()?, parts.next()?);

@@ -19,14 +19,15 @@ pub(super) enum Points {
     /// libmemcached's `KETAMA`: 100 points per server, each hashed from its own name. If any weight is above
     /// 1, the library switches to weighted points.
     PerServer { hash: KeyHash, name: PointName },
-    /// twemproxy: weighted, 160 on average, in its own order of servers.
+    /// twemproxy's ring: a server of average weight gets 160 points, and the servers are sorted as twemproxy
+    /// sorts them.
     Twemproxy,
 }
 
 /// The format of the server prefix in a ring point's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PointName {
-    /// The server, without port 11211.
+    /// A ring point's name starts with `HOST:PORT`, or with only `HOST` if the port is 11211.
     Libmemcached,
     /// `/HOST:PORT`: an unresolved Java socket address.
     Spymemcached,

@@ -189,7 +189,7 @@ impl HashKind {
         )
     }
 
-    /// How the scheme makes points, if it is of the ketama family.
+    /// How the hash scheme generates its ring points. `None` if it is not a ketama variant.
     pub(super) fn ketama_points(self) -> Option<Points> {
         match self {
             Self::Ketama { points } => Some(Points::Weighted { average: points }),

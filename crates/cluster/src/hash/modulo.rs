@@ -5,7 +5,7 @@
 
 use super::key_hash::KeyHash;
 
-/// mcrouter's Crc32.
+/// Picks the server for a key as mcrouter's `Crc32` hash does.
 pub(super) fn crc32(key: &[u8], servers: u32) -> u32 {
     (crc32fast::hash(key) & 0x7fff_ffff) % servers
 }

@@ -29,7 +29,7 @@ pub(super) fn murmur64a(bytes: &[u8], seed: u32) -> u64 {
     finish(hash)
 }
 
-/// The hash of a hash: [`murmur64a`] of its eight little-endian bytes.
+/// Hashes a 64-bit hash again, by applying [`murmur64a`] to its eight little-endian bytes.
 pub(super) fn rehash(hash: u64, seed: u32) -> u64 {
     finish((u64::from(seed) ^ 8_u64.wrapping_mul(M) ^ mix(hash)).wrapping_mul(M))
 }

@@ -10,7 +10,7 @@ pub(super) fn sorted<'n>(names: impl Iterator<Item = &'n str>) -> Box<[u32]> {
     sorted.into_iter().map(|(position, _)| position).collect()
 }
 
-/// Runs of digits count as numbers, everything between them as text.
+/// Compares two names in natural order: runs of digits are compared as numbers, and the rest as text.
 fn compare(mut one: &str, mut other: &str) -> Ordering {
     loop {
         let (a, b);

@@ -11,7 +11,7 @@ use super::rendezvous::mix;
 pub struct Preference(Box<[u64]>);
 
 impl Preference {
-    /// Servers with these names.
+    /// Creates a ranking of the servers with these names.
     pub fn new<'n>(names: impl IntoIterator<Item = &'n str>) -> Self {
         Self(names.into_iter().map(|name| xxh3_64(name.as_bytes())).collect())
     }

@@ -29,7 +29,7 @@ impl Position for u64 {
 pub(super) struct HashRing<P> {
     points: Box<[P]>,
     owners: Box<[u32]>,
-    /// How many of the highest bits index `sectors`.
+    /// How many of a ring position's highest bits select its entry in the lookup index `sectors`.
     sector_bits: u32,
     /// An index that splits the ring into equal sectors, about one per point. Each entry is the sector's
     /// first index in `points`. The last entry is the number of points.

@@ -7,7 +7,7 @@ const CONSTANT: u64 = 0xdead_beef_dead_beef;
 const SHORT_BELOW: usize = 2 * BLOCK;
 const BLOCK: usize = 96;
 
-/// The lower half of the first 64-bit word of the 128-bit hash, both seeds being `seed`.
+/// The low 32 bits of the 128-bit SpookyHash, with both of its seeds set to `seed`.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "the lower half is what is asked for"

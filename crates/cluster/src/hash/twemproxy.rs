@@ -13,7 +13,8 @@ pub(super) fn in_order(servers: &[Server]) -> impl Iterator<Item = (u32, &Server
     sorted.into_iter()
 }
 
-/// twemproxy's modula: as many slots in a row as a server's weight, as (index, slots).
+/// The slots of twemproxy's `modula` distribution, as (server index, number of slots). Each server gets as many
+/// consecutive slots as its weight.
 pub(super) fn slots(servers: &[Server]) -> impl Iterator<Item = (u32, u32)> {
     in_order(servers).map(|(index, server)| (index, server.weight.whole().unwrap_or_default()))
 }

@@ -274,7 +274,8 @@ fn jump_hash_matches_the_reference_implementation() {
             assert_eq!(jump::bucket(key, line.buckets), pick, "{key} of {}", line.buckets);
         }
     }
-    // The values that ports of the paper have in common (github.com/lithammer/go-jump-consistent-hash and others).
+    // Test vectors that several implementations of jump consistent hash share
+    // (github.com/lithammer/go-jump-consistent-hash and others).
     for (key, buckets, pick) in [
         (1, 1, 0),
         (42, 57, 43),

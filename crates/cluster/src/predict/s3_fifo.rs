@@ -113,7 +113,8 @@ fn rounds(per_round: f64) -> f64 {
     }
     let one = per_round * none;
     let two = per_round * one / 2.0;
-    // R(2) - R(1), and R(1) - R(0).
+    // The extra rounds in the main queue that an item gains from a read count of 2 instead of 1, and of 1
+    // instead of 0.
     let second = 1.0 / none;
     let first = (1.0 + (1.0 - none - one) * second) / none;
     ((1.0 + two * first + (1.0 - none - one - two) * (first + second)) / none).min(ROUNDS_MAX)

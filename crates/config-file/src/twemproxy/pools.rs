@@ -45,7 +45,7 @@ pub(super) fn read(text: &str) -> Result<Vec<(String, Settings)>, String> {
     Ok(pools)
 }
 
-/// Whether a scalar without quotes stands for no value.
+/// Whether an unquoted YAML scalar means null.
 fn is_nothing(text: &str) -> bool {
     matches!(text, "" | "~")
 }
@@ -64,7 +64,7 @@ fn entries(node: Node) -> Result<Vec<Entry>, String> {
 fn setting(node: Node) -> Result<Setting, String> {
     let text = |Node { line, content }| match content {
         Content::Plain(text) | Content::Quoted(text) => Ok((line, text)),
-        // `hash_tag: {}` without quotes.
+        // YAML reads an unquoted `hash_tag: {}` as an empty mapping.
         Content::Mapping(entries) if entries.is_empty() => Ok((line, "{}".to_owned())),
         Content::List(_) | Content::Mapping(_) => Err(format!("line {line}: expected a single value")),
     };

@@ -51,8 +51,8 @@ impl Own {
         if changed.revision() != table.revision()
             && let Some(file) = &self.file
         {
-            // A change that cannot be saved is not applied. Holding the lock is fine at a few changes per
-            // hour.
+            // A change that cannot be saved is not applied. Writing the file under the lock is fine, because
+            // there are only a few changes per hour.
             let kept = file.write(&changed);
             kept.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;
         }
@@ -72,7 +72,8 @@ impl Store for Own {
         self.with(|table| table.swap(swap))
     }
 
-    /// Ignores the prefix and wakes on any change, because the store holds little else.
+    /// Waits for a change of any record. It ignores the prefix, because the built-in store holds few other
+    /// records.
     async fn watch(&self, _prefix: &str, since: Revision) -> Result<(), StoreError> {
         let changed = async {
             let mut revision = self.revision.subscribe();

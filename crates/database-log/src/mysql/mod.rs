@@ -170,7 +170,8 @@ impl Follower {
         ended
     }
 
-    /// Chooses the start position. If that part of the log is missing, all keys are deleted.
+    /// Chooses the binlog position to start from. If that part of the log is missing, handles it as missed
+    /// changes.
     async fn begin(&mut self, server: &Server, queries: &mut Connection) -> io::Result<(Saved, Start)> {
         let missed = match &self.from {
             None => {
@@ -343,7 +344,7 @@ impl Follower {
         }
     }
 
-    /// Deletes all keys that unreadable changes may affect.
+    /// Deletes all cache keys of the tables whose changes could not be read from the log.
     async fn delete_unread(&mut self) {
         for (table, why) in self.unread.due(clock::now()) {
             self.database.missed_changes(table.as_ref(), &why).await;
@@ -429,7 +430,8 @@ fn explained(error: &io::Error) -> FollowError {
     };
     let text = format!("{error}{advice}");
     match code(error) {
-        // No access to the database, a wrong login, an unknown database, a missing right.
+        // These MySQL error codes mean: no access to the database, wrong login, unknown database, missing
+        // privilege.
         Some(1044 | 1045 | 1049 | 1227) => FollowError::Refused(text),
         _ => FollowError::Interrupted(text),
     }

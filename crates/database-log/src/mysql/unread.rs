@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use changes::Table;
 
-/// Minimum interval between these deletes of whole tables.
+/// The minimum interval between two deletes of all cache keys of a table whose changes could not be read.
 const REPEAT_MIN: Duration = Duration::from_secs(60);
 /// Maximum number of tables tracked one by one. Above it, all tables are affected.
 const TABLES_MAX: usize = 1000;

@@ -41,7 +41,8 @@ use synchronous::{Confirmed, Confirmer};
 const APPLICATION: &str = "hearth-router";
 /// The default name of the replication slot.
 const SLOT: &str = "hearth";
-/// How often a standby router checks whether the slot is free, and how far its reader is.
+/// How often a standby router checks whether the replication slot is free, and how far the active router has
+/// read.
 const STANDBY_TICK: Duration = Duration::from_millis(200);
 /// How often the reader confirms its position. The server closes a connection that is silent for
 /// `wal_sender_timeout`, 60 s.
@@ -63,7 +64,8 @@ enum Entry {
     UpTo(Lsn),
 }
 
-/// The positions up to which all transactions are applied, and finished.
+/// The log positions up to which the cache keys of all transactions were deleted once (`applied`), and deleted
+/// a second time (`finished`).
 #[derive(Debug, Clone, Copy, Default)]
 struct Progress {
     applied: Lsn,
@@ -247,7 +249,8 @@ impl Follower {
         }
     }
 
-    /// Reads the log. Returns `Ok` after it has released the slot in order to advance it.
+    /// Reads PostgreSQL's log. Returns `Ok` when it has closed the replication connection, so that the slot can
+    /// be advanced with a query.
     async fn read(&mut self, log: Connection, queries: &mut Connection) -> io::Result<()> {
         let checks = Connection::open(&self.url, &self.tls, Purpose::Queries).await?;
         let mut confirmer = Confirmer::new(checks, &self.slot, self.database.status()).await?;
@@ -475,7 +478,7 @@ fn explained(error: &io::Error) -> FollowError {
         _ => "",
     };
     match code(error) {
-        // An unknown user, a wrong password, an unknown database, a missing right.
+        // These SQLSTATE codes mean: unknown user, wrong password, unknown database, missing privilege.
         Some("28000" | "28P01" | "3D000" | "42501") => FollowError::Refused(text + advice),
         _ => FollowError::Interrupted(text + advice),
     }

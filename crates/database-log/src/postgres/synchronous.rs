@@ -21,17 +21,19 @@ use super::{APPLICATION, Progress, SILENCE_MAX};
 use crate::log::LogStatus;
 use crate::lsn::Lsn;
 
-/// `InvalidXLogRecPtr`
+/// PostgreSQL's `InvalidXLogRecPtr`: the value that stands for no log position.
 const INVALID: u64 = 0;
-/// How long the router reads before it releases the slot, if it has finished all that it received.
+/// How long an idle router reads the log before it releases the replication slot to advance it. Idle means that
+/// all received changes are finished.
 const ADVANCE_IDLE: Duration = Duration::from_secs(3);
-/// The same for a busy router. It reads unfinished transactions again afterwards.
+/// How long a busy router reads the log before it releases the replication slot to advance it. It then reads
+/// its unfinished transactions again.
 const ADVANCE_BUSY: Duration = Duration::from_secs(15);
 /// How often, and at which interval, the router checks whether the server has released the slot.
 const RELEASE_TRIES: usize = 50;
 const RELEASE_TICK: Duration = Duration::from_millis(10);
 
-/// What the reader does after a status update.
+/// What the log reader does next, after it has reported its position to PostgreSQL.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Confirmed {
     KeepReading,
@@ -64,13 +66,14 @@ impl<'a> Confirmer<'a> {
         Ok(new)
     }
 
-    /// The first value of the result, or an empty text.
+    /// Runs a query and returns the first value of its result, or an empty string.
     async fn value(&mut self, query: &str) -> io::Result<String> {
         let rows = timeout(SILENCE_MAX, self.queries.query(query)).await??;
         Ok(rows.into_iter().flatten().next().flatten().unwrap_or_default())
     }
 
-    /// Reads the setting, and logs a change.
+    /// Returns whether PostgreSQL's `synchronous_standby_names` matches this router, and logs when that
+    /// changes.
     async fn is_matched(&mut self) -> io::Result<bool> {
         let setting = self.value("SHOW synchronous_standby_names").await?;
         let is_matched = matches_router(&setting);
@@ -91,7 +94,7 @@ impl<'a> Confirmer<'a> {
     }
 
     /// Reports the router's progress to PostgreSQL. It first reads `synchronous_standby_names`, so that it
-    /// knows a setting that is newer than every commit that it confirms.
+    /// never confirms a commit based on an outdated value of that setting.
     pub(super) async fn confirm(
         &mut self,
         log: &mut Connection,
@@ -103,7 +106,8 @@ impl<'a> Confirmer<'a> {
             self.confirmed = finished;
             self.began = clock::now();
         }
-        // The server remembers the last position, and the setting may change before the next update.
+        // Report no flushed or applied position. PostgreSQL would remember it, and `synchronous_standby_names`
+        // may change before the next update.
         log.confirm(received.0, INVALID, INVALID).await?;
         let wait = if finished >= received {
             ADVANCE_IDLE

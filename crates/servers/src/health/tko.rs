@@ -16,8 +16,8 @@ use std::time::Duration;
 
 /// The delay before the first probe of a server that is marked down.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The maximum delay between probes. Even with jitter, a recovered server is noticed well within the promised
-/// second.
+/// The maximum delay between health probes. Even with jitter, the router notices a recovered server well within
+/// one second.
 pub const PAUSE_MAX: Duration = Duration::from_millis(400);
 
 /// A server is TKO after this many connections in a row break with requests in flight and no reply. A restart

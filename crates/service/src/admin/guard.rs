@@ -121,7 +121,7 @@ impl IntoResponse for Refusal {
             (header::CONTENT_TYPE, "application/json"),
             (header::WWW_AUTHENTICATE, "Bearer"),
         ];
-        // None of the texts has a character that JSON would escape.
+        // The error messages contain no character that needs escaping in JSON.
         (status, headers, format!("{{\"error\": \"{self}\"}}\n")).into_response()
     }
 }
