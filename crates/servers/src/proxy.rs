@@ -27,8 +27,6 @@ pub enum ServerKind {
 
 /// Read timeout for proxy detection.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long the router waits to learn whether a newly listed server is itself a proxy.
-const GLANCE: Duration = Duration::from_millis(300);
 
 /// Detects whether a server is a cache or a proxy.
 pub async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
@@ -41,14 +39,6 @@ pub async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
             Seen::Router | Seen::ClosedOnStats => Ok(ServerKind::Proxy),
         },
     }
-}
-
-/// Whether a quick check shows that the server is a proxy.
-pub async fn is_proxy(server: &Server, tls: &Tls) -> bool {
-    matches!(
-        timeout(GLANCE, kind(server, tls)).await,
-        Ok(Ok(ServerKind::Proxy))
-    )
 }
 
 enum Seen {
