@@ -8,7 +8,7 @@ use service::charts::dashboard;
 
 use crate::node::Node;
 use crate::prefixes::group;
-use crate::reuse::Forecast;
+use crate::reuse::{Forecast, Period};
 use crate::store::{ScanCursor, Seconds};
 
 /// Sample size. It makes the share of a prefix accurate to one percent.
@@ -87,7 +87,7 @@ impl MemoryReport {
             evicted_after: classes_of_times(ages.into_iter()),
             limit_bytes,
             limits_bytes,
-            forecast: node.forecast(&factors),
+            forecast: node.forecast(Period::Hour, &factors),
         }
     }
 }

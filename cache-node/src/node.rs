@@ -22,7 +22,7 @@ use crate::flash_tier;
 use crate::latency::Latency;
 use crate::persist::{self, PersistDir, PersistError};
 use crate::prefixes::Prefixes;
-use crate::reuse::{Forecast, Reuse};
+use crate::reuse::{Forecast, Period, Reuse};
 use crate::store::{EvictionListener, Store, StoreConfig};
 use crate::tls::{Tls, TlsError};
 use crate::watch::Watchers;
@@ -213,7 +213,7 @@ impl Node {
             memory_limit_bytes: AtomicU64::new(config.memory_limit_bytes),
             watchers,
             prefixes: Prefixes::new(config.detail_enabled, config.prefix_delimiter),
-            reuse: Reuse::new(config.admin.is_some()),
+            reuse: Reuse::new(config.admin.is_some(), config.memory_limit_bytes),
             crawler_enabled: AtomicBool::new(config.crawler_enabled),
             verbosity: AtomicU8::new(config.verbosity),
             idle_kicks: AtomicU64::new(0),
@@ -280,14 +280,14 @@ impl Node {
     /// Forecasts the hit rate for multiples of the current memory limit. The more items are on flash, the
     /// smaller the effect.
     #[expect(clippy::cast_precision_loss, reason = "ratios")]
-    pub(crate) fn forecast(&self, factors: &[f64]) -> Option<Forecast> {
+    pub(crate) fn forecast(&self, period: Period, factors: &[f64]) -> Option<Forecast> {
         let memory = self.memory_limit_bytes.load(Ordering::Relaxed).max(1) as f64;
         let on_flash = self.flash.as_ref().map_or(0, |flash| flash.figures().used_bytes) as f64;
         let factors: Vec<f64> = factors
             .iter()
             .map(|factor| (factor * memory + on_flash) / (memory + on_flash))
             .collect();
-        self.reuse.forecast(&factors)
+        self.reuse.forecast(period, &factors)
     }
 
     /// Reloads certificates and users. If a file is invalid, its previous contents stay in effect.

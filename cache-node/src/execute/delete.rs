@@ -3,6 +3,7 @@
 use protocol::Exptime;
 
 use super::{Context, Found, Outcome, Status, assigned};
+use crate::reuse::Touch;
 use crate::store::{CasPatch, Change, NewItem, Patch, Read, Seconds};
 
 /// A delete request. Classic commands leave the meta-only fields at their defaults.
@@ -52,6 +53,7 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
         Ok(done) => done.result,
         Err(error) => return cx.failed(error),
     };
+    cx.sample(lookup, Touch::Delete);
     match outcome.status {
         Status::Done if request.invalidate => {}
         Status::Done => cx.counters.delete_hits.add(1),

@@ -19,7 +19,8 @@ pub(crate) use put::{Put, put};
 use crate::counters::Counters;
 use crate::fetches::Fetches;
 use crate::node::Node;
-use crate::reuse::Touch;
+use crate::prefixes::group;
+use crate::reuse::{Held, Touch};
 use crate::store::{Item, Lookup, Read, Seconds, Store, StoreError};
 
 /// The execution context for one batch of requests from one connection.
@@ -133,12 +134,14 @@ impl Context<'_> {
 
     #[cold]
     fn record_sample(&self, lookup: Lookup<'_>, touch: Touch) {
-        let size = |item: Option<Item<'_>>| item.map(|item| item.size_bytes());
-        let bytes = self.store().get(lookup, self.at, Read::Peek, size);
-        let delimiter = self.node.config.prefix_delimiter;
-        self.node
-            .reuse
-            .note(lookup.hash, lookup.key, delimiter, touch, bytes);
+        let held = self.store().get(lookup, self.at, Read::Peek, |item| {
+            item.map(|item| Held {
+                bytes: item.size_bytes(),
+                expires: item.expires,
+            })
+        });
+        let prefix = group(lookup.key, self.node.config.prefix_delimiter);
+        self.node.reuse.note(lookup.hash, prefix, touch, held, self.at);
     }
 
     /// Converts an exptime to store time. A result at or before now means already expired.
@@ -196,6 +199,7 @@ pub(crate) fn flush_all(cx: &Context<'_>, delay: Option<Exptime>) -> bool {
         Some(Expiry::At(at)) => cx.store().seconds(at),
     };
     cx.store().flush(at, cx.at);
+    cx.node.reuse.flushed();
     true
 }
 

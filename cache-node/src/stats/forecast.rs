@@ -5,23 +5,30 @@ use bytes::BytesMut;
 
 use super::lines::Lines;
 use crate::node::Node;
+use crate::reuse::Period;
 
 /// The multiples of the current memory limit that `stats forecast` reports. Consumers interpolate between
 /// them.
-const FACTORS: [f64; 12] = [
-    0.5, 0.625, 0.75, 0.875, 0.9375, 1.0, 1.0625, 1.125, 1.25, 1.5, 1.75, 2.0,
+const FACTORS: [f64; 15] = [
+    0.125, 0.25, 0.375, 0.5, 0.625, 0.75, 0.875, 0.9375, 1.0, 1.0625, 1.125, 1.25, 1.5, 1.75, 2.0,
 ];
 
 /// Writes `misses_per_second:0.5` for all keys and `misses_per_second:0.5:user:` for the prefix `user:`.
-/// Writes nothing until enough requests were sampled.
+/// Names that begin with `recent_` cover the last minute instead of the last hour. Writes nothing until enough requests were sampled.
 pub(super) fn forecast(node: &Node, out: &mut BytesMut) {
-    let Some(forecast) = node.forecast(&FACTORS) else {
+    let Some(forecast) = node.forecast(Period::Hour, &FACTORS) else {
         return;
     };
     let mut lines = Lines::new(out);
     lines.line("gets_per_second", forecast.gets_per_second);
     for (factor, misses) in FACTORS.iter().zip(&forecast.misses) {
         lines.line(&format!("misses_per_second:{factor}"), misses);
+    }
+    if let Some(recent) = node.forecast(Period::Minute, &FACTORS) {
+        lines.line("recent_gets_per_second", recent.gets_per_second);
+        for (factor, misses) in FACTORS.iter().zip(&recent.misses) {
+            lines.line(&format!("recent_misses_per_second:{factor}"), misses);
+        }
     }
     for (prefix, misses) in &forecast.prefixes {
         for (factor, misses) in FACTORS.iter().zip(misses) {

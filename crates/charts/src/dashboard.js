@@ -46,7 +46,7 @@ const memoryTable = ({ limits_bytes: limits, hit_rates: rates, misses_per_second
   made.className = "figures";
   return made;
 };
-const MEMORY_NOTE = "This is an estimate from the traffic of the last hour. Hit rates are usually right within 3 points.";
+const MEMORY_NOTE = "This is an estimate from the traffic of the last hour. It is usually right within 3 points. It is too low if keys come back only after a longer time.";
 const MEMORY_UNKNOWN = "There is no estimate yet. It needs some minutes of normal traffic.";
 
 const dashboard = (nameOf, ready) => {

@@ -10,39 +10,59 @@
 //!                 └ yes ─▶ note ─▶ reuse distance ─▶ curve of its prefix and of all keys ─▶ forecast
 //! ```
 
+mod curve;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::prefixes::group;
+use self::curve::{Curve, Reread, Standing};
+use crate::store::Seconds;
 
-/// Maximum number of sampled keys. Each takes about 70 bytes, including its part of the tree.
+/// Maximum number of sampled keys. Each takes about 80 bytes, including its part of the tree.
 const SAMPLES_MAX: usize = 8192;
 /// Accesses to sampled keys before the tree positions are renumbered.
 const PLACES: usize = 2 * SAMPLES_MAX;
-/// The initial sampling rate is one key in this many.
-const FIRST_SHARE: u32 = 256;
+/// At first, one key in `SHARE_MIN` to `SHARE_MAX` is sampled: as many as take `SAMPLE_BYTES` of the memory.
+/// A small store has too few items for a lower rate.
+const SHARE_MIN: u32 = 16;
+const SHARE_MAX: u32 = 256;
+const SAMPLE_BYTES: u64 = 4 << 20;
 /// Maximum number of prefixes with their own curve. New prefixes replace rare ones.
 const PREFIXES_MAX: usize = 16;
 /// Maximum length in bytes of a key prefix that gets its own hit rate curve.
 const PREFIX_LEN_MAX: usize = 64;
-/// Number of buckets in a reuse distance histogram: eight per doubling of the distance, from 1 KiB to 1 EiB.
-const BUCKETS: usize = 400;
-const BUCKETS_PER_DOUBLING: f64 = 8.0;
-const FIRST_DISTANCE: f64 = 1024.0;
 /// Keys are forgotten once a cache of this multiple of the current size would have evicted them.
 const HORIZON: f64 = 8.0;
 /// Half-life of a sample's weight: a read from an hour ago counts a quarter.
 const HALF_LIFE_SECONDS: u64 = 1800;
+/// Half-life in the estimate for autoscalers. On a quiet node it is longer, so that `RECENT_GETS` remain.
+const RECENT_HALF_LIFE_SECONDS: f64 = 30.0;
+const RECENT_GETS: f64 = 1000.0;
 /// Minimum number of sampled gets for an estimate.
 const GETS_MIN: f64 = 200.0;
 
-/// Whether a request read or stored a sampled key.
+/// What a request did with a sampled key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Touch {
     Get,
     Put,
+    Delete,
+}
+
+/// The item of a sampled key after a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Held {
+    pub(crate) bytes: u32,
+    pub(crate) expires: Option<Seconds>,
+}
+
+/// The traffic that an estimate is based on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Period {
+    Hour,
+    Minute,
 }
 
 /// The hash threshold below which a key is sampled. It has its own cache line, because all threads read it.
@@ -59,31 +79,57 @@ pub(crate) struct Reuse {
 
 #[derive(Debug)]
 struct Sampled {
-    /// The tree position of each key's last access, and the item size.
-    keys: HashMap<u64, (usize, u32), ahash::RandomState>,
+    keys: HashMap<u64, Tracked, ahash::RandomState>,
     /// A binary indexed tree of item sizes, ordered by the time of each key's last access.
     tree: Vec<u64>,
     next: usize,
     /// The total size in bytes of the items that the store holds when it is full.
     capacity_bytes: f64,
-    all: Curve,
+    /// The sampled gets since the last refresh, which adds them to `hour` and `minute`.
+    pending: Curve,
+    hour: Window,
+    minute: Window,
     prefixes: Vec<(Box<[u8]>, Curve)>,
-    /// Elapsed time, gets and hits of the whole node. They decay at the same rate as the curves.
-    seconds: f64,
-    gets: f64,
-    hits: f64,
     refreshed_at: u64,
     decayed_at: u64,
 }
 
-/// A histogram of gets by reuse distance, weighted by the inverse sampling rate.
-#[derive(Debug, Clone)]
-struct Curve {
+/// A sampled key that a large enough store would hold.
+#[derive(Debug, Clone, Copy)]
+struct Tracked {
+    /// The tree position of the key's last access.
+    place: usize,
+    item: Held,
+    standing: Standing,
+    /// The key has missed, and no client has stored it since.
+    is_missing: bool,
+}
+
+/// The sampled gets of a period, with the elapsed time and the gets and hits of the whole node.
+#[derive(Debug)]
+struct Window {
+    curve: Curve,
+    seconds: f64,
     gets: f64,
     hits: f64,
-    /// The unweighted number of sampled gets.
-    seen: f64,
-    distances: Box<[f32]>,
+}
+
+impl Window {
+    fn new() -> Self {
+        Self {
+            curve: Curve::new(),
+            seconds: 0.0,
+            gets: 0.0,
+            hits: 0.0,
+        }
+    }
+
+    fn fade(&mut self, kept: f64) {
+        self.curve.fade(kept);
+        self.seconds *= kept;
+        self.gets *= kept;
+        self.hits *= kept;
+    }
 }
 
 /// Predicted hit and miss rates for other memory limits.
@@ -98,88 +144,22 @@ pub(crate) struct Forecast {
     pub(crate) prefixes: Vec<(Vec<u8>, Vec<f64>)>,
 }
 
-fn bucket(distance: f64) -> f64 {
-    ((distance / FIRST_DISTANCE).max(1.0).log2() * BUCKETS_PER_DOUBLING).min(BUCKETS as f64 - 1.0)
-}
-
-impl Curve {
-    fn new() -> Self {
-        Self {
-            gets: 0.0,
-            hits: 0.0,
-            seen: 0.0,
-            distances: vec![0.0; BUCKETS].into(),
-        }
-    }
-
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a small number"
-    )]
-    fn count(&mut self, weight: f64, is_hit: bool, distance: Option<f64>) {
-        self.gets += weight;
-        self.seen += 1.0;
-        self.hits += if is_hit { weight } else { 0.0 };
-        if let Some(distance) = distance {
-            self.distances[bucket(distance) as usize] += weight as f32;
-        }
-    }
-
-    /// The hits that an LRU cache of `capacity` bytes would have had.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a small number"
-    )]
-    fn hits(&self, capacity: f64) -> f64 {
-        let end = bucket(capacity);
-        let whole: f32 = self.distances[..end as usize].iter().sum();
-        f64::from(whole) + f64::from(self.distances[end as usize]) * end.fract()
-    }
-
-    fn halve(&mut self) {
-        self.gets /= 2.0;
-        self.hits /= 2.0;
-        self.seen /= 2.0;
-        self.distances.iter_mut().for_each(|count| *count /= 2.0);
-    }
-
-    /// The size of an LRU cache with the same hit rate as the store, which evicts better than LRU. The
-    /// forecast assumes that this size ratio also holds for other memory limits.
-    fn equal_capacity(&self, capacity: f64) -> f64 {
-        let sizes = (0..=16).map(|step| capacity * 2_f64.powf(f64::from(step) / 8.0));
-        let mut enough = sizes.skip_while(|size| self.hits(*size) < self.hits);
-        enough.next().unwrap_or(capacity)
-    }
-
-    /// The additional hits with the memory multiplied by each factor.
-    fn gained(&self, capacity: f64, factors: &[f64]) -> Vec<f64> {
-        let capacity = self.equal_capacity(capacity);
-        let gained = |factor: &f64| self.hits(capacity * factor) - self.hits(capacity);
-        let gained = factors.iter().map(gained);
-        gained
-            .map(|gained| gained.clamp(-self.hits, self.gets - self.hits))
-            .collect()
-    }
-}
-
 impl Reuse {
     /// Sampling is disabled unless a dashboard shows the result.
-    pub(crate) fn new(is_shown: bool) -> Self {
-        let bound = if is_shown { u32::MAX / FIRST_SHARE } else { 0 };
+    pub(crate) fn new(is_shown: bool, memory_bytes: u64) -> Self {
+        let share = u32::try_from(memory_bytes / SAMPLE_BYTES).unwrap_or(SHARE_MAX);
+        let bound = u32::MAX / share.clamp(SHARE_MIN, SHARE_MAX);
         Self {
-            bound: Bound(AtomicU32::new(bound)),
+            bound: Bound(AtomicU32::new(if is_shown { bound } else { 0 })),
             sampled: Mutex::new(Sampled {
                 keys: HashMap::default(),
                 tree: Vec::new(),
                 next: 0,
                 capacity_bytes: 0.0,
-                all: Curve::new(),
+                pending: Curve::new(),
+                hour: Window::new(),
+                minute: Window::new(),
                 prefixes: Vec::new(),
-                seconds: 0.0,
-                gets: 0.0,
-                hits: 0.0,
                 refreshed_at: 0,
                 decayed_at: 0,
             }),
@@ -192,26 +172,40 @@ impl Reuse {
         hash >> 32 < u64::from(self.bound.0.load(Ordering::Relaxed))
     }
 
-    /// Records a request for a sampled key. `bytes` is the size of its item, if it exists.
-    pub(crate) fn note(&self, hash: u64, key: &[u8], delimiter: u8, touch: Touch, bytes: Option<u32>) {
+    /// Records a request for a sampled key. `prefix` is its [`group`](crate::prefixes::group).
+    pub(crate) fn note(&self, hash: u64, prefix: &[u8], touch: Touch, held: Option<Held>, now: Seconds) {
         let mut sampled = self.sampled.lock();
         let share = f64::from(self.bound.0.load(Ordering::Relaxed).max(1)) / f64::from(u32::MAX);
+        // More memory would not bring back an item that has expired or was deleted.
+        let is_alive = |known: &Tracked| known.item.expires.is_none_or(|at| at.0 > now.0);
         let known = sampled.keys.get(&hash).copied();
+        let known = known.filter(|known| held.is_some() || (touch != Touch::Delete && is_alive(known)));
         if touch == Touch::Get {
-            let distance = known.map(|(place, size)| sampled.since(place, size) / share);
-            // A miss on a recently used key means that the item expired or was deleted. More memory would not
-            // make it a hit.
-            let distance =
-                distance.filter(|distance| bytes.is_some() || *distance > sampled.capacity_bytes / 2.0);
-            let prefix = group(key, delimiter);
-            sampled.all.count(1.0 / share, bytes.is_some(), distance);
+            let reread = known.filter(|known| held.is_some() || !known.is_missing);
+            let reread = reread.map(|known| Reread {
+                distance: sampled.since(known.place, known.item.bytes) / share,
+                standing: known.standing,
+            });
+            sampled.pending.count(1.0 / share, held.is_some(), reread);
             if let Some(curve) = sampled.curve(prefix) {
-                curve.count(1.0 / share, bytes.is_some(), distance);
+                curve.count(1.0 / share, held.is_some(), reread);
             }
         }
+        sampled.forget(hash);
         // A miss on an unknown key has no item size, so the key is only tracked once it is stored.
-        if let Some(bytes) = bytes.or(known.map(|(_, bytes)| bytes)) {
-            sampled.keep(hash, bytes);
+        if let Some(item) = held.or(known.map(|known| known.item)) {
+            let standing = match (known, touch) {
+                (None, _) => Standing::New,
+                (Some(_), Touch::Get) => Standing::Proven,
+                (Some(known), Touch::Put | Touch::Delete) => known.standing,
+            };
+            let tracked = Tracked {
+                place: 0,
+                item,
+                standing,
+                is_missing: held.is_none(),
+            };
+            sampled.keep(hash, tracked);
         }
         if sampled.keys.len() > SAMPLES_MAX {
             sampled.renumber(share);
@@ -230,22 +224,44 @@ impl Reuse {
     pub(crate) fn refresh(&self, now: u64, capacity_bytes: f64, gets: u64, hits: u64) {
         let mut sampled = self.sampled.lock();
         sampled.capacity_bytes = capacity_bytes;
-        if sampled.refreshed_at > 0 {
-            sampled.seconds += now.saturating_sub(sampled.refreshed_at) as f64;
-        } else {
-            sampled.decayed_at = now;
+        if sampled.refreshed_at == 0 {
+            (sampled.refreshed_at, sampled.decayed_at) = (now, now);
         }
-        sampled.gets += gets as f64;
-        sampled.hits += hits as f64;
+        let seconds = now.saturating_sub(sampled.refreshed_at) as f64;
         sampled.refreshed_at = now;
+        let Sampled {
+            pending,
+            hour,
+            minute,
+            ..
+        } = &mut *sampled;
+        let enough = RECENT_GETS / minute.curve.seen.max(RECENT_GETS);
+        let slowest = (-seconds / HALF_LIFE_SECONDS as f64).exp2();
+        minute.fade(
+            (-seconds / RECENT_HALF_LIFE_SECONDS)
+                .exp2()
+                .max(enough)
+                .min(slowest),
+        );
+        for window in [hour, minute] {
+            window.curve.add(pending);
+            window.seconds += seconds;
+            window.gets += gets as f64;
+            window.hits += hits as f64;
+        }
+        pending.fade(0.0);
         if now >= sampled.decayed_at + HALF_LIFE_SECONDS {
             sampled.decayed_at = now;
-            sampled.seconds /= 2.0;
-            sampled.gets /= 2.0;
-            sampled.hits /= 2.0;
-            sampled.all.halve();
-            sampled.prefixes.iter_mut().for_each(|(_, curve)| curve.halve());
+            sampled.hour.fade(0.5);
+            sampled.prefixes.iter_mut().for_each(|(_, curve)| curve.fade(0.5));
         }
+    }
+
+    /// Forgets all sampled keys, because a client has emptied the store.
+    pub(crate) fn flushed(&self) {
+        let mut sampled = self.sampled.lock();
+        sampled.keys.clear();
+        sampled.renumber(0.0);
     }
 
     /// Forecasts the effect of multiplying the memory by each factor. Returns `None` until enough gets were
@@ -253,16 +269,18 @@ impl Reuse {
     ///
     /// The sample cannot give the absolute hit rate, because a hot key is either in it or not. It does give
     /// the change in hits, which depends on the many rare keys.
-    pub(crate) fn forecast(&self, factors: &[f64]) -> Option<Forecast> {
+    pub(crate) fn forecast(&self, period: Period, factors: &[f64]) -> Option<Forecast> {
         let sampled = self.sampled.lock();
-        let (all, capacity, seconds) = (&sampled.all, sampled.capacity_bytes, sampled.seconds.max(1.0));
-        if all.seen < GETS_MIN || capacity <= 0.0 || sampled.gets < 1.0 {
+        let (all, prefixes) = match period {
+            Period::Hour => (&sampled.hour, &sampled.prefixes[..]),
+            Period::Minute => (&sampled.minute, &[][..]),
+        };
+        let (capacity, seconds) = (sampled.capacity_bytes, all.seconds.max(1.0));
+        if all.curve.seen < GETS_MIN || capacity <= 0.0 || all.gets < 1.0 {
             return None;
         }
-        let hits = all
-            .gained(capacity, factors)
-            .into_iter()
-            .map(|gained| (sampled.hits + gained).clamp(0.0, sampled.gets));
+        let gained = all.curve.gained(capacity, factors).into_iter();
+        let hits = gained.map(|gained| (all.hits + gained).clamp(0.0, all.gets));
         let hits: Vec<f64> = hits.collect();
         let of_prefix = |(prefix, curve): &(Box<[u8]>, Curve)| {
             let misses = curve
@@ -271,17 +289,14 @@ impl Reuse {
                 .map(|gained| (curve.gets - curve.hits - gained) / seconds);
             (prefix.to_vec(), misses.collect::<Vec<f64>>())
         };
-        let known = sampled
-            .prefixes
-            .iter()
-            .filter(|(_, curve)| curve.seen >= GETS_MIN / 4.0);
+        let known = prefixes.iter().filter(|(_, curve)| curve.seen >= GETS_MIN / 4.0);
         let mut prefixes: Vec<_> = known.map(of_prefix).collect();
         let most = |misses: &[f64]| misses.iter().copied().fold(0.0, f64::max);
         prefixes.sort_by(|(_, one), (_, two)| most(two).total_cmp(&most(one)));
         Some(Forecast {
-            gets_per_second: sampled.gets / seconds,
-            hit_rates: hits.iter().map(|hits| hits / sampled.gets).collect(),
-            misses: hits.iter().map(|hits| (sampled.gets - hits) / seconds).collect(),
+            gets_per_second: all.gets / seconds,
+            hit_rates: hits.iter().map(|hits| hits / all.gets).collect(),
+            misses: hits.iter().map(|hits| (all.gets - hits) / seconds).collect(),
             prefixes,
         })
     }
@@ -307,7 +322,7 @@ impl Sampled {
                     curves.min_by(|(_, (_, one)), (_, (_, two))| one.seen.total_cmp(&two.seen))?;
                 // A frequently seen prefix is not replaced at once: its counts are halved first.
                 if curve.seen > 4.0 {
-                    self.prefixes[rarest].1.halve();
+                    self.prefixes[rarest].1.fade(0.5);
                     return None;
                 }
                 self.prefixes[rarest] = (prefix.into(), Curve::new());
@@ -342,48 +357,43 @@ impl Sampled {
         }
     }
 
-    /// Marks the key with this hash as the most recently used.
-    fn keep(&mut self, hash: u64, bytes: u32) {
+    fn forget(&mut self, hash: u64) {
+        if let Some(old) = self.keys.remove(&hash) {
+            self.add(old.place, |sum| sum - u64::from(old.item.bytes));
+        }
+    }
+
+    /// Adds a key as the most recently used.
+    fn keep(&mut self, hash: u64, tracked: Tracked) {
         if self.tree.is_empty() {
             self.tree = vec![0; PLACES + 1];
-        }
-        if let Some((place, old)) = self.keys.remove(&hash) {
-            self.add(place, |sum| sum - u64::from(old));
         }
         if self.next == PLACES {
             self.renumber(0.0);
         }
         let place = self.next;
         self.next += 1;
-        self.add(place, |sum| sum + u64::from(bytes));
-        self.keys.insert(hash, (place, bytes));
+        self.add(place, |sum| sum + u64::from(tracked.item.bytes));
+        self.keys.insert(hash, Tracked { place, ..tracked });
     }
 
     /// Renumbers the tree positions. Drops keys beyond the largest forecast cache size, unless `share` is 0.
     fn renumber(&mut self, share: f64) {
-        let mut keys: Vec<(u64, usize, u32)> = self
-            .keys
-            .iter()
-            .map(|(hash, (place, bytes))| (*hash, *place, *bytes))
-            .collect();
-        keys.sort_unstable_by_key(|(_, place, _)| std::cmp::Reverse(*place));
+        let mut keys: Vec<(u64, Tracked)> = self.keys.drain().collect();
+        keys.sort_unstable_by_key(|(_, tracked)| std::cmp::Reverse(tracked.place));
         if share > 0.0 && self.capacity_bytes > 0.0 {
             let mut left = self.capacity_bytes * HORIZON * share;
-            let within = keys.iter().take_while(|(_, _, bytes)| {
-                left -= f64::from(*bytes);
+            let within = keys.iter().take_while(|(_, tracked)| {
+                left -= f64::from(tracked.item.bytes);
                 left > 0.0
             });
             let within = within.count();
             keys.truncate(within);
         }
-        self.keys.clear();
         self.tree.fill(0);
         self.next = 0;
-        for (hash, _, bytes) in keys.into_iter().rev() {
-            let place = self.next;
-            self.next += 1;
-            self.add(place, |sum| sum + u64::from(bytes));
-            self.keys.insert(hash, (place, bytes));
+        for (hash, tracked) in keys.into_iter().rev() {
+            self.keep(hash, tracked);
         }
     }
 }
@@ -394,9 +404,15 @@ mod tests {
     use rand::{RngExt as _, SeedableRng as _};
     use rand_distr::{Distribution as _, Zipf};
 
-    use super::{FIRST_SHARE, Reuse, SAMPLES_MAX, Touch};
+    use super::{Held, Period, Reuse, SAMPLES_MAX, SHARE_MAX, Touch};
     use crate::store::{Change, NewItem, Read, Seconds, Store, StoreConfig};
     use protocol::UnixSeconds;
+
+    const NOW: Seconds = Seconds(2);
+
+    fn held(bytes: u32) -> Held {
+        Held { bytes, expires: None }
+    }
 
     /// Simulates clients that store a key after each miss. Returns the measured hit rate and the forecast for
     /// each memory factor.
@@ -407,7 +423,7 @@ mod tests {
         };
         let store = Store::with_seeds(&config, UnixSeconds(1000), [1, 2, 3, 4]);
         // Sample one key in 8, because the store is small.
-        let reuse = Reuse::new(true);
+        let reuse = Reuse::new(true, 1 << 30);
         reuse
             .bound
             .0
@@ -427,7 +443,7 @@ mod tests {
             hits += u32::from(size.is_some());
             let wanted = reuse.wants(lookup.hash);
             if wanted {
-                reuse.note(lookup.hash, lookup.key, b':', Touch::Get, size);
+                reuse.note(lookup.hash, &lookup.key[..2], Touch::Get, size.map(held), NOW);
             }
             if size.is_none() {
                 store
@@ -436,7 +452,7 @@ mod tests {
                     })
                     .unwrap();
                 if wanted {
-                    reuse.note(lookup.hash, lookup.key, b':', Touch::Put, Some(230));
+                    reuse.note(lookup.hash, &lookup.key[..2], Touch::Put, Some(held(230)), NOW);
                 }
             }
             if number % 10_000 == 0 {
@@ -446,7 +462,7 @@ mod tests {
                 told = (0, 0);
             }
         }
-        let forecast = reuse.forecast(factors).unwrap();
+        let forecast = reuse.forecast(Period::Hour, factors).unwrap();
         let (all, prefix) = (forecast.misses[0], &forecast.prefixes[0]);
         assert_eq!(prefix.0, b"a:", "{forecast:?}");
         // Prefix `a:` gets 90 % of the requests, but a smaller share of the misses: each `b:` key is
@@ -469,18 +485,38 @@ mod tests {
     }
 
     #[test]
+    fn more_memory_brings_back_evicted_items_and_no_others() {
+        // Each key misses after 1 MB of other keys, in a store of 100 MB.
+        let with_more_memory = |end: &dyn Fn(&Reuse, u64), expires| {
+            let reuse = Reuse::new(true, 1 << 30);
+            for key in 0..5_000 {
+                let item = Held { bytes: 100, expires };
+                reuse.note(key + 40, b"", Touch::Put, Some(item), Seconds(1));
+                end(&reuse, key);
+                reuse.note(key, b"", Touch::Get, None, NOW);
+            }
+            reuse.refresh(10, 1e8, 5_000 * u64::from(SHARE_MAX), 0);
+            reuse.forecast(Period::Hour, &[4.0]).unwrap().hit_rates[0]
+        };
+        assert!(with_more_memory(&|_, _| {}, None) > 0.9, "evicted");
+        assert!(with_more_memory(&|_, _| {}, Some(NOW)) < 0.01, "expired");
+        let delete = |reuse: &Reuse, key| reuse.note(key, b"", Touch::Delete, None, NOW);
+        assert!(with_more_memory(&delete, None) < 0.01, "deleted");
+    }
+
+    #[test]
     fn the_key_sample_stays_bounded_however_many_keys_arrive() {
-        let reuse = Reuse::new(true);
+        let reuse = Reuse::new(true, 1 << 30);
         reuse.refresh(0, 1e9, 0, 0);
         let mut rng = SmallRng::seed_from_u64(3);
-        for _ in 0..30_000_000_u64 / u64::from(FIRST_SHARE) {
+        for _ in 0..30_000_000_u64 / u64::from(SHARE_MAX) {
             let hash: u64 = rng.random::<u64>() >> 8;
             if reuse.wants(hash) {
-                reuse.note(hash, &hash.to_le_bytes(), b':', Touch::Put, Some(1 << 20));
+                reuse.note(hash, b"", Touch::Put, Some(held(1 << 20)), NOW);
             }
         }
         let sampled = reuse.sampled.lock();
         assert!(sampled.keys.len() <= SAMPLES_MAX && sampled.next <= super::PLACES);
-        assert!(!Reuse::new(false).wants(0));
+        assert!(!Reuse::new(false, 0).wants(0));
     }
 }
