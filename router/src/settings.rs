@@ -67,6 +67,8 @@ pub(crate) struct Settings {
     /// How long a server keeps its place when it does not answer and discovery no longer lists it.
     pub replace_after: Duration,
     pub warm_rate: Option<u32>,
+    /// How long fewer servers must have been enough before `router_pool_servers_needed` falls.
+    pub scale_down_after: Duration,
     pub defaults: Defaults,
     /// The values that macros in the configuration file can use.
     pub outside: BuildContext,
@@ -102,6 +104,7 @@ impl Settings {
             threads,
             on_partition: options.on_partition,
             warm_for: options.warm_for,
+            scale_down_after: options.scale_down_after,
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
             defaults: defaults(options, &tls),

@@ -122,8 +122,10 @@ async fn readyz(State(admin): State<Admin>) -> Response {
     }
 }
 
-async fn page(State(admin): State<Admin>) -> Exposition {
-    metrics::page(&admin.shared)
+async fn page(State(admin): State<Admin>, recorder: Extension<Arc<page::Recorder>>) -> Exposition {
+    let mut page = metrics::page(&admin.shared);
+    metrics::servers_needed(&mut page, &recorder.servers_needed(&admin.shared));
+    page
 }
 
 fn answer(status: StatusCode, body: &Value) -> Response {

@@ -311,6 +311,12 @@ pub struct Options {
     #[arg(long = "migration-timeout", alias = "warm-for", default_value = "30m", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub warm_for: Duration,
+    /// How long fewer servers must have been enough before router_pool_servers_needed falls
+    ///
+    /// Example: --scale-down-after 1h
+    #[arg(long, default_value = "10m", value_parser = amount::time, value_name = "TIME")]
+    #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
+    pub scale_down_after: Duration,
     /// Items per second that are copied from each server [default: 30% of the time]
     ///
     /// This limits the copying in the background. Items that clients request are copied at once.

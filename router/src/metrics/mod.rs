@@ -18,6 +18,7 @@ use service::exposition::Exposition;
 use crate::counters::ConnectionCounters;
 use crate::settings::Shared;
 use by::By;
+pub(crate) use pools::servers_needed;
 
 /// Renamed metrics, as pairs of old and new name. `/metrics` reports both names.
 #[rustfmt::skip]

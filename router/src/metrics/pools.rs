@@ -55,6 +55,15 @@ pub(super) fn pools(page: &mut Exposition, shared: &Shared, destinations: &Desti
     }
 }
 
+/// Adds the number of servers that each pool needs. NaN stands for a pool without an estimate.
+pub(crate) fn servers_needed(page: &mut Exposition, pools: &[(String, f64)]) {
+    let needed = pools.iter().map(|(pool, needed)| (pool.as_str(), *needed));
+    metrics! { page;
+        gauge "router_pool_servers_needed" by "pool" = needed,
+            "Fewest servers with at most 5 % more misses than twice the pool's memory would have. It rises at once, and falls after --scale-down-after. NaN unless the pool is sharded and its servers are cache-nodes with --admin";
+    }
+}
+
 fn of_pool<'a>(view: &PoolView, destinations: &'a Destinations) -> Vec<&'a ConnectionCounters> {
     destinations
         .iter()

@@ -20,16 +20,19 @@ pub(super) enum Answer {
 pub(super) struct Estimate {
     gets_per_second: f64,
     misses: Curve,
+    /// The gets per second and the miss curve of the last minute. Older servers report none.
+    pub(super) recent_gets_per_second: f64,
+    pub(super) recent_misses: Curve,
     /// Miss curves by key prefix.
     prefixes: BTreeMap<String, Curve>,
 }
 
 /// Misses per second as a function of memory size. The size is a factor: 1 is the current size.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Curve(Vec<(f64, f64)>);
+pub(super) struct Curve(pub(super) Vec<(f64, f64)>);
 
 impl Curve {
-    fn at(&self, memory: f64) -> f64 {
+    pub(super) fn at(&self, memory: f64) -> f64 {
         let (Some(first), Some(last)) = (self.0.first(), self.0.last()) else {
             return 0.0;
         };
@@ -53,22 +56,28 @@ impl Answer {
         };
         let mut estimate = Estimate {
             gets_per_second,
+            recent_gets_per_second: (stats.get("recent_gets_per_second"))
+                .and_then(|value| number(value))
+                .unwrap_or_default(),
             ..Estimate::default()
         };
         for (name, value) in stats {
             let mut words = name.splitn(3, ':');
-            if words.next() == Some("misses_per_second")
+            if let Some(period @ ("misses_per_second" | "recent_misses_per_second")) = words.next()
                 && let Some(memory) = words.next().and_then(number)
                 && let Some(misses) = number(value)
             {
                 let curve = match words.next() {
+                    _ if period.starts_with("recent") => &mut estimate.recent_misses,
                     None => &mut estimate.misses,
                     Some(prefix) => estimate.prefixes.entry(prefix.to_owned()).or_default(),
                 };
                 curve.0.push((memory, misses));
             }
         }
-        let curves = std::iter::once(&mut estimate.misses).chain(estimate.prefixes.values_mut());
+        let curves = [&mut estimate.misses, &mut estimate.recent_misses]
+            .into_iter()
+            .chain(estimate.prefixes.values_mut());
         curves.for_each(|curve| curve.0.sort_by(|one, other| one.0.total_cmp(&other.0)));
         Self::Estimate(estimate)
     }

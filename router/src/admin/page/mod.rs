@@ -2,6 +2,7 @@
 
 mod events;
 mod forecast;
+mod needed;
 mod recorder;
 
 use std::sync::{Arc, LazyLock};

@@ -21,6 +21,7 @@ use tracing::warn;
 
 use super::events::{ServerLook, Snapshot, between};
 use super::forecast;
+use super::needed::{self, Needed};
 use crate::counters::ConnectionCounters;
 use crate::route::tree::Config;
 use crate::settings::Shared;
@@ -61,6 +62,8 @@ pub(crate) struct Recorder {
     memory: Mutex<HashMap<String, ServerMemory>>,
     /// Each server's forecast of misses with more or less memory.
     estimates: Mutex<HashMap<String, forecast::Answer>>,
+    /// The number of servers that each sharded pool needs.
+    needed: Mutex<HashMap<String, Needed>>,
 }
 
 /// The counters of all chart subjects at the previous sample.
@@ -88,6 +91,7 @@ impl Recorder {
             history: Mutex::new(history),
             memory: Mutex::default(),
             estimates: Mutex::default(),
+            needed: Mutex::default(),
         });
         tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder)), Arc::clone(shared)));
         tokio::spawn(ask_servers(Arc::clone(&recorder), Arc::clone(shared)));
@@ -117,6 +121,33 @@ impl Recorder {
             )
         };
         servers.map(of).collect()
+    }
+
+    /// The number of servers that each pool needs, or NaN.
+    pub(crate) fn servers_needed(&self, shared: &Shared) -> Vec<(String, f64)> {
+        let (config, needed) = (shared.config.load(), self.needed.lock());
+        let of = |pool: &String| needed.get(pool).and_then(Needed::servers);
+        let pools = config.pools.iter().map(|view| &view.pool.name);
+        pools
+            .map(|pool| (pool.clone(), of(pool).map_or(f64::NAN, f64::from)))
+            .collect()
+    }
+
+    /// Sizes each sharded pool from the newest estimates of its servers.
+    fn size_pools(&self, shared: &Shared, now: u64) {
+        let config = shared.config.load();
+        let mut before = self.needed.lock().clone();
+        let sharded = config.pools.iter().filter(|view| view.topology.is_some());
+        let sized = sharded.map(|view| {
+            let estimates = self.estimates(view.pool.servers.iter().map(|server| server.name.as_str()));
+            let mut pool = before.remove(&view.pool.name).unwrap_or_default();
+            let servers = u32::try_from(estimates.len()).unwrap_or(u32::MAX);
+            let hold = shared.settings.scale_down_after.as_secs();
+            pool.update(needed::fewest(&estimates), servers, now, hold);
+            (view.pool.name.clone(), pool)
+        });
+        let sized = sized.collect();
+        *self.needed.lock() = sized;
     }
 
     fn save(&self) {
@@ -374,9 +405,13 @@ async fn ask_servers(recorder: Arc<Recorder>, shared: Arc<Shared>) {
                 match answer {
                     Ok((name, Answer::Memory(memory, estimate))) => recorder.heard(name, memory, estimate),
                     Ok((name, Answer::Unknown)) => drop(silent_until.insert(name, now + ASK_AGAIN_SECONDS)),
-                    Ok((_, Answer::Nothing)) | Err(_) => {}
+                    Ok((name, Answer::Nothing)) => drop(recorder.estimates.lock().remove(&name)),
+                    Err(_) => {}
                 }
             }
+        }
+        if all_are_due {
+            recorder.size_pools(&shared, now);
         }
     }
 }
