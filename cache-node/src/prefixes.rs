@@ -106,7 +106,8 @@ impl Prefixes {
 
 /// The key's prefix, up to and including the delimiter or else another common separator. Empty if there is
 /// none.
-pub(crate) fn group(key: &[u8], delimiter: u8) -> &[u8] {
+#[must_use]
+pub fn group(key: &[u8], delimiter: u8) -> &[u8] {
     let end = key.iter().position(|byte| *byte == delimiter);
     let end = end.or_else(|| key.iter().position(|byte| b":/_-.|#".contains(byte)));
     end.map_or(b"", |end| &key[..=end])

@@ -20,6 +20,8 @@ use crate::net::{self, Bound};
 use crate::node::Node;
 pub use crate::node::NodeError;
 pub use crate::persist::PersistError;
+/// Groups keys as the node's page does.
+pub use crate::prefixes::group as key_prefix;
 /// The node's item store, usable without the server. Forecasts run their simulations on it.
 pub use crate::store::{Change, NewItem, Read, Store, StoreConfig};
 pub use crate::ttl::{Jitter, JitterMode};

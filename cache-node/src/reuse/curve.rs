@@ -114,7 +114,12 @@ impl Curve {
                 for ((bucket, today), at) in buckets.iter().zip(&rates).zip(0_u32..) {
                     let at = (f64::from(at) - shift).max(0.0);
                     let (near, far) = (rates[index(at)], rates[index(at + 1.0)]);
-                    *gained += f64::from(bucket.gets) * (near + (far - near) * at.fract() - today);
+                    let change = near + (far - near) * at.fract() - today;
+                    // Only gets that missed can gain, and only those that hit can lose.
+                    *gained += match change {
+                        ..0.0 => f64::from(bucket.hits) * change / today,
+                        _ => f64::from(bucket.gets - bucket.hits) * change / (1.0 - today).max(1e-9),
+                    };
                 }
             }
         }

@@ -37,9 +37,10 @@ const PREFIX_LEN_MAX: usize = 64;
 const HORIZON: f64 = 8.0;
 /// Half-life of a sample's weight: a read from an hour ago counts a quarter.
 const HALF_LIFE_SECONDS: u64 = 1800;
-/// Half-life in the estimate for autoscalers. On a quiet node it is longer, so that `RECENT_GETS` remain.
-const RECENT_HALF_LIFE_SECONDS: f64 = 30.0;
-const RECENT_GETS: f64 = 1000.0;
+/// The estimate for autoscalers has two windows, and forgets what came before. A window lasts this long, and
+/// on a quiet node until it has `RECENT_GETS`. Fading would not do: a trace of the peak keeps a pool large.
+const RECENT_SECONDS: f64 = 30.0;
+const RECENT_GETS: f64 = 300.0;
 /// Minimum number of sampled gets for an estimate.
 const GETS_MIN: f64 = 200.0;
 
@@ -88,7 +89,8 @@ struct Sampled {
     /// The sampled gets since the last refresh, which adds them to `hour` and `minute`.
     pending: Curve,
     hour: Window,
-    minute: Window,
+    /// The window that is being filled, and the one before it.
+    minute: [Window; 2],
     prefixes: Vec<(Box<[u8]>, Curve)>,
     refreshed_at: u64,
     decayed_at: u64,
@@ -106,7 +108,7 @@ struct Tracked {
 }
 
 /// The sampled gets of a period, with the elapsed time and the gets and hits of the whole node.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Window {
     curve: Curve,
     seconds: f64,
@@ -122,6 +124,13 @@ impl Window {
             gets: 0.0,
             hits: 0.0,
         }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.curve.add(&other.curve);
+        self.seconds += other.seconds;
+        self.gets += other.gets;
+        self.hits += other.hits;
     }
 
     fn fade(&mut self, kept: f64) {
@@ -158,7 +167,7 @@ impl Reuse {
                 capacity_bytes: 0.0,
                 pending: Curve::new(),
                 hour: Window::new(),
-                minute: Window::new(),
+                minute: [Window::new(), Window::new()],
                 prefixes: Vec::new(),
                 refreshed_at: 0,
                 decayed_at: 0,
@@ -229,27 +238,19 @@ impl Reuse {
         }
         let seconds = now.saturating_sub(sampled.refreshed_at) as f64;
         sampled.refreshed_at = now;
-        let Sampled {
-            pending,
-            hour,
-            minute,
-            ..
-        } = &mut *sampled;
-        let enough = RECENT_GETS / minute.curve.seen.max(RECENT_GETS);
-        let slowest = (-seconds / HALF_LIFE_SECONDS as f64).exp2();
-        minute.fade(
-            (-seconds / RECENT_HALF_LIFE_SECONDS)
-                .exp2()
-                .max(enough)
-                .min(slowest),
-        );
-        for window in [hour, minute] {
-            window.curve.add(pending);
-            window.seconds += seconds;
-            window.gets += gets as f64;
-            window.hits += hits as f64;
+        let new = Window {
+            curve: std::mem::replace(&mut sampled.pending, Curve::new()),
+            seconds,
+            gets: gets as f64,
+            hits: hits as f64,
+        };
+        sampled.hour.add(&new);
+        let [current, before] = &mut sampled.minute;
+        let is_complete = current.seconds >= RECENT_SECONDS && current.curve.seen >= RECENT_GETS;
+        if is_complete || current.seconds >= HALF_LIFE_SECONDS as f64 {
+            *before = std::mem::replace(current, Window::new());
         }
-        pending.fade(0.0);
+        current.add(&new);
         if now >= sampled.decayed_at + HALF_LIFE_SECONDS {
             sampled.decayed_at = now;
             sampled.hour.fade(0.5);
@@ -271,9 +272,11 @@ impl Reuse {
     /// the change in hits, which depends on the many rare keys.
     pub(crate) fn forecast(&self, period: Period, factors: &[f64]) -> Option<Forecast> {
         let sampled = self.sampled.lock();
+        let mut minute = sampled.minute[0].clone();
+        minute.add(&sampled.minute[1]);
         let (all, prefixes) = match period {
             Period::Hour => (&sampled.hour, &sampled.prefixes[..]),
-            Period::Minute => (&sampled.minute, &[][..]),
+            Period::Minute => (&minute, &[][..]),
         };
         let (capacity, seconds) = (sampled.capacity_bytes, all.seconds.max(1.0));
         if all.curve.seen < GETS_MIN || capacity <= 0.0 || all.gets < 1.0 {
