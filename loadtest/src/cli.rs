@@ -30,12 +30,13 @@ Examples:
   loadtest run builtin:resize --dry-run  the same, simulated in seconds
   loadtest run builtin:resize --vary cluster.hash=modulo,rendezvous
                                          one run each, compared
+  loadtest forecast --servers A,B,C      how much memory do my servers need?
   loadtest explain excess_misses         explain a metric
 
 Exit codes:
   0    all thresholds hold
   99   a threshold failed
-  3    the machine was too busy to judge latencies, other thresholds hold
+  3    some thresholds were not judged (busy machine, simulation), others hold
   2    wrong input, nothing was started
   1    the run failed
   130  interrupted, the report was written
@@ -78,10 +79,10 @@ enum Command {
     Bench(Box<command::bench::BenchArgs>),
     /// Compare finished runs. The first one is the baseline
     Compare(command::compare::CompareArgs),
-    /// Forecast the cost of adding, removing or restarting a running server. Nothing is changed
-    Forecast(command::forecast::ForecastArgs),
+    /// Size running servers, or forecast the cost of changing them. Nothing is changed
+    Forecast(Box<command::forecast::ForecastArgs>),
     /// Record the traffic of running servers as a trace. Cached values are not read
-    Record(command::record::RecordArgs),
+    Record(Box<command::record::RecordArgs>),
     /// Describe a trace, print its first rows, or convert it to CSV
     Trace(command::trace::TraceArgs),
     /// Serve the simulated backing store on its own

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 pub enum Exit {
     /// All thresholds passed (exit code 0).
     Pass,
-    /// Latency thresholds were not judged because the load generator fell behind. All others passed (3).
+    /// Some thresholds were not judged, because the machine was too busy or the run was simulated. All others passed (3).
     Invalid,
     /// A threshold failed (exit code 99, as in k6).
     ThresholdFailed,
@@ -38,7 +38,7 @@ impl Exit {
             Self::RunError => "the run itself failed: a process did not start, or a disk was full",
             Self::BadInput => "the command line, the scenario or the trace is wrong; nothing was started",
             Self::Invalid => {
-                "the load generator was late, so thresholds on latency were not judged; all others held"
+                "the machine was too busy to judge some thresholds, or a simulation cannot; all others held"
             }
             Self::ThresholdFailed => "a threshold did not hold, or a hit returned a wrong value",
             Self::Interrupted => "the run was interrupted; what was measured until then was written",

@@ -5,6 +5,7 @@
 //! (`fleet`, `cluster`, `drive`). `measure` produces an `Outcome`, and `report` writes the report and
 //! verdict. `live` shows progress.
 
+pub mod access;
 pub mod clock;
 pub mod exit;
 pub mod number;
@@ -14,9 +15,10 @@ pub mod text;
 
 pub mod workload;
 
-pub mod forecast;
 pub mod measure;
 pub mod record;
+
+pub mod forecast;
 
 pub mod document;
 

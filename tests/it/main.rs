@@ -41,6 +41,7 @@ mod layers;
 mod leases;
 mod limits;
 mod loadtest_cli;
+mod loadtest_forecast;
 mod malformed_input;
 mod manual;
 mod missed_writes;

@@ -1,12 +1,13 @@
 //! Changes the running cluster: adds, stops, restarts and flushes nodes, and updates the pool's server list.
 
-use client::{Connection, ReplyKind};
+use client::ReplyKind;
 use protocol::{FlushAll, Request};
 
-use super::node::{connect, touch};
+use super::node::{PATIENCE, touch};
 use super::proxy::{Passage, Proxy};
 use super::start::end;
-use super::{Body, Cluster, ClusterError, Node, Router, http, resolve};
+use super::{Body, Cluster, ClusterError, Node, Router, http};
+use crate::access::Connection;
 use crate::fleet::Fleet;
 
 /// Whether a restarted node starts empty or with its previous items.
@@ -20,8 +21,8 @@ pub enum Memory {
 impl Cluster {
     /// Adds a node outside the pool. Starts the node, unless it already runs externally.
     pub async fn start_node(&mut self, name: &str) -> Result<(), ClusterError> {
-        let (address, body) = match self.elsewhere(name) {
-            Some(address) => (resolve(address)?, Body::Elsewhere),
+        let (address, body) = match self.elsewhere(name).map(str::to_owned) {
+            Some(written) => (self.adopt(&written)?, Body::Elsewhere),
             None => self.bring_up(name, None).await?,
         };
         let relay = self.needs.relay.then(|| Proxy::start(address)).transpose();
@@ -116,7 +117,13 @@ impl Cluster {
         let acts = nodes.into_iter().map(|(number, argument)| {
             let (node, act) = (&self.nodes[number], &act);
             async move {
-                let done = async { act(&mut connect(node.address).await?, argument).await };
+                let done = async {
+                    act(
+                        &mut self.endpoint(node.address).connect(PATIENCE).await?,
+                        argument,
+                    )
+                    .await
+                };
                 done.await.map_err(|source| ClusterError::Node {
                     node: node.name.clone(),
                     source,

@@ -11,6 +11,7 @@ pub mod proxy;
 mod routing;
 mod start;
 
+use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -21,10 +22,12 @@ use service::admin::client::RequestError;
 use service::admin::{Token, TokenError};
 
 pub use self::change::Memory;
+pub(crate) use self::node::PATIENCE;
 pub use self::node::connect;
 use self::process::{Process, ProcessError};
 use self::proxy::Proxy;
 pub use self::routing::GUTTER_EXPTIME;
+use crate::access::{Access, Endpoint};
 use crate::fleet::Fleet;
 use crate::scenario::{ClusterSpec, Mode, Nodes, RouterSpec, name_of};
 
@@ -90,6 +93,9 @@ pub struct Cluster {
     admin_token: Option<Token>,
     logs: PathBuf,
     needs: Needs,
+    access: Access,
+    /// The addresses of the nodes and routers that run elsewhere, as the scenario writes them.
+    written: HashMap<SocketAddr, String>,
 }
 
 /// Features that every node needs because of the scenario's events.
@@ -142,6 +148,8 @@ impl Cluster {
             admin_token: spec.admin_token.as_deref().map(Token::new).transpose()?,
             logs: logs.to_owned(),
             needs,
+            access: Access::default(),
+            written: HashMap::new(),
         };
         for node in &fleet.nodes {
             cluster.start_node(&node.name).await?;
@@ -149,13 +157,36 @@ impl Cluster {
         match &spec.router {
             None => {}
             Some(RouterSpec::Started(routers)) => cluster.start_routers(fleet, routers).await?,
-            Some(RouterSpec::Running(address)) => cluster.routers.push(Router {
-                address: resolve(address)?,
-                admin: spec.admin.as_deref().map(resolve).transpose()?,
-                body: Body::Elsewhere,
-            }),
+            Some(RouterSpec::Running(written)) => {
+                let address = cluster.adopt(written)?;
+                cluster.routers.push(Router {
+                    address,
+                    admin: spec.admin.as_deref().map(resolve).transpose()?,
+                    body: Body::Elsewhere,
+                });
+            }
         }
         Ok(cluster)
+    }
+
+    /// Uses TLS and a login for all nodes and routers.
+    #[must_use]
+    pub fn with_access(self, access: Access) -> Self {
+        Self { access, ..self }
+    }
+
+    /// How to connect to a node or a router.
+    #[must_use]
+    pub fn endpoint(&self, address: SocketAddr) -> Endpoint {
+        let written = self.written.get(&address);
+        self.access.to(address, written.map_or("", String::as_str))
+    }
+
+    /// Resolves the address of a node or a router that runs elsewhere.
+    fn adopt(&mut self, written: &str) -> Result<SocketAddr, ClusterError> {
+        let address = resolve(written)?;
+        self.written.insert(address, written.to_owned());
+        Ok(address)
     }
 
     /// Returns the address of the externally started node with this name.

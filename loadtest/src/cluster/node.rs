@@ -11,7 +11,7 @@ use protocol::{Exptime, Key, Request, Response, Touch};
 use super::Node;
 
 /// A node that does not reply within this time is treated as down.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 /// Number of keys per pipelined batch of requests.
 const BATCH: usize = 200;
 
@@ -58,7 +58,11 @@ fn life(reply: &Reply) -> io::Result<Option<i64>> {
 }
 
 /// Sends `touch` for every key. Keys that the node does not have are ignored.
-pub(super) async fn touch(connection: &mut Connection, keys: &[Vec<u8>], exptime: i64) -> io::Result<()> {
+pub(super) async fn touch(
+    connection: &mut crate::access::Connection,
+    keys: &[Vec<u8>],
+    exptime: i64,
+) -> io::Result<()> {
     for batch in keys.chunks(BATCH) {
         for key in batch {
             connection.queue(&Request::Touch(Touch {

@@ -10,6 +10,7 @@ pub mod compare;
 pub mod completions;
 pub mod explain;
 pub mod forecast;
+mod observe;
 pub mod record;
 pub mod report;
 pub mod run;

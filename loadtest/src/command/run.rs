@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::LocalSet;
 
 use super::refuse;
+use crate::access::AccessArgs;
 use crate::cluster::Cluster;
 use crate::conduct::{self, RunError, Stage};
 use crate::exit::Exit;
@@ -54,6 +55,8 @@ pub struct RunArgs {
     /// Keep the servers running after the run, until you press Ctrl-C. Their addresses are printed
     #[arg(long)]
     pub keep_cluster: bool,
+    #[command(flatten)]
+    pub access: AccessArgs,
     #[command(flatten)]
     pub former: former::flags::RunFlags,
 }
@@ -250,6 +253,7 @@ pub(super) fn in_one_line(scenario: &Scenario, root: &Path) -> Result<Outcome, E
         live: None,
         prom: None,
         keep_cluster: false,
+        access: AccessArgs::default(),
         former: former::flags::RunFlags::default(),
     };
     one(scenario, root, Live::new(Show::Line, &scenario.name), &args).map(|(outcome, _)| outcome)
@@ -257,6 +261,11 @@ pub(super) fn in_one_line(scenario: &Scenario, root: &Path) -> Result<Outcome, E
 
 /// Executes one run and writes its files. Returns the outcome and the report's path.
 fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Result<(Outcome, PathBuf), Exit> {
+    if scenario.cluster.mode != scenario::Mode::Attach && args.access != AccessArgs::default() {
+        let why = "TLS and --login are for a running cluster: set `mode = \"attach\"` in [cluster]";
+        return Err(refuse(&why, Exit::BadInput));
+    }
+    let access = args.access.load().map_err(|why| refuse(&why, Exit::BadInput))?;
     let artefacts = Artefacts::create(root, &scenario.name, &scenario.toml)
         .map_err(|error| refuse(&error, Exit::RunError))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -292,6 +301,7 @@ fn one(scenario: &Scenario, root: &Path, mut live: Live, args: &RunArgs) -> Resu
                 logs: artefacts.folder().join("logs"),
                 observer: Box::new(live),
                 interrupt: interrupt.clone(),
+                access,
                 kept: args.keep_cluster.then(RefCell::default),
             };
             let mut outcome = conduct::run(scenario, &stage).await?;

@@ -8,7 +8,7 @@ use crate::clock;
 use crate::drive::lookaside::Pace;
 use crate::drive::source::{Lone, Source};
 use crate::number;
-use crate::scenario::{Loop, Popularity as Wanted, Scenario};
+use crate::scenario::{Length, Loop, Popularity as Wanted, Scenario};
 use crate::workload::arrival::{Nanos, Schedule};
 use crate::workload::keyspace::KeySpace;
 use crate::workload::popularity::Popularity;
@@ -17,6 +17,11 @@ use crate::workload::trace::{Row, Trace};
 
 /// Number of slots for one-time keys, which limits how many can be in flight.
 const LONE_PLACES: u32 = 16_384;
+
+/// A looped trace is written out up to this many rows. After them, it starts again with the same keys.
+const LOOPED_ROWS_MAX: f64 = 5e6;
+/// The request rate that a closed loop is taken to have until it is measured.
+const CLOSED_LOOP_RATE: f64 = 50_000.0;
 
 /// Data that is expensive to build and shared by all runs of a scenario.
 #[derive(Debug, Clone)]
@@ -32,6 +37,8 @@ pub struct Prepared {
     pub lens_fixed: bool,
     /// A one-line description of the workload.
     pub describe: String,
+    /// The rows of one round of the trace. 0 without a trace.
+    round: usize,
 }
 
 /// Reads the scenario's trace, or generates its key space.
@@ -62,7 +69,7 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
             limit,
             speed,
             amplify,
-            ..
+            repeat,
         } => {
             let times = u32::try_from(*amplify).expect("at most 10,000");
             let trace = Trace::open(Path::new(file), *limit)?.amplified(times)?;
@@ -76,7 +83,16 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
                 number::count(trace.rows.len() as u64),
                 number::count(u64::from(trace.keys.len()))
             );
+            let round = trace.rows.len();
+            let trace = match repeat {
+                true => {
+                    let rounds = rounds(scenario, &trace.rows);
+                    trace.repeated(rounds)
+                }
+                false => trace,
+            };
             let prepared = Prepared {
+                round,
                 lone_from: trace.keys.len(),
                 keys: Arc::new(trace.keys),
                 traced: None,
@@ -115,11 +131,107 @@ fn prepare_keys(scenario: &Scenario) -> Result<Prepared, RunError> {
         rows: None,
         popularity,
         lens_fixed: true,
+        round: 0,
         describe: format!("{name} over {} keys", number::count(n)),
     })
 }
 
+/// The requests per second of a trace, if it has times.
+fn trace_rate(rows: &[Row]) -> Option<f64> {
+    let length_ms = rows.last()?.at_ms;
+    (length_ms > 0).then(|| rows.len() as f64 * 1e3 / f64::from(length_ms))
+}
+
+/// The requests per second at which a trace is replayed.
+fn replay_rate(scenario: &Scenario, rows: &[Row]) -> f64 {
+    match (
+        scenario.load.mode,
+        &scenario.workload.popularity,
+        trace_rate(rows),
+    ) {
+        (Loop::Closed, ..) => CLOSED_LOOP_RATE,
+        (
+            Loop::Open,
+            Wanted::Trace {
+                speed: Some(speed), ..
+            },
+            Some(rate),
+        ) => rate * speed,
+        (Loop::Open, ..) => scenario.load.rate,
+    }
+}
+
+/// The number of rounds of a looped trace that the scenario needs, with some to spare.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "limited")]
+fn rounds(scenario: &Scenario, rows: &[Row]) -> u32 {
+    let spare = if scenario.load.mode == Loop::Closed {
+        10.0
+    } else {
+        1.5
+    };
+    let requests = scenario.phases.iter().map(|phase| match phase.length {
+        Length::Requests(count) => count as f64 * scenario.workload.multiget as f64,
+        Length::Time(length) | Length::Steady(length) => {
+            spare * length.as_secs_f64() * replay_rate(scenario, rows) * scenario.workload.multiget as f64
+        }
+        Length::TraceEnd => LOOPED_ROWS_MAX,
+    });
+    (requests.sum::<f64>().min(LOOPED_ROWS_MAX) / rows.len() as f64).ceil() as u32
+}
+
 impl Prepared {
+    /// The factor by which a replay is expected to change times to live. `None` unless a trace has times.
+    pub(super) fn ttl_factor(&self, scenario: &Scenario) -> Option<f64> {
+        let rows = self.rows.as_ref()?;
+        Some(trace_rate(rows)? / replay_rate(scenario, rows))
+    }
+
+    /// Says how a replay of `issued` requests differed from its trace.
+    pub(super) fn caveats(&self, scenario: &Scenario, issued: u64, ttl_factor: f64) -> Vec<String> {
+        let Some(rows) = &self.rows else {
+            return Vec::new();
+        };
+        let mut caveats = Vec::new();
+        let rounds = (issued as f64 / self.round as f64).ceil();
+        if rounds > 1.0 {
+            caveats.push(format!(
+                "The trace was repeated, in {} rounds. Each brought new keys at the rate at which the trace ends. A longer \
+                 recording is more exact.",
+                number::whole(rounds)
+            ));
+        }
+        if issued > rows.len() as u64 {
+            let rows = number::count(rows.len() as u64);
+            caveats.push(format!(
+                "After {rows} requests, all keys came again. From there on, the hit rate is too high."
+            ));
+        }
+        let of_scenario = scenario.workload.ttl.iter().flat_map(|ttl| {
+            let mix = ttl.mix.iter().map(|one| one.ttl);
+            ttl.base
+                .map(|base| base.0)
+                .into_iter()
+                .chain(mix)
+                .map(|ttl| ttl.as_secs_f64())
+        });
+        let of_rows = rows[..self.round]
+            .iter()
+            .filter_map(|row| row.ttl_seconds)
+            .filter(|ttl| *ttl > 0);
+        let shortest = of_scenario.chain(of_rows.min().map(f64::from)).reduce(f64::min);
+        if let Some(shortest) = shortest.filter(|_| !(0.9..1.1).contains(&ttl_factor)) {
+            let pace = number::three_digits(1.0 / ttl_factor);
+            let floor = match shortest * ttl_factor < 1.0 {
+                true => " None can be shorter than a second, so some items lived too long.",
+                false => "",
+            };
+            caveats.push(format!(
+                "The trace ran at {pace} times its own speed, and so did all times to live.{floor}"
+            ));
+        }
+        caveats
+    }
+
     fn at_speed(mut self, speed: Option<f64>, seed: u64) -> Result<Self, RunError> {
         if let (Some(speed), Some(rows)) = (speed, &self.rows) {
             let traced = Schedule::traced(Arc::clone(rows), speed, stream(seed, "arrivals", 0));

@@ -12,6 +12,7 @@ mod run;
 mod simulated;
 mod timeline;
 mod watch;
+mod what_if;
 mod world;
 
 use std::cell::RefCell;
@@ -27,9 +28,11 @@ use self::real::Real;
 use self::run::Run;
 use self::simulated::Simulated;
 use self::world::World as _;
+use crate::access::Access;
 use crate::clock;
 use crate::cluster::{Cluster, ClusterError};
 use crate::drive::shell::ConnectError;
+use crate::measure::effect::Stretch;
 use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
 use crate::measure::recorder::Curves;
 use crate::scenario::{Mode, OnError, RouterSpec, Routers, Scenario};
@@ -76,6 +79,8 @@ pub struct Stage {
     pub interrupt: tokio_watch::Receiver<bool>,
     /// If set, the cluster is stored here after the run instead of being shut down.
     pub kept: Option<RefCell<Option<Cluster>>>,
+    /// How to connect to the servers of an attached cluster.
+    pub access: Access,
 }
 
 /// An error that prevents a run from producing results.
@@ -117,7 +122,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
         .saturating_sub(Duration::from_nanos(run.world.now()))
         .as_secs();
     let unpredictable = match simulated {
-        Ok((outcome, curves)) => {
+        Ok((outcome, curves, _)) => {
             run.predict(Arc::new(curves), outcome.measured);
             None
         }
@@ -128,7 +133,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()
         && !returns.is_empty()
-        && let Ok((outcome, curves)) = simulate_in_background(scenario, &prepared, returns).await?
+        && let Ok((outcome, curves, _)) = simulate_in_background(scenario, &prepared, returns).await?
     {
         run.predict(Arc::new(curves), outcome.measured);
     }
@@ -139,7 +144,14 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     }
     outcome.started_unix_seconds = started_unix;
     outcome.unpredictable = unpredictable;
+    let stretches = run.world.core().recorder.stretches();
     run.world.end(outcome.interrupted).await;
+    let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
+    let examined = tokio::task::spawn_blocking(move || {
+        what_if::examine(&own_scenario, &own_prepared, &stretches, &mut outcome);
+        outcome
+    });
+    let mut outcome = examined.await.map_err(|_panicked| RunError::Helper)?;
     if outcome.measured.metastable {
         let (scenario, prepared) = (scenario.clone(), prepared.clone());
         let simulation = tokio::task::spawn_blocking(move || protected(scenario, &prepared));
@@ -166,8 +178,9 @@ async fn simulate_in_background(
 /// Returns the reason why the scenario cannot be simulated.
 pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, String> {
     let began = clock::now();
-    simulated(scenario, prepared, Vec::new()).map(|(mut outcome, _)| {
+    simulated(scenario, prepared, Vec::new()).map(|(mut outcome, _, stretches)| {
         outcome.simulated = true;
+        what_if::examine(scenario, prepared, &stretches, &mut outcome);
         if outcome.measured.metastable {
             outcome.protected = protected(scenario.clone(), prepared);
         }
@@ -186,12 +199,12 @@ fn protected(mut scenario: Scenario, prepared: &Prepared) -> Option<Figures> {
     routers.args.push("--protect-database=error".to_owned());
     scenario.cluster.router = Some(RouterSpec::Started(routers));
     scenario.workload.on_error = OnError::Fail;
-    let (outcome, _) = simulated(&scenario, prepared, Vec::new()).ok()?;
+    let (outcome, ..) = simulated(&scenario, prepared, Vec::new()).ok()?;
     Some(outcome.measured)
 }
 
 /// A simulation's results, or the reason why it failed.
-type Simulation = Result<(Outcome, Curves), String>;
+type Simulation = Result<(Outcome, Curves, Vec<Stretch>), String>;
 
 /// `returns` holds the duration of each node restart, in order. Further restarts take no time.
 fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> Simulation {
@@ -208,7 +221,8 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
         return Err(error);
     }
     let curves = run.world.curves();
-    Ok((run.outcome(), curves))
+    let stretches = run.world.core().recorder.stretches();
+    Ok((run.outcome(), curves, stretches))
 }
 
 /// An outcome with only the run's metadata: scenario, cluster, workload and machine.
@@ -227,6 +241,7 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> Outcome {
         seed: scenario.seed,
         cluster: Cluster::describe(&scenario.cluster),
         workload: prepared.describe.clone(),
+        search_end: scenario.search.map(|search| search.to),
         environment: format!(
             "loadtest {}, {cpus} × {}; {}",
             env!("CARGO_PKG_VERSION"),

@@ -58,6 +58,7 @@ impl<'a> Real<'a> {
         };
         let fleet = Fleet::new(&scenario.cluster);
         let cluster = Cluster::start(&scenario.cluster, &fleet, &stage.logs, needs).await?;
+        let cluster = cluster.with_access(stage.access.clone());
         let epoch = clock::now();
         let core = lookaside(scenario, prepared, &fleet, cluster.is_routed())?;
         let mut world = Self {
@@ -85,7 +86,7 @@ impl<'a> Real<'a> {
             let share = world.connections.div_ceil(routers.len());
             let targets = routers
                 .iter()
-                .map(|address| world.shell.add_target(*address, share));
+                .map(|address| world.shell.add_endpoint(&world.cluster.endpoint(*address), share));
             let lines = targets
                 .reduce(|all, next| all.start..next.end)
                 .expect("there are routers");
@@ -103,8 +104,8 @@ impl<'a> Real<'a> {
     /// Opens direct connections to a node, for runs without a router.
     async fn connect(&self, number: usize) -> Result<(), RunError> {
         let share = self.connections.div_ceil(self.cluster.nodes().len()).max(1);
-        self.open(self.shell.add_target(self.cluster.nodes()[number].front(), share))
-            .await
+        let endpoint = self.cluster.endpoint(self.cluster.nodes()[number].front());
+        self.open(self.shell.add_endpoint(&endpoint, share)).await
     }
 
     /// Shuts the cluster down, or hands it to the caller for `--keep-cluster`.
@@ -117,6 +118,8 @@ impl<'a> Real<'a> {
 }
 
 impl World for Real<'_> {
+    const IS_REAL: bool = true;
+
     fn now(&self) -> Nanos {
         self.shell.now()
     }

@@ -102,7 +102,8 @@ impl<'a, W: World> Run<'a, W> {
         for (number, phase) in scenario.phases.iter().enumerate() {
             self.done = number as f64 / scenario.phases.len() as f64;
             if let (Some(search), PhaseKind::Search) = (&scenario.search, phase.kind) {
-                while !self.is_over()
+                while W::IS_REAL
+                    && !self.is_over()
                     && let Some(rate) = next_rate(&self.probes, search)
                 {
                     self.world.with(|core, now| core.set_rate(rate, now));
@@ -278,6 +279,9 @@ impl<'a, W: World> Run<'a, W> {
         let (run, phases) = core.recorder.spans();
         outcome.series = core.recorder.series().to_vec();
         outcome.windows = core.recorder.windows();
+        outcome.caveats = self
+            .prepared
+            .caveats(self.scenario, core.issued(), core.ttl_factor());
         outcome.interrupted = self.interrupted;
         outcome.started_unix_seconds = self.started_unix_seconds;
         outcome.elapsed_seconds = self.world.now() as f64 / 1e9;
@@ -289,6 +293,9 @@ impl<'a, W: World> Run<'a, W> {
                 Some(search) => late_in_search(&self.probes, search),
                 None => late(&run),
             };
+            let timeout_us = self.scenario.load.timeout.0.as_micros();
+            outcome.generator.was_starved =
+                run.lag.p99_us > LAG_P99_MAX_US || 2 * u128::from(run.lag.max_us) > timeout_us;
         }
         let event = |fired: &Fired| {
             let mut summary = fired.summary.clone();

@@ -405,6 +405,8 @@ impl Lines<Ticket> for Servers {
 }
 
 impl World for Simulated {
+    const IS_REAL: bool = false;
+
     fn now(&self) -> Nanos {
         self.now.get()
     }
@@ -596,7 +598,7 @@ mod tests {
             ..Overrides::default()
         };
         let scenario = load("builtin:metastable", &overrides).unwrap();
-        let (outcome, _) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+        let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
         let hit_rate = |phase: &str| {
             let phases = &outcome.measured.phases;
             let phase = phases.iter().find(|span| span.name == phase).unwrap();
@@ -672,7 +674,7 @@ mod tests {
             warm = true
         "#;
         let scenario = from_text("back.toml", text, &Overrides::default()).unwrap();
-        let (outcome, _) = simulated(&scenario, &prepare(&scenario).unwrap(), returns).unwrap();
+        let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), returns).unwrap();
         let gone = outcome.series.iter().filter(|row| row.phase == "gone");
         gone.map(|row| row.misses).collect()
     }

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use client::Connection;
 use tokio::time::MissedTickBehavior;
 
+use crate::access::{Connection, Endpoint};
 use crate::clock;
 use crate::cluster::{self, Cluster, procfs};
 use crate::measure::outcome::NodeRow;
@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 struct Subject {
     name: String,
     /// The address for `stats` requests. `None` for routers.
-    address: Option<SocketAddr>,
+    address: Option<Endpoint>,
     pid: Option<u32>,
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn sample_all(
 ) {
     let subjects = shared.borrow().subjects.clone();
     for subject in subjects {
-        let stats = match subject.address {
+        let stats = match &subject.address {
             Some(address) => stats(address, clients).await,
             None => None,
         };
@@ -73,15 +73,15 @@ pub(super) async fn sample_all(
 }
 
 async fn stats(
-    address: SocketAddr,
+    endpoint: &Endpoint,
     clients: &mut HashMap<SocketAddr, Connection>,
 ) -> Option<HashMap<String, String>> {
-    let mut client = match clients.remove(&address) {
+    let mut client = match clients.remove(&endpoint.address) {
         Some(client) => client,
-        None => cluster::connect(address).await.ok()?,
+        None => endpoint.connect(cluster::PATIENCE).await.ok()?,
     };
     let stats = client.stats().await.ok()?;
-    clients.insert(address, client);
+    clients.insert(endpoint.address, client);
     Some(stats)
 }
 
@@ -93,7 +93,7 @@ impl Watch {
             .iter()
             .map(|node| Subject {
                 name: node.name.clone(),
-                address: Some(node.address),
+                address: Some(cluster.endpoint(node.address)),
                 pid: node.pid(),
             })
             .collect();

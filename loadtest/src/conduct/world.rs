@@ -25,6 +25,9 @@ pub(super) const NODE_JITTER: f64 = 0.1;
 
 /// The real or simulated cluster that a run executes on.
 pub(super) trait World {
+    /// Whether requests take the time of real servers.
+    const IS_REAL: bool;
+
     /// Returns the nanoseconds since the start of the run.
     fn now(&self) -> Nanos;
     fn core(&self) -> Ref<'_, Lookaside>;
@@ -70,7 +73,7 @@ pub(super) fn lookaside(
     let workload = &scenario.workload;
     let told = workload.ttl.as_ref().and_then(|ttl| ttl.jitter);
     let ours = scenario.cluster.mode != Mode::Attach && scenario.cluster.node.program.is_none();
-    Ok(Lookaside::new(Setup {
+    let mut client = Lookaside::new(Setup {
         source: prepared.source(scenario),
         keys: Arc::clone(&prepared.keys),
         map,
@@ -92,5 +95,7 @@ pub(super) fn lookaside(
         lone_from: prepared.lone_from,
         recorder: Recorder::new(window_gets(scenario)),
         random: stream(scenario.seed, "ttl", 0),
-    }))
+    });
+    client.expect_pace(prepared.ttl_factor(scenario));
+    Ok(client)
 }

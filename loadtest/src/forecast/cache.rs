@@ -14,7 +14,9 @@ const SEEDS: [u64; 4] = [1, 2, 3, 4];
 const TICK_TOUCHES: u32 = 1_000;
 const TICK_ITEMS: usize = 4_096;
 /// Zero bytes that serve as the content of every simulated value.
-static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
+static ZEROS: [u8; VALUE_LEN_MAX] = [0; VALUE_LEN_MAX];
+/// Longer values are cut to this length, which the default item size limit permits.
+const VALUE_LEN_MAX: usize = 1_000_000;
 
 /// A simulated server's kind and memory size.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -24,11 +26,18 @@ pub enum Capacity {
     Items(f64),
     /// A cache-node with this memory limit (`-m`), in bytes.
     Bytes(f64),
-    /// Stock memcached: `-m` in bytes, used when the item count is unknown.
+    /// Stock memcached with this many bytes for its chunks.
     Slabs(f64),
 }
 
 impl Capacity {
+    /// The number of items or bytes.
+    #[must_use]
+    pub fn amount(self) -> f64 {
+        let (Self::Items(amount) | Self::Bytes(amount) | Self::Slabs(amount)) = self;
+        amount
+    }
+
     /// Scales the capacity by `factor`.
     #[must_use]
     pub fn times(self, factor: f64) -> Self {
@@ -124,7 +133,7 @@ impl Cache {
             Self::CacheNode { store, .. } => {
                 let at = START.0 + whole(now);
                 let expires = ttl.map(|ttl| store.seconds(UnixSeconds(at + u64::from(ttl))));
-                let value = &ZEROS[..(size as usize).saturating_sub(key.len()).min(ZEROS.len() / 2)];
+                let value = &ZEROS[..(size as usize).saturating_sub(key.len()).min(VALUE_LEN_MAX)];
                 let item = NewItem {
                     expires,
                     ..NewItem::new(value)
@@ -150,18 +159,16 @@ impl Cache {
     }
 }
 
-/// Returns the bytes that an item occupies in stock memcached: key, value and a 56-byte header, rounded up to
-/// the next slab chunk size (growth factor 1.25).
+/// Returns the bytes that an item occupies in stock memcached: key, value and 59 bytes of its own, rounded up
+/// to the next chunk size (`slabs_init`, with the growth factor 1.25).
 fn chunk(size: u32) -> u32 {
-    let needed = f64::from(size + 56);
-    let classes = (needed / 96.0).log(1.25).ceil().max(0.0);
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "an item's size, saturating"
-    )]
-    let chunk = (96.0 * 1.25_f64.powf(classes)) as u32;
-    chunk
+    const LARGEST: u32 = 512 << 10;
+    let needed = size.saturating_add(59);
+    let mut chunk = 96_u32;
+    while chunk < needed.min(LARGEST) {
+        chunk = (chunk + chunk / 4).next_multiple_of(8);
+    }
+    chunk.min(LARGEST).max(needed)
 }
 
 fn name(key: &[u8]) -> u64 {

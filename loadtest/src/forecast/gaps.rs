@@ -6,7 +6,13 @@
 /// Each bin of the gap histogram starts at this multiple of the previous bin's start.
 const BIN_GROWTH: f64 = 1.12;
 /// The curve ends at the first bin with fewer samples than this.
-const GAPS_MIN: f64 = 1_000.0;
+const GAPS_MIN: f64 = 500.0;
+/// The lowest share of a curve. It keeps the logarithms finite.
+const SHARE_MIN: f64 = 1e-9;
+/// Limits of the bend. No mix of key rates gives a steeper tail than 1.
+const BENDS: (f64, f64) = (-1.0, 1.0);
+/// The slope that a flat curve starts from when it must get steeper.
+const SLOPE_MIN: f64 = 0.02;
 /// The tail slope is estimated from two segments of the curve, each spanning this factor in time.
 const STRETCH: f64 = 4.0;
 
@@ -30,31 +36,37 @@ pub(super) struct Gaps {
 }
 
 impl Gaps {
-    /// Builds the Kaplan-Meier estimate from keys in access order. Each key's last gap is censored by the end
-    /// of the recording. Returns `None` if the recording is too short.
-    pub(super) fn of(touched: &[u32]) -> Option<Self> {
-        let edges: Vec<f64> = edges(touched.len() as f64).collect();
-        let bin = |gap: usize| edges.partition_point(|edge| *edge <= gap as f64) - 1;
+    /// Builds the Kaplan-Meier estimate from the times and keys of accesses, in a recording of `length`
+    /// accesses. Each key's last gap is censored by the end of the recording. Returns `None` if there are too
+    /// few accesses.
+    pub(super) fn of(touches: impl Iterator<Item = (usize, u32)>, length: usize) -> Option<Self> {
+        let edges: Vec<f64> = edges(length as f64).collect();
+        let bin = |gap: usize| {
+            edges
+                .partition_point(|edge| *edge <= gap as f64)
+                .saturating_sub(1)
+        };
         let mut last = ahash::AHashMap::new();
-        let mut ended = vec![0.0_f64; edges.len()];
-        let mut unseen = vec![0.0_f64; edges.len()];
-        for (at, key) in touched.iter().enumerate() {
-            if let Some(before) = last.insert(*key, at) {
+        let mut ended = vec![0.0_f64; edges.len().max(1)];
+        let mut unseen = ended.clone();
+        let mut reached = 0.0;
+        for (at, key) in touches {
+            reached += 1.0;
+            if let Some(before) = last.insert(key, at) {
                 ended[bin(at - before)] += 1.0;
             }
         }
         for at in last.values() {
-            unseen[bin((touched.len() - at).min(touched.len() - 1))] += 1.0;
+            unseen[bin(length - at)] += 1.0;
         }
         let mut curve = vec![(1.0, 1.0)];
-        let mut reached = touched.len() as f64;
         let mut share = 1.0;
         for ((ended, unseen), edge) in ended.iter().zip(&unseen).zip(edges.iter().skip(1)) {
             let could_end = reached - unseen / 2.0;
             if could_end < GAPS_MIN {
                 break;
             }
-            share *= 1.0 - ended / could_end;
+            share = f64::max(share * (1.0 - ended / could_end), SHARE_MIN);
             reached -= ended + unseen;
             curve.push((*edge, share));
         }
@@ -68,7 +80,7 @@ impl Gaps {
         } else {
             0.0
         };
-        let bend = bend.clamp(-1.0, 1.0);
+        let bend = bend.clamp(BENDS.0, BENDS.1);
         Some(Self {
             // Extrapolate the slope from the middle of the last segment to its end.
             slope: later * STRETCH.powf(bend / 2.0),
@@ -82,28 +94,71 @@ impl Gaps {
         self.curve.last().map_or(1.0, |(time, _)| *time)
     }
 
-    /// The observed curvature of the tail, which is the default for extrapolation.
-    pub(super) fn bend(&self) -> f64 {
-        self.bend
+    /// The survival curve up to `horizon`. Beyond the observed range it continues with its last slope and
+    /// bend. A positive `steepness` adds to the bend, so that keys come back sooner. Beyond the limits of the
+    /// bend, it changes the slope.
+    pub(super) fn until(&self, horizon: f64, steepness: f64) -> Survival {
+        let (end, at_end) = *self.curve.last().expect("it begins with one touch");
+        let bend = (self.bend + steepness).clamp(BENDS.0, BENDS.1);
+        let excess = self.bend + steepness - bend;
+        let slope = (self.slope + SLOPE_MIN * excess.max(0.0)) * STRETCH.powf(excess);
+        let beyond = edges(horizon).filter(|edge| *edge > end).map(|time| {
+            let further = (time / end).ln();
+            let fallen = if bend.abs() < 1e-6 {
+                further
+            } else {
+                (bend * further).exp_m1() / bend
+            };
+            (time, at_end * (-slope * fallen).exp())
+        });
+        Survival(self.curve.iter().copied().chain(beyond).collect())
+    }
+}
+
+/// Pairs of a gap length and the share of gaps that are at least that long. The share never rises.
+#[derive(Debug, Clone)]
+pub(super) struct Survival(Vec<(f64, f64)>);
+
+impl Survival {
+    /// The sum of curves with the same horizon, each with its weight.
+    pub(super) fn mixed<'a>(curves: impl Iterator<Item = (&'a Self, f64)>) -> Self {
+        let mut sum: Vec<(f64, f64)> = Vec::new();
+        for (Self(curve), weight) in curves {
+            sum.resize(curve.len(), (0.0, 0.0));
+            for (sum, (time, share)) in sum.iter_mut().zip(curve) {
+                *sum = (*time, sum.1 + weight * share);
+            }
+        }
+        Self(sum)
     }
 
-    /// The survival curve up to `horizon`. Beyond the observed range it continues with its last slope. A
-    /// positive `bend` makes it progressively steeper, and a negative one flatter.
-    pub(super) fn until(&self, horizon: f64, bend: f64) -> Vec<(f64, f64)> {
-        let (end, at_end) = *self.curve.last().expect("it begins with one touch");
-        let beyond = edges(horizon * BIN_GROWTH)
-            .filter(|edge| *edge > end)
-            .map(|time| {
-                let further = (time / end).ln();
-                let fallen = if bend.abs() < 1e-6 {
-                    further
-                } else {
-                    (bend * further).exp_m1() / bend
-                };
-                (time, at_end * (-self.slope * fallen).exp())
-            });
-        let observed = self.curve.iter().copied().filter(|(time, _)| *time <= horizon);
-        observed.chain(beyond).collect()
+    pub(super) fn at(&self, time: f64) -> f64 {
+        let next = self.0.partition_point(|point| point.0 <= time);
+        let (from, before) = self.0[next.saturating_sub(1)];
+        match self.0.get(next) {
+            Some(&(to, after)) if next > 0 => before + (after - before) * (time - from) / (to - from),
+            _ => before,
+        }
+    }
+
+    /// The time at which the curve falls below `share`, if it does.
+    pub(super) fn time_of(&self, share: f64) -> Option<f64> {
+        let next = self.0.partition_point(|point| point.1 >= share).checked_sub(1)?;
+        let ((from, before), &(to, after)) = (self.0[next], self.0.get(next + 1)?);
+        Some(from + (to - from) * (before - share) / (before - after))
+    }
+
+    /// The time at which the area under the curve reaches `area`, or else the horizon.
+    pub(super) fn time_of_area(&self, mut area: f64) -> f64 {
+        for pair in self.0.windows(2) {
+            let height = f64::midpoint(pair[0].1, pair[1].1);
+            let slice = (pair[1].0 - pair[0].0) * height;
+            if slice > area {
+                return pair[0].0 + area / height;
+            }
+            area -= slice;
+        }
+        self.0.last().map_or(1.0, |(time, _)| *time)
     }
 }
 
@@ -114,13 +169,17 @@ mod tests {
     use super::Gaps;
     use crate::workload::seed::stream;
 
+    fn of(touched: &[u32]) -> Option<Gaps> {
+        Gaps::of(touched.iter().copied().enumerate(), touched.len())
+    }
+
     #[test]
     fn gaps_that_the_end_cut_off_are_not_taken_for_short_ones() {
         // Each of 2,000 keys is accessed every 2,000 accesses on average. A third of the gaps exceed 2,197.
         let mut random = stream(1, "gaps", 0);
         let touched: Vec<u32> = (0..10_000).map(|_| random.random_range(0..2_000)).collect();
-        let gaps = Gaps::of(&touched).unwrap();
-        for (time, share) in gaps.until(5_000.0, 0.0) {
+        let gaps = of(&touched).unwrap();
+        for (time, share) in gaps.until(5_000.0, 0.0).0 {
             let expected = (-(time - 1.0) / 2_000.0).exp();
             assert!((share - expected).abs() < 0.03, "{time}: {share}, not {expected}");
         }
@@ -131,12 +190,9 @@ mod tests {
         let touched: Vec<u32> = (0..50_000_u32)
             .map(|n| if n % 2 == 0 { n } else { n % 5_000 })
             .collect();
-        let gaps = Gaps::of(&touched).unwrap();
-        let at_end = |bend| gaps.until(1e7, bend).last().unwrap().1;
+        let gaps = of(&touched).unwrap();
+        let at_end = |bend| gaps.until(1e7, bend).at(1e7);
         assert!(at_end(1.0) <= at_end(0.0) && at_end(0.0) <= at_end(-1.0));
-        assert!(
-            Gaps::of(&touched[..100]).is_none(),
-            "a hundred touches say nothing"
-        );
+        assert!(of(&touched[..100]).is_none(), "a hundred touches say nothing");
     }
 }

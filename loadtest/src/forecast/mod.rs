@@ -1,56 +1,63 @@
-//! Forecasts the cost of changing a fleet whose memory is full, from a short traffic recording. Does no I/O.
+//! Forecasts the hit rate of a running fleet after a change, from a short recording. Does no I/O.
 //!
 //! ```text
-//! recording ─▶ Gaps (reuse times) ─▶ Population (keys per rate) ─▶ Simulation ─▶ hit rate
+//! recording ─▶ Traffic (keys, gaps) ─▶ Stream (the recording, many times over) ─▶ Simulation ─▶ hit rate
 //! ```
 //!
-//! The model is tuned until it matches the measured hit rate. It adjusts `bend` (reuse times too long to be
-//! recorded) or `room` (usable memory).
-//!
-//! Replaying the recording would not work, because it is shorter than the time that items stay cached.
+//! A recording is often shorter than the time that items stay cached. The gaps beyond its end are then
+//! extrapolated, as steeply as the measured hit rate requires. [`Model::guess`] says when a figure depends
+//! on them.
 
 mod cache;
+mod footprint;
 mod gaps;
-mod population;
 mod segmented_lru;
 mod simulation;
+mod stream;
 mod traffic;
+
+use std::sync::OnceLock;
 
 use cluster::{HashKind, PlacementError};
 
 pub use cache::{Cache, Capacity};
 pub use simulation::Member;
-pub use traffic::Traffic;
+pub use traffic::{Share, Traffic};
 
-use population::Population;
-use simulation::{Scale, Simulation};
+use footprint::Footprint;
+use simulation::{Moved, Simulation};
+use stream::{Rests, Sample, Stream};
 
-/// Number of items simulated for a steady-state hit rate, and for a change. Larger fleets are simulated with
-/// a sample of their keys.
-const LEVEL_ITEMS: f64 = 40_000.0;
-const CHANGE_ITEMS: f64 = 250_000.0;
+/// Number of items in a simulation. Larger fleets are simulated with a sample of their keys.
+const ITEMS: f64 = 40_000.0;
 /// Minimum memory of a simulated cache-node. A much smaller store uses a different memory layout.
-const NODE_BYTES_MIN: f64 = (4 << 20) as f64;
+const NODE_BYTES: f64 = (2 << 20) as f64;
+/// The smallest store that there is.
+const STORE_BYTES_MIN: f64 = (1 << 20) as f64;
+/// Limit of the recorded requests that one simulation stands for, and of its rounds.
+const REQUESTS_MAX: f64 = 6e6;
+const ROUNDS_MAX: f64 = 100_000.0;
+/// A steady hit rate is measured over at least this many simulated requests.
+const MEASURED_MIN: f64 = 50_000.0;
 /// Parameters of the model fit: hit rate tolerance, maximum attempts and initial step size.
-const MET: f64 = 0.002;
-const ATTEMPTS: u32 = 5;
+const MET: f64 = 0.003;
+const ATTEMPTS: u32 = 6;
 const STEP: f64 = 0.5;
-/// Reuse times are extrapolated reliably up to this multiple of the longest observed one.
-const NEARLY: f64 = 2.0;
-/// Upper limit for `bend`. No mix of key rates gives a steeper tail.
-const BEND_MAX: f64 = 1.0;
-/// Number of simulations averaged per change, because the first gets after a change are noisy.
-const RUNS: u64 = 3;
-/// Warm-up length, as a multiple of the fleet's retention time in gets.
-const SETTLED: f64 = 5.0;
-/// A key counts as new if it was idle for this multiple of the largest simulated fleet's retention time.
-const HORIZON: f64 = 4.0;
-/// End points of the reported windows after a change, in multiples of `Model::unit`.
+/// The range of the steepness for servers that do not evict. Their memory may hold keys that no client uses
+/// any more, so a flatter curve is not believed.
+const STEEPNESS: (f64, f64) = (-0.5, 6.0);
+/// Gaps are known up to this multiple of the longest observed one.
+const NEARLY: f64 = 1.25;
+/// A figure is a guess if this share of the requests has gaps that are not known.
+const UNKNOWN_MAX: f64 = 0.015;
+/// Warm-up length, as a multiple of the fleet's retention time.
+const SETTLED: f64 = 3.0;
+/// A store may evict a new item after this share of its retention time.
+const EARLIEST_EVICTION: f64 = 1.0 / 16.0;
+/// End points of the reported windows after a change, in multiples of a unit.
 const WINDOWS: [f64; 7] = [1.0, 2.0, 5.0, 10.0, 20.0, 40.0, 70.0];
-/// Minimum value of `Model::unit`, in gets.
+/// The smallest such unit, in gets.
 const UNIT_GETS_MIN: f64 = 10_000.0;
-/// Length of a steady-state measurement, in multiples of `Model::unit`.
-const LEVEL_UNITS: f64 = 40.0;
 
 /// The measured state of a running fleet.
 #[derive(Debug, Clone)]
@@ -61,6 +68,8 @@ pub struct Fleet {
     /// Total number of items on all servers.
     pub items: f64,
     pub hit_rate: f64,
+    /// The share of the memory that is in use, if the servers do not evict.
+    pub filled: Option<f64>,
 }
 
 /// The change to forecast.
@@ -68,6 +77,8 @@ pub struct Fleet {
 pub enum Change {
     /// Replaces the fleet's server list with these members.
     Members(Vec<Member>),
+    /// The same, and a router copies the items whose keys move.
+    Copied(Vec<Member>),
     /// The member with this index restarts empty.
     Restart(usize),
 }
@@ -85,58 +96,128 @@ pub struct Forecast {
     pub for_good: f64,
 }
 
+/// Why a figure is a guess: items stay in the cache for longer than the recording lasted.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Guess {
+    /// About how long an item stays without being used.
+    pub retention_seconds: f64,
+}
+
 /// A simulation model of a running fleet, fitted to its recorded traffic and measured hit rate.
 pub struct Model<'a> {
     fleet: &'a Fleet,
-    /// The curvature used to extrapolate key reuse gaps beyond the recording (see [`gaps::Gaps::until`]).
-    bend: f64,
-    /// The usable fraction of memory. Some slab classes hold unused items while others must evict.
-    room: f64,
+    footprint: Footprint,
+    /// The largest multiple of the fleet's memory that `stream` is long enough for.
+    reach: f64,
+    stream: Stream,
     /// The measured hit rate minus the simulated one.
     missing: f64,
-    /// The model's time unit, in gets.
-    unit: f64,
+    /// The requests around a change, and the misses of each window if nothing changes.
+    unchanged: OnceLock<(Stream, Result<Vec<f64>, PlacementError>)>,
+}
+
+fn total(members: &[Member]) -> f64 {
+    members.iter().map(|member| member.capacity.amount()).sum()
+}
+
+impl Fleet {
+    /// The number of items that fit into `memory` times the fleet's memory.
+    fn items_in(&self, memory: f64) -> f64 {
+        self.items * memory / self.filled.unwrap_or(1.0).max(1e-6)
+    }
+
+    /// The share of the keys to simulate, so that each of `stores` stores gets `bytes`.
+    fn kept(&self, stores: usize, bytes: f64) -> f64 {
+        let least = match self.members[0].capacity {
+            Capacity::Items(_) => 0.0,
+            Capacity::Bytes(_) | Capacity::Slabs(_) => bytes * stores as f64 / total(&self.members),
+        };
+        let kept = (ITEMS / self.items).max(least);
+        if kept > 0.5 { 1.0 } else { kept }
+    }
+
+    /// For servers that do not evict: the steepness at which their items are just those that were used in
+    /// some time, and the keys that rest longer are just those that missed.
+    fn steepness_of_contents(&self) -> f64 {
+        let new = self
+            .traffic
+            .keys
+            .iter()
+            .filter(|key| key.was_there == Some(false));
+        let new = match self.traffic.keys[0].was_there {
+            Some(_) => new.count() as f64 / self.traffic.length(),
+            None => 1.0 - self.hit_rate,
+        };
+        let (mut flat, mut steep) = STEEPNESS;
+        for _ in 0..12 {
+            let middle = f64::midpoint(flat, steep);
+            let footprint = Footprint::new(&self.traffic, middle);
+            if footprint.all.at(footprint.retention(self.items)) > new + MET / 3.0 {
+                flat = middle;
+            } else {
+                steep = middle;
+            }
+        }
+        steep
+    }
 }
 
 impl<'a> Model<'a> {
-    /// Fits the model to the fleet's hit rate. Calls `progress` once per step.
+    /// Fits the model to the fleet's hit rate, for up to twice its memory. Calls `progress` once per step.
     pub fn fit(fleet: &'a Fleet, progress: &mut dyn FnMut()) -> Result<Self, PlacementError> {
-        let gaps = &fleet.traffic.gaps;
-        let mut model = Self {
-            fleet,
-            bend: gaps.bend(),
-            room: 1.0,
-            missing: 0.0,
-            unit: (fleet.items / 12.0).max(UNIT_GETS_MIN),
-        };
-        // If the recording roughly covers the retention time, the reuse times are known, so fit the usable
-        // memory instead.
-        let all_recorded = model.retention_gets(fleet.items) < NEARLY * gaps.observed();
-        let mut off = |lever: f64| {
-            if all_recorded {
-                model.room = lever.exp2();
-            } else {
-                model.bend = (gaps.bend() + lever).min(BEND_MAX);
-            }
+        Self::fit_for(fleet, 2.0, progress)
+    }
+
+    /// Like [`Model::fit`], for up to `reach` times the memory.
+    pub fn fit_for(fleet: &'a Fleet, reach: f64, progress: &mut dyn FnMut()) -> Result<Self, PlacementError> {
+        let mut with = |steepness: f64, reach: f64| {
             progress();
-            Ok(model.level(&fleet.members)? - fleet.hit_rate)
+            Self::new(fleet, steepness, reach)
         };
-        // More memory or a steeper tail both raise the hit rate.
-        let (mut best, mut step) = ((0.0, off(0.0)?), STEP);
+        if fleet.filled.is_some() {
+            return with(fleet.steepness_of_contents(), reach);
+        }
+        // If the recording covers the retention time, the hit rate says nothing about longer gaps.
+        if Footprint::new(&fleet.traffic, 0.0).retention(fleet.items) < fleet.traffic.observed {
+            return with(0.0, reach);
+        }
+        // A steeper curve raises the hit rate.
+        let (mut best, mut step) = ((0.0, with(0.0, 1.0)?.missing), STEP);
         for _ in 0..ATTEMPTS {
             if best.1.abs() < MET {
                 break;
             }
-            let lever = best.0 - step.copysign(best.1);
-            let next = (lever, off(lever)?);
+            let steepness = best.0 + step.copysign(best.1);
+            let next = (steepness, with(steepness, 1.0)?.missing);
+            step *= if next.1 * best.1 > 0.0 { 1.5 } else { 0.4 };
             if next.1.abs() < best.1.abs() {
                 best = next;
-            } else {
-                step /= 2.0;
             }
         }
-        // Evaluate the best parameter again, which also restores it in the model.
-        model.missing = -off(best.0)?;
+        with(best.0, reach)
+    }
+
+    fn new(fleet: &'a Fleet, steepness: f64, reach: f64) -> Result<Self, PlacementError> {
+        let mut model = Self {
+            fleet,
+            footprint: Footprint::new(&fleet.traffic, steepness),
+            reach: reach.max(1.0),
+            stream: Stream::default(),
+            missing: 0.0,
+            unchanged: OnceLock::new(),
+        };
+        // A quarter of the memory must still make a store.
+        let kept = fleet.kept(1, 4.0 * NODE_BYTES);
+        let kept = match fleet.members[0].capacity {
+            Capacity::Items(_) => kept,
+            Capacity::Bytes(_) | Capacity::Slabs(_) => {
+                kept.max(4.0 * STORE_BYTES_MIN / total(&fleet.members))
+            }
+        };
+        let sample = Sample::of(kept / fleet.traffic.share.keys);
+        let rounds = model.warm_up(model.reach, sample) + model.measured(sample);
+        model.stream = model.stream_of(sample, rounds);
+        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members)?;
         Ok(model)
     }
 
@@ -146,88 +227,170 @@ impl<'a> Model<'a> {
         self.missing
     }
 
-    /// The retention time: the number of gets until `items` distinct keys have been requested.
-    fn retention_gets(&self, items: f64) -> f64 {
-        let mut seen = 0.0;
-        let curve = self.fleet.traffic.gaps.until(items * 1e3, self.bend);
-        curve
-            .windows(2)
-            .find(|pair| {
-                seen += (pair[1].0 - pair[0].0) * pair[0].1;
-                seen > items
-            })
-            .map_or(items * 1e3, |pair| pair[1].0)
+    /// The smallest multiple of the fleet's memory that the model can simulate.
+    #[must_use]
+    pub fn least_memory(&self) -> f64 {
+        STORE_BYTES_MIN / (total(&self.fleet.members) * self.stream.kept)
     }
 
-    /// The fraction of keys to simulate: enough for `items` items and for `NODE_BYTES_MIN` per node.
-    fn kept(&self, items: f64) -> f64 {
-        let least = self.fleet.members.iter().map(|member| match member.capacity {
-            Capacity::Items(_) | Capacity::Slabs(_) => 0.0,
-            Capacity::Bytes(bytes) => NODE_BYTES_MIN / bytes,
-        });
-        least.fold(items / self.fleet.items, f64::max).min(1.0)
+    /// The time for which `memory` times the fleet's memory keeps an unused item.
+    fn retention(&self, memory: f64) -> f64 {
+        self.footprint.retention(self.fleet.items_in(memory))
     }
 
-    /// Creates a simulation and warms it up to steady state.
-    fn simulation(
-        &self,
-        members: &[Member],
-        items: f64,
-        seed: u64,
-    ) -> Result<Simulation<'_>, PlacementError> {
-        let kept = self.kept(items);
-        let horizon = HORIZON * self.retention_gets(2.0 * self.fleet.items);
-        let gaps = self.fleet.traffic.gaps.until(horizon, self.bend);
-        let population = Population::fit(&gaps, kept);
-        let scale = Scale {
-            keys: kept,
-            memory: kept * self.room,
+    /// For servers that do not evict: the longest time for which any of their items has rested.
+    fn longest_rest(&self) -> Option<f64> {
+        let rest = self
+            .footprint
+            .retention(self.fleet.items)
+            .min(self.footprint.last_return());
+        (self.fleet.filled).map(|_| rest.max(NEARLY * self.fleet.traffic.length()))
+    }
+
+    /// The rounds after which `memory` times the fleet's memory has its steady hit rate.
+    fn warm_up(&self, memory: f64, sample: Sample) -> f64 {
+        let last_return = self
+            .longest_rest()
+            .unwrap_or_else(|| self.footprint.last_return());
+        let time = match self.retention(memory) {
+            retention if retention * EARLIEST_EVICTION < last_return && self.fleet.filled.is_none() => {
+                SETTLED * retention
+            }
+            retention => (SETTLED * retention).min(SETTLED * last_return),
         };
-        let mut simulation = Simulation::new(
-            &self.fleet.traffic,
-            population,
-            scale,
-            self.fleet.hash,
-            members,
-            seed,
-        )?;
-        simulation.run(SETTLED * self.retention_gets(self.fleet.items));
-        Ok(simulation)
+        let length = self.fleet.traffic.length();
+        let most = (REQUESTS_MAX / (length * sample.multiple())).min(ROUNDS_MAX);
+        (time / length).min(most).ceil().max(1.0)
+    }
+
+    /// The rounds over which a steady hit rate is measured.
+    fn measured(&self, sample: Sample) -> f64 {
+        (MEASURED_MIN / (self.fleet.traffic.length() * sample.multiple())).ceil()
+    }
+
+    fn stream_of(&self, sample: Sample, rounds: f64) -> Stream {
+        let rests = Rests {
+            kinds: self.footprint.kinds.clone(),
+            longest: self.longest_rest(),
+        };
+        // Even a small part of the memory keeps an item from one close get to the next.
+        let close = self.footprint.retention(self.fleet.items / 200.0);
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "limited, and saturating"
+        )]
+        let rounds = rounds.min(2.0 * ROUNDS_MAX).ceil() as usize;
+        Stream::new(&self.fleet.traffic, &rests, sample, rounds, close)
+    }
+
+    /// The gets that the whole fleet receives in one round.
+    fn gets_per_round(&self) -> f64 {
+        self.fleet.traffic.gets_per_second() * self.fleet.traffic.seconds
+    }
+
+    fn simulated_level(&self, members: &[Member]) -> Result<f64, PlacementError> {
+        let (fleet, stream) = (self.fleet, &self.stream);
+        // Servers that would be too small are simulated as one.
+        let is_small = |member: &Member| {
+            let least = if stream.kept < 0.9 {
+                NODE_BYTES
+            } else {
+                0.9 * STORE_BYTES_MIN
+            };
+            !matches!(member.capacity, Capacity::Items(_)) && member.capacity.amount() * stream.kept < least
+        };
+        let as_one = [Member {
+            name: members[0].name.clone(),
+            capacity: members[0]
+                .capacity
+                .times(total(members) / members[0].capacity.amount()),
+        }];
+        let simulated = if members.iter().any(is_small) {
+            &as_one
+        } else {
+            members
+        };
+        let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated)?;
+        // All simulations measure the same rounds, so that their difference has little noise.
+        let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
+        let memory = (total(members) / total(&fleet.members)).min(self.reach);
+        simulation.skip_to(end - measured - self.warm_up(memory, stream.sample));
+        simulation.run_until(end - measured);
+        Ok(1.0 - simulation.run_until(end) / (measured * self.gets_per_round()))
     }
 
     /// Predicts the steady-state hit rate of a fleet with these members.
     pub fn level(&self, members: &[Member]) -> Result<f64, PlacementError> {
-        Ok(self
-            .simulation(members, LEVEL_ITEMS, 0)?
-            .run(LEVEL_UNITS * self.unit)
-            + self.missing)
+        if members == self.fleet.members {
+            return Ok(self.fleet.hit_rate);
+        }
+        Ok((self.simulated_level(members)? + self.missing).clamp(0.0, 1.0))
+    }
+
+    /// Whether the hit rate with `memory` times the fleet's memory depends on gaps that were not recorded.
+    #[must_use]
+    pub fn guess(&self, memory: f64) -> Option<Guess> {
+        let (traffic, gaps) = (&self.fleet.traffic, &self.footprint.all);
+        let (today, then) = (self.footprint.retention(self.fleet.items), self.retention(memory));
+        let unknown = match self.fleet.filled {
+            Some(filled) if memory >= filled => 0.0,
+            None if memory > 1.0 => gaps.at(today.max(traffic.observed)),
+            None if memory == 1.0 => 0.0,
+            _ => gaps.at(traffic.observed) - gaps.at(today),
+        };
+        (then > NEARLY * traffic.observed && unknown > UNKNOWN_MAX).then(|| Guess {
+            retention_seconds: then / traffic.length() * traffic.seconds,
+        })
     }
 
     /// Predicts the hit rate right after a change and in the long run.
     pub fn forecast(&self, change: &Change) -> Result<Forecast, PlacementError> {
-        let mut windows = WINDOWS.map(|units| Window {
-            until: units * self.unit,
-            hit_rate: self.missing,
-        });
-        for run in 1..=RUNS {
-            let mut simulation = self.simulation(&self.fleet.members, CHANGE_ITEMS, run)?;
-            match change {
-                Change::Members(members) => simulation.become_these(members)?,
-                Change::Restart(number) => simulation.empty(*number),
-            }
-            let mut from = 0.0;
-            for window in &mut windows {
-                window.hit_rate += simulation.run(window.until - from) / RUNS as f64;
-                from = window.until;
-            }
-        }
         Ok(Forecast {
-            windows: windows.to_vec(),
+            windows: self.windows(change)?,
             for_good: match change {
-                Change::Members(members) => self.level(members)?,
+                Change::Members(members) | Change::Copied(members) => self.level(members)?,
                 Change::Restart(_) => self.fleet.hit_rate,
             },
         })
+    }
+
+    /// Predicts the hit rate after a change, from the difference to the same requests without the change.
+    pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
+        let fleet = self.fleet;
+        let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);
+        let (begin, gets) = (self.warm_up(1.0, sample), self.gets_per_round());
+        let unit = (fleet.items / 12.0).max(UNIT_GETS_MIN);
+        let ends = WINDOWS.map(|units| units * unit).into_iter();
+        let ends: Vec<f64> = ends
+            .filter(|end| *end <= (begin * gets).max(2.0 * unit))
+            .collect();
+        let misses = |stream: &Stream, change: Option<&Change>| {
+            let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members)?;
+            simulation.run_until(begin);
+            match change {
+                None => {}
+                Some(Change::Members(members)) => simulation.become_these(members, Moved::Left)?,
+                Some(Change::Copied(members)) => simulation.become_these(members, Moved::Copied)?,
+                Some(Change::Restart(number)) => simulation.empty(*number),
+            }
+            let windows = ends.iter().map(|end| simulation.run_until(begin + end / gets));
+            Ok(windows.collect::<Vec<f64>>())
+        };
+        let (stream, unchanged) = self.unchanged.get_or_init(|| {
+            let stream = self.stream_of(sample, begin + ends[ends.len() - 1] / gets);
+            let unchanged = misses(&stream, None);
+            (stream, unchanged)
+        });
+        let extra = misses(stream, Some(change))?.into_iter().zip(unchanged.clone()?);
+        let starts = std::iter::once(&0.0).chain(&ends);
+        let windows = extra
+            .zip(starts.zip(&ends))
+            .map(|((with, without), (from, until))| Window {
+                until: *until,
+                hit_rate: (fleet.hit_rate - (with - without) / (until - from)).clamp(0.0, 1.0),
+            });
+        Ok(windows.collect())
     }
 }
 

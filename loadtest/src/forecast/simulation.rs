@@ -1,15 +1,15 @@
 //! Simulates a fleet and its clients. Each get goes to the key's owner, and a miss stores the key there.
 
 use cluster::{HashKind, Placement, PlacementError, Server, Topology};
-use rand::RngExt as _;
 
 use super::cache::{Cache, Capacity};
-use super::population::Population;
+use super::stream::{Step, Stream};
 use super::traffic::Traffic;
-use crate::workload::seed::{Random, mix, stream};
+use crate::workload::seed::mix;
+use crate::workload::trace::Op;
 
 /// Number of sample keys whose placement is computed with the clients' hash.
-const PLACES: u64 = 1 << 14;
+const PLACES: u64 = 1 << 13;
 
 /// A server of the fleet.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,72 +19,79 @@ pub struct Member {
     pub capacity: Capacity,
 }
 
-/// The factors by which the simulation scales down a fleet.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Scale {
-    /// The fraction of keys simulated. The request rate is scaled by the same factor.
-    pub(super) keys: f64,
-    pub(super) memory: f64,
+/// What happens to the items whose keys move to another server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moved {
+    /// They stay where they are, and nobody reads them.
+    Left,
+    Copied,
+}
+
+/// The size and the expiry with which a key was last stored.
+#[derive(Debug, Clone, Copy, Default)]
+struct Stored {
+    size: u32,
+    expires: Option<f32>,
 }
 
 /// The state of a simulated fleet and of the traffic that it receives.
 pub(super) struct Simulation<'a> {
     traffic: &'a Traffic,
-    population: Population,
-    scale: Scale,
+    stream: &'a Stream,
     hash: HashKind,
     members: Vec<Member>,
     caches: Vec<Cache>,
     /// The owners of the [`PLACES`] sample keys. Every simulated key maps to one of those samples.
-    owners: Vec<u16>,
-    random: Random,
+    owners: Vec<usize>,
+    stored: Vec<Stored>,
+    /// The next step: its round, and its place in that round.
+    next: (usize, usize),
     now: f64,
+}
+
+fn place_of(identity: u32) -> usize {
+    usize::try_from(mix(u64::from(identity)) % PLACES).expect("few")
 }
 
 impl<'a> Simulation<'a> {
     /// Creates a simulation in which all servers are empty.
     pub(super) fn new(
         traffic: &'a Traffic,
-        population: Population,
-        scale: Scale,
+        stream: &'a Stream,
         hash: HashKind,
         members: &[Member],
-        seed: u64,
     ) -> Result<Self, PlacementError> {
         let mut simulation = Self {
             traffic,
-            population,
-            scale,
+            stream,
             hash,
             members: Vec::new(),
             caches: Vec::new(),
             owners: Vec::new(),
-            random: stream(seed, "forecast", 0),
+            stored: vec![Stored::default(); stream.identities as usize],
+            next: (0, 0),
             now: 0.0,
         };
-        simulation.become_these(members)?;
+        simulation.become_these(members, Moved::Left)?;
         Ok(simulation)
     }
 
-    /// Replaces the member list. A server whose name remains keeps its items.
-    pub(super) fn become_these(&mut self, members: &[Member]) -> Result<(), PlacementError> {
+    /// Replaces the member list. A server whose name and memory remain keeps its items.
+    pub(super) fn become_these(&mut self, members: &[Member], moved: Moved) -> Result<(), PlacementError> {
         let topology = Topology::new(self.hash, members.iter().map(|member| Server::new(&member.name)));
         let placement = Placement::new(&topology)?;
-        self.owners = (0..PLACES)
-            .map(|place| {
-                let name = format!("{:016x}", mix(place));
-                u16::try_from(placement.owner(name.as_bytes())).expect("a fleet has fewer servers")
-            })
-            .collect();
-        let mut before: Vec<(Member, Option<Cache>)> = std::mem::take(&mut self.members)
-            .into_iter()
-            .zip(self.caches.drain(..).map(Some))
-            .collect();
+        let owner = |place| placement.owner(format!("{:016x}", mix(place)).as_bytes());
+        let owners: Vec<usize> = (0..PLACES).map(owner).collect();
+        let copies = match moved {
+            Moved::Left => Vec::new(),
+            Moved::Copied => self.take_moving(members, &owners),
+        };
+        let mut before: Vec<(Member, Cache)> = self.members.drain(..).zip(self.caches.drain(..)).collect();
         for member in members {
-            let capacity = member.capacity.times(self.scale.memory);
-            let kept = before.iter_mut().find(|(old, _)| old.name == member.name);
+            let capacity = member.capacity.times(self.stream.kept);
+            let known = before.iter().position(|(old, _)| old.name == member.name);
             self.caches
-                .push(match kept.and_then(|(old, cache)| Some((old, cache.take()?))) {
+                .push(match known.map(|place| before.swap_remove(place)) {
                     Some((old, cache)) if old.capacity == member.capacity => cache,
                     Some((_, mut cache)) => {
                         cache.resize(capacity);
@@ -93,42 +100,89 @@ impl<'a> Simulation<'a> {
                     None => Cache::empty(capacity),
                 });
         }
-        self.members = members.to_vec();
+        (self.members, self.owners) = (members.to_vec(), owners);
+        for identity in copies {
+            let Stored { size, expires } = self.stored[identity as usize];
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "seconds, saturating"
+            )]
+            let ttl = expires.map(|expires| ((f64::from(expires) - self.now) as u32).max(1));
+            self.caches[self.owners[place_of(identity)]].set(&identity.to_le_bytes(), size, ttl, self.now);
+        }
         Ok(())
+    }
+
+    /// Removes the items that get another server, and returns their keys in no particular order.
+    fn take_moving(&mut self, members: &[Member], owners: &[usize]) -> Vec<u32> {
+        let mut moving = Vec::new();
+        for identity in 0..self.stream.identities {
+            let (place, name) = (place_of(identity), identity.to_le_bytes());
+            let old = self.owners[place];
+            if self.members[old].name != members[owners[place]].name && self.caches[old].get(&name, self.now)
+            {
+                self.caches[old].delete(&name, self.now);
+                moving.push(identity);
+            }
+        }
+        moving.sort_unstable_by_key(|identity| mix(u64::from(!*identity)));
+        moving
     }
 
     /// Removes all items from one simulated server.
     pub(super) fn empty(&mut self, number: usize) {
-        self.caches[number] = Cache::empty(self.members[number].capacity.times(self.scale.memory));
+        self.caches[number] = Cache::empty(self.members[number].capacity.times(self.stream.kept));
     }
 
-    /// Simulates the equivalent of `gets` gets on the full fleet and returns the hit rate.
-    pub(super) fn run(&mut self, gets: f64) -> f64 {
-        let (mut done, mut hits) = (0_u32, 0_u32);
-        let Traffic {
-            sets, deletes, rate, ..
-        } = *self.traffic;
-        while f64::from(done) < gets * self.scale.keys {
-            self.now += 1.0 / (rate * self.scale.keys);
-            let key = self.population.draw(&mut self.random);
-            let place = usize::try_from(mix(u64::from(key)) % PLACES).expect("few");
-            let name = key.to_le_bytes();
-            let cache = &mut self.caches[usize::from(self.owners[place])];
-            let kind: f64 = self.random.random();
-            if kind < deletes {
-                cache.delete(&name, self.now);
+    /// Leaves out the rounds before this one.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "saturating"
+    )]
+    pub(super) fn skip_to(&mut self, round: f64) {
+        self.next = (round as usize, 0);
+    }
+
+    /// Runs until `end`, in rounds since the start. Returns the misses that the whole fleet would have had.
+    pub(super) fn run_until(&mut self, end: f64) -> f64 {
+        let mut misses = 0_u32;
+        while let Some(round) = self.stream.rounds.get(self.next.0) {
+            let Some(&step) = round.get(self.next.1) else {
+                self.next = (self.next.0 + 1, 0);
                 continue;
+            };
+            let at = self.next.0 as f64 + f64::from(step.row) / self.traffic.length();
+            if at >= end {
+                break;
             }
-            if kind >= deletes + sets {
-                done += 1;
-                if cache.get(&name, self.now) {
-                    hits += 1;
-                    continue;
-                }
-            }
-            let (size, ttl) = self.traffic.item(key);
-            cache.set(&name, size, ttl, self.now);
+            self.next.1 += 1;
+            self.now = at * self.traffic.seconds;
+            misses += u32::from(self.misses(step));
         }
-        f64::from(hits) / f64::from(done.max(1))
+        f64::from(misses) / self.stream.kept
+    }
+
+    fn misses(&mut self, Step { identity, row }: Step) -> bool {
+        let request = self.traffic.requests[row as usize];
+        let key = &self.traffic.keys[request.key as usize];
+        let (name, cache) = (
+            identity.to_le_bytes(),
+            &mut self.caches[self.owners[place_of(identity)]],
+        );
+        let has_missed = request.op == Op::Get && !cache.get(&name, self.now);
+        if request.op == Op::Delete {
+            cache.delete(&name, self.now);
+        } else if request.op == Op::Set || (has_missed && key.is_filled) {
+            cache.set(&name, request.size, key.ttl, self.now);
+            #[expect(clippy::cast_possible_truncation, reason = "precise enough")]
+            let expires = key.ttl.map(|ttl| self.now as f32 + ttl as f32);
+            self.stored[identity as usize] = Stored {
+                size: request.size,
+                expires,
+            };
+        }
+        has_missed
     }
 }

@@ -1,127 +1,148 @@
-//! Compares forecasts from a short recording with a fully simulated reference fleet.
-
-use std::fmt::Write as _;
+//! Compares forecasts from a recording with a fully simulated reference fleet.
 
 use cluster::{HashKind, Placement, Server, Topology};
 use rand::RngExt as _;
 
 use super::cache::Cache;
-use super::{Capacity, Change, Fleet, Member, Model, Traffic};
+use super::{Capacity, Change, Fleet, Member, Model, Share, Traffic};
+use crate::record::{Found, Seen};
 use crate::workload::popularity::Popularity;
-use crate::workload::seed::{Random, stream};
+use crate::workload::seed::stream;
 use crate::workload::trace::{self, Op, Trace};
 
-const KEYS: u64 = 30_000;
-const WRITES: f64 = 0.1;
-
-/// The reference fleet that forecasts are compared with.
-struct Real {
-    popularity: Popularity,
-    random: Random,
-    placement: Placement,
+/// The reference fleet. Its servers are models of memcached, and each get takes a millisecond.
+struct Real<'a> {
+    keys: &'a mut dyn FnMut(u64) -> u64,
+    members: Vec<Member>,
     caches: Vec<Cache>,
-    /// Number of accesses so far. It also serves as the clock, at one access per millisecond.
-    touches: u64,
+    gets: u64,
+    misses: u64,
 }
 
-impl Real {
-    fn new(members: &[Member]) -> Self {
-        Self {
-            popularity: Popularity::zipf(KEYS, 0.95, 1).unwrap(),
-            random: stream(2, "real", 0),
-            placement: placement(members),
-            caches: members
-                .iter()
-                .map(|member| Cache::empty(member.capacity))
-                .collect(),
-            touches: 0,
-        }
-    }
-
-    /// Runs `wanted` gets and returns the hit rate. Appends the requests to `trace`, if given.
-    fn run(&mut self, wanted: f64, mut trace: Option<&mut String>) -> f64 {
-        let (mut gets, mut hits) = (0.0, 0.0);
-        while gets < wanted {
-            self.touches += 1;
-            let now = self.touches as f64 / 1e3;
-            let key = u32::try_from(self.popularity.draw(&mut self.random)).unwrap();
-            let text = format!("{key:016x}");
-            let op = if self.random.random_bool(WRITES) {
-                Op::Set
-            } else {
-                Op::Get
-            };
-            let cache = &mut self.caches[self.placement.owner(text.as_bytes())];
-            let hit = op == Op::Get && cache.get(text.as_bytes(), now);
-            if op == Op::Get {
-                gets += 1.0;
-                hits += f64::from(u8::from(hit));
-            }
-            if !hit {
-                cache.set(text.as_bytes(), 116, None, now);
-            }
-            if let Some(trace) = &mut trace {
-                let ttl = (!hit).then_some(0);
-                trace::write_row(trace, self.touches, &text, 116, op, ttl);
-            }
-        }
-        hits / gets
-    }
-}
-
-fn placement(members: &[Member]) -> Placement {
-    let servers = members.iter().map(|member| Server::new(&member.name));
-    Placement::new(&Topology::new(HashKind::Rendezvous, servers)).unwrap()
-}
-
-fn members(count: usize, capacity: Capacity) -> Vec<Member> {
+fn members(count: usize, items: f64) -> Vec<Member> {
     let member = |number| Member {
         name: format!("node{number}"),
-        capacity,
+        capacity: Capacity::Items(items),
     };
     (0..count).map(member).collect()
 }
 
-#[test]
-fn what_a_full_fleet_loses_with_a_server_is_foreseen() {
-    let (capacity, items) = (Capacity::Items(1_500.0), 6_000.0);
-    let four = members(4, capacity);
-    let mut real = Real::new(&four);
-    real.run(200_000.0, None);
-    let mut recording = trace::HEADER.to_owned();
-    let hit_rate = real.run(60_000.0, Some(&mut recording));
-    let trace = Trace::of("recording", recording.as_bytes()).unwrap();
-    let fleet = Fleet {
-        traffic: Traffic::of(&trace, 0.0, 1.0).unwrap(),
-        members: four,
-        hash: HashKind::Rendezvous,
-        items,
-        hit_rate,
-    };
-    let model = Model::fit(&fleet, &mut || {}).unwrap();
-    let three = members(3, capacity);
-    let forecast = model.forecast(&Change::Members(three.clone())).unwrap();
+impl<'a> Real<'a> {
+    fn new(items: f64, keys: &'a mut dyn FnMut(u64) -> u64) -> Self {
+        Self {
+            keys,
+            members: members(4, items),
+            caches: (0..4).map(|_| Cache::empty(Capacity::Items(items))).collect(),
+            gets: 0,
+            misses: 0,
+        }
+    }
 
-    real.placement = placement(&three);
-    real.caches.pop();
-    let mut told = format!(
-        "{capacity:?}: before {hit_rate:.4}, missing {:.4}\n",
-        model.missing()
-    );
-    let mut worst = 0.0_f64;
-    let mut from = 0.0;
-    for window in &forecast.windows {
-        let measured = real.run(window.until - from, None);
-        from = window.until;
-        worst = worst.max((measured - window.hit_rate).abs());
-        let _ = writeln!(
-            told,
-            "{}: {:.4}, really {measured:.4}",
-            window.until, window.hit_rate
+    /// Runs gets and returns their hit rate. `hear` gets the time, server, key and result of each.
+    fn run(&mut self, gets: u64, mut hear: impl FnMut(u64, usize, &str, bool)) -> f64 {
+        let servers = self.members.iter().map(|member| Server::new(&member.name));
+        let placement = Placement::new(&Topology::new(HashKind::Rendezvous, servers)).unwrap();
+        let before = self.misses;
+        for _ in 0..gets {
+            self.gets += 1;
+            let (key, now) = (format!("{:016x}", (self.keys)(self.gets)), self.gets as f64 / 1e3);
+            let owner = placement.owner(key.as_bytes());
+            let hit = self.caches[owner].get(key.as_bytes(), now);
+            if !hit {
+                self.misses += 1;
+                self.caches[owner].set(key.as_bytes(), 116, None, now);
+            }
+            hear(self.gets, owner, &key, hit);
+        }
+        1.0 - (self.misses - before) as f64 / gets as f64
+    }
+
+    /// Warms the servers up, and records the first `servers` of them.
+    fn recorded(&mut self, warm_up: u64, gets: u64, servers: usize) -> Fleet {
+        self.run(warm_up, |_, _, _, _| {});
+        let (mut text, mut seen) = (trace::HEADER.to_owned(), Vec::new());
+        let hit_rate = self.run(gets, |at, server, key, hit| {
+            if server < servers {
+                trace::write_row(&mut text, at, key, 116, Op::Get, None);
+                let found = if hit { Found::Hit } else { Found::Filled };
+                seen.push(Seen { found, group: 0 });
+            }
+        });
+        let share = Share {
+            keys: servers as f64 / 4.0,
+            gets: seen.len() as f64 / gets as f64,
+        };
+        let (stored, room) = (self.misses as f64, 4.0 * self.members[0].capacity.amount());
+        Fleet {
+            traffic: Traffic::seen(
+                &Trace::of("recording", text.as_bytes()).unwrap(),
+                &seen,
+                0.0,
+                share,
+            )
+            .unwrap(),
+            members: self.members.clone(),
+            hash: HashKind::Rendezvous,
+            items: stored.min(room),
+            hit_rate,
+            filled: (stored < room).then_some(stored / room),
+        }
+    }
+}
+
+fn zipf(keys: u64, alpha: f64) -> Box<dyn FnMut(u64) -> u64> {
+    let (popularity, mut random) = (Popularity::zipf(keys, alpha, 1).unwrap(), stream(2, "real", 0));
+    Box::new(move |_| popularity.draw(&mut random))
+}
+
+#[test]
+fn what_a_fleet_loses_with_a_server_is_foreseen() {
+    let mut random = stream(3, "real", 0);
+    let even: Box<dyn FnMut(u64) -> u64> = Box::new(move |_| random.random_range(0..3_600));
+    for (what, mut keys, recorded) in [
+        ("full", zipf(20_000, 0.95), 4),
+        ("one server is recorded", zipf(20_000, 0.95), 1),
+        ("nine tenths full", even, 4),
+        ("a loop that just fits", Box::new(|at| at % 3_600), 4),
+        (
+            "keys that are read twice",
+            Box::new(|at| at / 2 + (at % 2) * 1_700),
+            4,
+        ),
+    ] {
+        let mut real = Real::new(1_000.0, &mut keys);
+        let fleet = real.recorded(40_000, 40_000, recorded);
+        real.members.pop();
+        let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+        let forecast = model.forecast(&Change::Members(real.members.clone())).unwrap();
+        let at_first = real.run(10_000, |_, _, _, _| {});
+        real.run(20_000, |_, _, _, _| {});
+        let for_good = real.run(40_000, |_, _, _, _| {});
+        let errors = [
+            forecast.windows[0].hit_rate - at_first,
+            forecast.for_good - for_good,
+        ];
+        assert!(
+            errors.iter().all(|error| error.abs() < 0.02),
+            "{what}: {errors:?}"
         );
     }
-    let measured = real.run(200_000.0, None);
-    worst = worst.max((measured - forecast.for_good).abs());
-    let _ = writeln!(told, "for good: {:.4}, really {measured:.4}", forecast.for_good);
-    assert!(worst < 0.015, "{told}");
+}
+
+#[test]
+fn copying_saves_the_misses_of_keys_that_move() {
+    let mut keys = zipf(20_000, 0.95);
+    let fleet = Real::new(1_000.0, &mut keys).recorded(40_000, 20_000, 4);
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let at_first = |change| model.windows(&change).unwrap()[0].hit_rate - fleet.hit_rate;
+    assert!(at_first(Change::Members(members(5, 1_000.0))) < -0.02);
+    assert!(at_first(Change::Copied(members(5, 1_000.0))) >= 0.0);
+}
+
+#[test]
+fn a_figure_that_depends_on_longer_gaps_than_were_recorded_is_a_guess() {
+    let mut keys = zipf(50_000, 0.8);
+    let fleet = Real::new(1_000.0, &mut keys).recorded(30_000, 10_000, 4);
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    assert!(model.guess(0.25).is_none() && model.guess(4.0).is_some());
 }

@@ -1,20 +1,75 @@
-//! The traffic properties that a forecast needs, extracted from a recording.
+//! A recording as a forecast needs it: its requests, its keys, and the kinds into which the keys fall.
+
+use std::collections::BTreeMap;
 
 use super::gaps::Gaps;
+use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
-use crate::workload::trace::{Op, Trace};
+use crate::workload::trace::{Op, Row, Trace};
 
-/// A statistical summary of the requests that a fleet receives.
+/// Length of a key in a recording. The size of an item is this plus the row's value length.
+const NAME_LEN: u32 = 16;
+/// Keys of one prefix and size are a kind of their own if they have this many requests.
+const KIND_ROWS_MIN: usize = 5_000;
+/// Clients of a kind do not store after a miss if they did so for less than this share of its keys.
+const FILLED_MIN: f64 = 0.05;
+
+/// The part of a fleet's traffic that a recording holds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Share {
+    pub keys: f64,
+    pub gets: f64,
+}
+
+/// One key of the recording.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Key {
+    /// The rows of its first and last request.
+    pub(super) first: u32,
+    pub(super) last: u32,
+    pub(super) requests: u32,
+    /// Whether the server had the key at its first request.
+    pub(super) was_there: Option<bool>,
+    pub(super) ttl: Option<u32>,
+    /// Whether a client stores the key after a miss.
+    pub(super) is_filled: bool,
+    pub(super) kind: usize,
+}
+
+/// One request of the recording.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Request {
+    pub(super) key: u32,
+    /// Bytes of key and value.
+    pub(super) size: u32,
+    pub(super) op: Op,
+    pub(super) has_missed: bool,
+}
+
+/// Keys that behave alike. They have one prefix and a similar size.
+#[derive(Debug, Clone)]
+pub(super) struct Kind {
+    pub(super) gaps: Gaps,
+    /// The kind's share of the requests.
+    pub(super) share: f64,
+}
+
+/// The requests that a fleet receives.
 #[derive(Debug, Clone)]
 pub struct Traffic {
-    pub(super) gaps: Gaps,
     /// Fraction of the requests that are sets. `deletes` is the fraction of deletes, and the rest are gets.
     pub sets: f64,
     pub deletes: f64,
     /// Requests per second to the whole fleet.
     pub rate: f64,
-    /// The size and TTL (in seconds) of each recorded key. Simulated keys draw theirs from this list.
-    items: Vec<(u32, Option<u32>)>,
+    /// The length of the recording.
+    pub seconds: f64,
+    pub(super) share: Share,
+    pub(super) requests: Vec<Request>,
+    pub(super) keys: Vec<Key>,
+    pub(super) kinds: Vec<Kind>,
+    /// The longest gap that the recording shows, in requests.
+    pub(super) observed: f64,
 }
 
 impl Traffic {
@@ -22,69 +77,166 @@ impl Traffic {
     /// which old servers log alike. Returns `None` if the recording is too short.
     #[must_use]
     pub fn of(trace: &Trace, deletes: f64, kept: f64) -> Option<Self> {
-        let rows = &trace.rows;
-        let touched: Vec<u32> = rows.iter().map(|row| row.key).collect();
-        let sets = rows.iter().filter(|row| row.op == Op::Set).count() as f64 / rows.len() as f64;
-        let seconds = f64::from(rows.last()?.at_ms.saturating_sub(rows.first()?.at_ms).max(1)) / 1e3;
-        Some(Self {
-            gaps: Gaps::of(&touched)?,
-            sets,
-            deletes: deletes * (1.0 - sets),
-            rate: rows.len() as f64 / seconds / kept,
-            items: items(trace),
-        })
+        let share = Share {
+            keys: kept,
+            gets: kept,
+        };
+        Self::seen(trace, &[], deletes, share)
     }
 
-    /// Returns the size and TTL of a simulated key.
-    pub(super) fn item(&self, key: u32) -> (u32, Option<u32>) {
-        #[expect(clippy::cast_possible_truncation, reason = "below the length")]
-        let drawn = (mix(u64::from(key)) % self.items.len() as u64) as usize;
-        self.items[drawn]
+    /// Like [`Traffic::of`], with what the servers answered to each row. `seen` may be empty.
+    #[must_use]
+    pub fn seen(trace: &Trace, seen: &[Seen], deletes: f64, share: Share) -> Option<Self> {
+        let rows = &trace.rows;
+        let request = |(at, row): (usize, &Row)| Request {
+            key: row.key,
+            size: row.value_len.saturating_add(NAME_LEN),
+            op: match row.op {
+                Op::Get if (mix(at as u64) as f64) < deletes * u64::MAX as f64 => Op::Delete,
+                op => op,
+            },
+            has_missed: seen.get(at).is_some_and(|seen| seen.found != Found::Hit),
+        };
+        let requests: Vec<Request> = rows.iter().enumerate().map(request).collect();
+        let all = Gaps::of((0..).zip(rows.iter().map(|row| row.key)), rows.len())?;
+        let share_of = |op| requests.iter().filter(|one| one.op == op).count() as f64 / rows.len() as f64;
+        let seconds = f64::from(rows.last()?.at_ms.saturating_sub(rows.first()?.at_ms).max(1)) / 1e3;
+        let (mut keys, facts) = keys(trace, seen);
+        let kinds = kinds(&mut keys, &facts, rows, &all);
+        borrow_ttls(&mut keys, &facts);
+        decide_fills(&mut keys, &facts, kinds.len());
+        let traffic = Self {
+            sets: share_of(Op::Set),
+            deletes: share_of(Op::Delete),
+            rate: rows.len() as f64 / seconds / share.gets,
+            seconds,
+            share,
+            observed: all.observed(),
+            requests,
+            keys,
+            kinds,
+        };
+        (traffic.gets_per_second() >= 1.0 / seconds).then_some(traffic)
+    }
+
+    /// Gets per second to the whole fleet.
+    #[must_use]
+    pub fn gets_per_second(&self) -> f64 {
+        self.rate * (1.0 - self.sets - self.deletes)
+    }
+
+    /// The number of recorded requests. The model counts time in these.
+    pub(super) fn length(&self) -> f64 {
+        self.requests.len() as f64
     }
 }
 
-/// The size and TTL of every key. A key that was never stored during the recording borrows another key's TTL
-/// that exceeds its own observed lifetime.
-fn items(trace: &Trace) -> Vec<(u32, Option<u32>)> {
-    #[derive(Clone, Copy)]
-    struct Seen {
-        size: u32,
-        ttl: Option<u32>,
-        /// Milliseconds into the recording that the key was still seen without being stored, which is a lower
-        /// bound for its TTL.
-        lived: u32,
+/// What the recording shows of a key, beside [`Key`].
+#[derive(Debug, Clone, Copy, Default)]
+struct Facts {
+    size: u32,
+    group: u8,
+    /// The TTL of its last store. 0 means that it never expires.
+    ttl: Option<u32>,
+    /// Seconds for which the key was seen without being stored. Its TTL is longer.
+    lived: u32,
+    was_hit: bool,
+    was_set: bool,
+    was_filled: bool,
+    was_unfilled: bool,
+}
+
+impl Facts {
+    /// Clients ask for the key, and nobody stores it.
+    fn is_absent(&self) -> bool {
+        self.was_unfilled && !(self.was_hit || self.was_set || self.was_filled)
     }
-    let mut keys = vec![None; trace.keys.len() as usize];
-    for row in &trace.rows {
-        let seen = keys[row.key as usize].get_or_insert(Seen {
-            size: row.value_len,
-            ttl: None,
-            lived: 0,
-        });
-        match row.ttl_seconds {
-            Some(ttl) => seen.ttl = Some(ttl),
-            None if seen.ttl.is_none() => seen.lived = row.at_ms,
-            None => {}
+}
+
+fn keys(trace: &Trace, seen: &[Seen]) -> (Vec<Key>, Vec<Facts>) {
+    let mut keys = vec![Key::default(); trace.keys.len() as usize];
+    let mut all = vec![Facts::default(); keys.len()];
+    for (at, row) in (0_u32..).zip(&trace.rows) {
+        let (key, facts) = (&mut keys[row.key as usize], &mut all[row.key as usize]);
+        let seen = seen.get(at as usize);
+        if key.requests == 0 {
+            (key.first, key.was_there) = (at, seen.map(|seen| seen.found == Found::Hit));
+            (facts.size, facts.group) = (row.value_len, seen.map_or(0, |seen| seen.group));
         }
-        seen.size = row.value_len;
+        (key.last, key.requests) = (at, key.requests + 1);
+        facts.ttl = row.ttl_seconds.or(facts.ttl);
+        facts.lived = row.at_ms / 1000;
+        match (row.op, seen.map(|seen| seen.found)) {
+            (Op::Set, _) => facts.was_set = true,
+            (Op::Get, Some(Found::Hit)) => facts.was_hit = true,
+            (Op::Get, Some(Found::Filled)) => facts.was_filled = true,
+            (Op::Get, Some(Found::Miss)) => facts.was_unfilled = true,
+            (Op::Get, None) | (Op::Delete, _) => {}
+        }
     }
-    let keys: Vec<Seen> = keys.into_iter().flatten().collect();
-    // A TTL of 0 means no expiry, so treat it as the longest TTL.
+    (keys, all)
+}
+
+/// Sorts the keys into kinds. Kind 0 takes all keys whose own kind would be too small.
+fn kinds(keys: &mut [Key], facts: &[Facts], rows: &[Row], all: &Gaps) -> Vec<Kind> {
+    let class = |facts: &Facts| match facts.is_absent() {
+        true => None,
+        false => Some((facts.group, facts.size.saturating_add(NAME_LEN).ilog(8))),
+    };
+    let mut classes = BTreeMap::new();
+    for (key, facts) in keys.iter().zip(facts) {
+        *classes.entry(class(facts)).or_insert(0) += key.requests as usize;
+    }
+    classes.retain(|_, requests| *requests >= KIND_ROWS_MIN);
+    let numbers: BTreeMap<_, usize> = classes.into_keys().zip(1..).collect();
+    for (key, facts) in keys.iter_mut().zip(facts) {
+        key.kind = numbers.get(&class(facts)).copied().unwrap_or(0);
+    }
+    let mut touches = vec![Vec::new(); numbers.len() + 1];
+    for (at, row) in rows.iter().enumerate() {
+        touches[keys[row.key as usize].kind].push((at, row.key));
+    }
+    let kind = |touches: Vec<(usize, u32)>| Kind {
+        share: touches.len() as f64 / rows.len() as f64,
+        gaps: Gaps::of(touches.into_iter(), rows.len()).unwrap_or_else(|| all.clone()),
+    };
+    touches.into_iter().map(kind).collect()
+}
+
+/// A key that was never stored during the recording takes the TTL of another key of its kind. That TTL is
+/// longer than the key was seen.
+fn borrow_ttls(keys: &mut [Key], facts: &[Facts]) {
     let forever = |ttl: u32| if ttl == 0 { u32::MAX } else { ttl };
-    let mut known: Vec<u32> = keys.iter().filter_map(|seen| seen.ttl).map(forever).collect();
-    known.sort_unstable();
-    let ttl = |number: usize, seen: &Seen| {
-        let ttl = seen.ttl.map(forever).or_else(|| {
-            let longer = &known[known.partition_point(|ttl| *ttl <= seen.lived / 1000)..];
+    let mut known: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
+    for (key, facts) in keys.iter().zip(facts) {
+        known.entry(key.kind).or_default().extend(facts.ttl.map(forever));
+    }
+    known.values_mut().for_each(|ttls| ttls.sort_unstable());
+    for (number, (key, facts)) in keys.iter_mut().zip(facts).enumerate() {
+        let ttl = facts.ttl.map(forever).or_else(|| {
+            let known = &known[&key.kind];
+            let longer = &known[known.partition_point(|ttl| *ttl <= facts.lived)..];
             longer
                 .get(number.wrapping_mul(7_919) % longer.len().max(1))
                 .copied()
         });
-        ttl.filter(|ttl| *ttl < u32::MAX)
-    };
-    let name_len = 16;
-    (0..)
-        .zip(&keys)
-        .map(|(number, seen)| (seen.size + name_len, ttl(number, seen)))
-        .collect()
+        key.ttl = ttl.filter(|ttl| *ttl < u32::MAX);
+    }
+}
+
+/// Decides for each key whether clients store it after a miss. A key that never missed is like its kind.
+fn decide_fills(keys: &mut [Key], facts: &[Facts], kinds: usize) {
+    // For each kind: keys that were filled, keys that missed, and whether clients set any key.
+    let mut counts = vec![(0.0, 0.0, false); kinds];
+    for (key, facts) in keys.iter().zip(facts) {
+        let (filled, missed, is_set) = &mut counts[key.kind];
+        *filled += f64::from(facts.was_filled);
+        *missed += f64::from(facts.was_filled || facts.was_unfilled);
+        *is_set |= facts.was_set;
+    }
+    for (key, facts) in keys.iter_mut().zip(facts) {
+        let (filled, missed, is_set) = counts[key.kind];
+        let is_only_set = is_set && filled < FILLED_MIN * missed;
+        key.is_filled = facts.was_filled || !(facts.is_absent() || is_only_set);
+    }
 }

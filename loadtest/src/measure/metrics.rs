@@ -135,7 +135,14 @@ impl Metric {
 
     #[must_use]
     pub fn value(&self, view: &View<'_>) -> Option<f64> {
-        (self.read)(view)
+        let is_simulated = view.outcome.simulated || !std::ptr::eq(view.figures, &view.outcome.measured);
+        (self.read)(view).filter(|_| !(is_simulated && self.needs_real_servers()))
+    }
+
+    /// Whether the metric depends on the speed of the servers, which a simulation does not know.
+    #[must_use]
+    pub fn needs_real_servers(&self) -> bool {
+        (self.of_time && self.unit == Seconds) || matches!(self.name, "capacity" | "lag.p99")
     }
 
     const fn better(mut self, better: Better) -> Self {
@@ -211,12 +218,21 @@ pub static METRICS: &[Metric] = &[
     })
     .of_change()
     .better(Higher),
-    metric("extra_reads", "Extra database reads", Count, "Reads that missed because of the event. Their server was new, empty or away. If the hit rate fell for another reason, these are the misses above the usual number", |v| {
+    metric("extra_reads", "Extra database reads", Count, "Hits that the same requests have without the changes, and this run has not. A change that gains hits has 0. For a cluster that cannot be simulated, this is an estimate", |v| {
         let after = v.event?.after;
         after.extra_reads.or(after.excess_misses).map(f64::round)
     })
     .of_change()
     .better(Lower),
+    metric("passing_reads", "Extra database reads until the cache had settled", Count, "The part of the lost hits that ends by itself. A lasting gain or loss does not count", |v| {
+        Some(v.event?.after.effect?.passing.round())
+    })
+    .of_change()
+    .better(Lower),
+    metric("level.unchanged", "Hit rate at the end without the changes", Share, "Hit rate of the same requests without the changes, if it still differs at the end", |v| {
+        Some(v.event?.after.effect?.lasting?[1])
+    })
+    .of_change(),
     metric("extra_reads.seconds", "Time in which 90 % of the extra reads came", Seconds, "Time from the event until nine of ten extra database reads had come", |v| {
         match v.event?.after.extra_reads_within {
                 Recovery::After { seconds, .. } => Some(seconds),

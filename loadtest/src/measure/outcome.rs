@@ -40,6 +40,12 @@ pub struct Outcome {
     /// For a metastable run: the results of simulating it again with routers that reject misses above their
     /// limit.
     pub protected: Option<Figures>,
+    /// The remedies that helped in a simulation. `None` if none could be simulated.
+    pub remedies: Option<Vec<Remedy>>,
+    /// Sentences on how the workload differs from its trace.
+    pub caveats: Vec<String>,
+    /// The highest request rate that a capacity search was allowed to try.
+    pub search_end: Option<f64>,
     /// The reason why there is no prediction, if there is none.
     pub unpredictable: Option<String>,
     /// The run's time series, with one row per second (the last may be shorter). `windows` has one row per
@@ -79,6 +85,51 @@ pub struct Figures {
     /// Simulations only: the median of the routers' total miss limit, over the times when a limit was
     /// reached.
     pub miss_limit: Option<u64>,
+}
+
+impl Figures {
+    /// The phases of the kind `measure`. If there are none, all but the warm-up.
+    pub fn measured_phases(&self) -> impl Iterator<Item = &Span> {
+        let has_read = |phase: &&Span| phase.totals.gets > 0;
+        let is_measured = |phase: &Span| phase.kind == "measure";
+        let any = self.phases.iter().filter(has_read).any(is_measured);
+        let phases = self.phases.iter().filter(has_read);
+        phases.filter(move |phase| {
+            if any {
+                is_measured(phase)
+            } else {
+                phase.kind != "warmup"
+            }
+        })
+    }
+
+    /// The reads of the measured phases, or of the whole run if it has only a warm-up.
+    #[must_use]
+    pub fn measured_totals(&self) -> Totals {
+        let sum = self
+            .measured_phases()
+            .map(|phase| phase.totals)
+            .reduce(|mut sum, totals| {
+                sum.gets += totals.gets;
+                sum.hits += totals.hits;
+                sum.misses += totals.misses;
+                sum.backend_reads += totals.backend_reads;
+                sum.misses_by_reason.add(&totals.misses_by_reason);
+                sum
+            });
+        sum.unwrap_or(self.run.totals)
+    }
+}
+
+/// An advice, and the database reads of a simulation without and with it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Remedy {
+    pub advice: String,
+    /// Whether the figures are those of the busiest second, and not of all measured phases.
+    pub is_of_peak: bool,
+    pub before: f64,
+    pub after: f64,
 }
 
 /// Counters, hit rates and latencies for the whole run or for one phase.
@@ -243,6 +294,29 @@ pub struct EventSummary {
     pub first_20k: Option<f64>,
 }
 
+impl EventSummary {
+    /// The hits that the event cost, for a time or in all.
+    #[must_use]
+    pub fn cost(&self) -> f64 {
+        let extra = self.after.extra_reads.or(self.after.excess_misses).unwrap_or(0.0);
+        self.after
+            .effect
+            .map_or(extra, |effect| extra.max(effect.passing))
+    }
+}
+
+/// The difference from the same requests without any change, between an event and the next one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Effect {
+    /// The hits that were lost in all. Negative if hits were gained.
+    pub lost: f64,
+    /// The hits that were lost until the cache had settled, beside a lasting loss.
+    pub passing: f64,
+    /// The hit rates with and without the changes at the end, if they still differ.
+    pub lasting: Option<[f64; 2]>,
+}
+
 /// How the hit rate developed between an event and the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -256,13 +330,14 @@ pub struct After {
     pub excess_misses: Option<f64>,
     /// Whether the hit rate fell by more than random noise.
     pub fell: bool,
-    /// Database reads caused by the event: misses because a key's server was new, empty or unreachable.
-    /// Equals `excess_misses` if that estimate is higher.
+    /// Database reads caused by the event: the lost hits of `effect`. Without it, the misses because a key's
+    /// server was new, empty or unreachable. If items were evicted, or if it is higher, `excess_misses`.
     pub extra_reads: Option<f64>,
     /// Time from the event until 90 % of the extra reads had occurred.
     pub extra_reads_within: Recovery,
     /// The final hit rate, if it has stabilized.
     pub level: Option<f64>,
+    pub effect: Option<Effect>,
 }
 
 /// When the miss rate returned to its level before the event.
@@ -337,6 +412,8 @@ pub struct NodeRow {
 pub struct Generator {
     /// The reason why timing results are invalid, if they are.
     pub late: Option<String>,
+    /// Whether the machine was too busy for the generator to send on time.
+    pub was_starved: bool,
     /// CPU seconds that the load generator used during the run.
     pub cpu_seconds: f64,
 }
@@ -371,6 +448,6 @@ pub enum ThresholdEnd {
     Held,
     #[default]
     Failed,
-    /// The threshold depends on timing and was not judged, because the generator fell behind.
+    /// The threshold was not judged, because the machine was too busy or a simulation cannot tell.
     Void,
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::effect::Stretch;
 use super::histogram::{Latencies, Micros};
 use super::miss_reason::Reason;
 use super::outcome::{After, MissCounts, Row, Span, Totals, ratio};
@@ -395,6 +396,15 @@ impl Recorder {
                 ..point(steps)
             })
             .collect();
+        let after = recovery::after(&points, baseline, felt_after_seconds);
+        // On full servers, a key that moved may have been evicted long before. Its miss is no cost.
+        let before = self.epochs[..event].iter().flat_map(|epoch| &epoch.steps);
+        let (evicted, misses) = before.fold((0, 0), |sum, step| {
+            (sum.0 + step.reasons.evicted, sum.1 + step.misses)
+        });
+        if evicted * 100 > misses {
+            return after;
+        }
         let caused = (1..).zip(&epoch.steps).map(|(number, step)| Point {
             hits: step.hits,
             misses: step.reasons.of_changes(),
@@ -402,7 +412,23 @@ impl Recorder {
             seconds: seconds(step.ended_at.saturating_sub(epoch.at)),
         });
         let caused: Vec<Point> = caused.collect();
-        recovery::with_caused(recovery::after(&points, baseline, felt_after_seconds), &caused)
+        recovery::with_caused(after, &caused)
+    }
+
+    /// All gets of the run, in order.
+    #[must_use]
+    pub fn stretches(&self) -> Vec<Stretch> {
+        let of_epoch = |epoch: &Epoch| {
+            let steps = (0_u64..).zip(&epoch.steps).map(|(number, step)| Stretch {
+                first_get: epoch.base + number * STEP,
+                gets: step.hits + step.misses + step.failed,
+                hits: step.hits,
+                by_chance: step.reasons.evicted + step.reasons.expired,
+                end_seconds: seconds(step.ended_at),
+            });
+            steps.collect::<Vec<_>>()
+        };
+        self.epochs.iter().flat_map(of_epoch).collect()
     }
 
     /// Returns the hit rate over the first `gets` gets after an event, or `None` if there were fewer.
@@ -513,7 +539,7 @@ impl Recorder {
 }
 
 impl MissCounts {
-    fn add(&mut self, other: &Self) {
+    pub(super) fn add(&mut self, other: &Self) {
         self.compulsory += other.compulsory;
         self.invalidated += other.invalidated;
         self.expired += other.expired;

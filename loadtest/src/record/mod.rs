@@ -12,9 +12,68 @@
 //! item_store
 //! ```
 
+pub mod about;
+
 use std::collections::HashMap;
+use std::fmt::Write as _;
+
+use cache_node::embedded::key_prefix;
 
 use crate::workload::trace::{self, Op};
+
+/// The header line of a recording. It has two columns more than other traces, for [`Seen`].
+pub const HEADER: &str = "time_s,key,size,op,ttl,status,group\n";
+/// Number of prefixes that are told apart while a server is watched, and in the trace.
+const PREFIXES_MAX: usize = 1_000;
+const GROUPS_MAX: usize = 12;
+
+/// What a server found for a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Found {
+    Hit,
+    /// A get missed, and a client then stored the key.
+    Filled,
+    Miss,
+}
+
+impl Found {
+    const ALL: [Self; 3] = [Self::Hit, Self::Filled, Self::Miss];
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Hit => "hit",
+            Self::Filled => "filled",
+            Self::Miss => "miss",
+        }
+    }
+}
+
+/// What a recording says of a row, beside the request itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Seen {
+    pub found: Found,
+    /// The rank of the key's prefix in [`prefixes`], from 1. 0 stands for all other keys.
+    pub group: u8,
+}
+
+impl Seen {
+    /// Reads the last two columns of a row.
+    #[must_use]
+    pub fn read(row: &str) -> Option<Self> {
+        let mut columns = row.rsplit(',');
+        let (group, status) = (columns.next()?, columns.next()?);
+        Some(Self {
+            found: Found::ALL.into_iter().find(|found| found.word() == status)?,
+            group: group.parse().ok()?,
+        })
+    }
+}
+
+/// The prefix of a key as text that is safe to print. It is empty if the key has none.
+#[must_use]
+pub fn prefix_of(key: &[u8]) -> String {
+    key_prefix(key, b':').escape_ascii().to_string()
+}
 
 /// Length of an anonymized key in the trace, in hexadecimal digits.
 const NAME_LEN: u32 = 16;
@@ -71,6 +130,8 @@ struct Key {
     /// The row of the key's previous lookup, if that was a miss that is still unfilled.
     missed: Option<usize>,
     size: Option<u32>,
+    /// The number of its prefix in `Recording::prefixes`.
+    prefix: Option<usize>,
 }
 
 /// Number of keys kept in plain text, to detect which hash the clients use to place keys.
@@ -82,6 +143,7 @@ pub struct Recording {
     names: Names,
     /// The first keys that the server was asked for, not anonymized.
     pub sample: Vec<Vec<u8>>,
+    prefixes: HashMap<String, usize>,
     rows: Vec<Row>,
     keys: HashMap<u64, Key, ahash::RandomState>,
     /// Number of gets that hit. Like `gets`, it excludes the server's internal lookups during writes.
@@ -95,6 +157,7 @@ impl Recording {
         Self {
             names,
             sample: Vec::new(),
+            prefixes: HashMap::new(),
             rows: Vec::new(),
             keys: HashMap::default(),
             hits: 0,
@@ -140,7 +203,7 @@ impl Recording {
                     return;
                 };
                 let size = size.filter(|_| status == Some("found"));
-                self.look_up(name, at_us, size);
+                self.look_up(name, text, at_us, size);
             }
             ("item_store", Some("stored")) => self.write(name, Op::Set, size, number("ttl")),
             ("deleted", _) => self.write(name, Op::Delete, size, None),
@@ -148,7 +211,7 @@ impl Recording {
         }
     }
 
-    fn look_up(&mut self, key: u64, at_us: u64, size: Option<u32>) {
+    fn look_up(&mut self, key: u64, text: &str, at_us: u64, size: Option<u32>) {
         let row = self.rows.len();
         self.rows.push(Row {
             at_us,
@@ -160,14 +223,41 @@ impl Recording {
         });
         self.gets += 1;
         self.hits += u64::from(size.is_some());
-        let known = self.keys.get(&key);
+        let known = self.keys.get(&key).copied();
+        let prefix = known.map_or_else(|| self.prefix_number(text), |known| known.prefix);
         let is_miss = |row: &usize| self.rows[*row].op == Some(Op::Get) && self.rows[*row].size.is_none();
         let key_now = Key {
             looked_up: row,
             missed: known.map(|known| known.looked_up).filter(is_miss),
             size: size.or(known.and_then(|known| known.size)),
+            prefix,
         };
         self.keys.insert(key, key_now);
+    }
+
+    fn prefix_number(&mut self, key: &str) -> Option<usize> {
+        let (prefix, next) = (prefix_of(&unescaped(key)), self.prefixes.len());
+        if prefix.is_empty() || next == PREFIXES_MAX {
+            return self.prefixes.get(&prefix).copied();
+        }
+        Some(*self.prefixes.entry(prefix).or_insert(next))
+    }
+
+    /// The number of lookups for each prefix.
+    fn lookups_by_prefix(&self) -> impl Iterator<Item = (&str, usize)> {
+        let mut counts = vec![0; self.prefixes.len()];
+        for prefix in self.rows.iter().filter_map(|row| self.keys.get(&row.key)?.prefix) {
+            counts[prefix] += 1;
+        }
+        let prefixes = self.prefixes.iter();
+        prefixes.map(move |(prefix, number)| (prefix.as_str(), counts[*number]))
+    }
+
+    /// Returns whether this server and `other` have mostly the same keys, as replicas do.
+    #[must_use]
+    pub fn shares_keys_with(&self, other: &Self) -> bool {
+        let shared = self.keys.keys().filter(|key| other.keys.contains_key(key));
+        4 * shared.count() > self.keys.len().max(SAMPLE_KEYS)
     }
 
     /// Records a store or a delete. The key's latest lookup was internal to this write, so it no longer
@@ -225,6 +315,19 @@ fn micros(ts: &str) -> Option<u64> {
     seconds.checked_mul(1_000_000)?.checked_add(micros.parse().ok()?)
 }
 
+/// The prefixes with the most requests, in descending order.
+#[must_use]
+pub fn prefixes(recordings: &[Recording]) -> Vec<String> {
+    let mut counts: HashMap<&str, usize> = HashMap::new();
+    for (prefix, count) in recordings.iter().flat_map(Recording::lookups_by_prefix) {
+        *counts.entry(prefix).or_default() += count;
+    }
+    let mut ranked: Vec<(&str, usize)> = counts.into_iter().collect();
+    ranked.sort_unstable_by_key(|(prefix, count)| (std::cmp::Reverse(*count), *prefix));
+    let most = ranked.into_iter().take(GROUPS_MAX);
+    most.map(|(prefix, _)| prefix.to_owned()).collect()
+}
+
 /// Merges the recordings into a trace and returns it with its row count. An unfilled miss gets the size that
 /// its key had at another time, or else the median size.
 #[must_use]
@@ -239,24 +342,40 @@ pub fn trace(recordings: &[Recording]) -> (String, u64) {
     } else {
         *sizes.select_nth_unstable(middle).1
     };
-    let mut rows: Vec<(&Recording, &Row)> = recordings
-        .iter()
-        .flat_map(|recording| recording.rows.iter().map(move |row| (recording, row)))
-        .filter(|(_, row)| row.op.is_some())
-        .collect();
-    rows.sort_by_key(|(_, row)| row.at_us);
-    let start = rows.first().map_or(0, |(_, row)| row.at_us);
-    let mut out = trace::HEADER.to_owned();
-    for (recording, row) in &rows {
-        let known = || recording.keys.get(&row.key).and_then(|key| key.size);
+    let ranked = prefixes(recordings);
+    let mut rows: Vec<(&Row, Option<u32>, usize)> = Vec::new();
+    for recording in recordings {
+        let mut groups = vec![0; recording.prefixes.len()];
+        for (group, prefix) in (1..).zip(&ranked) {
+            if let Some(number) = recording.prefixes.get(prefix) {
+                groups[*number] = group;
+            }
+        }
+        rows.extend(recording.rows.iter().filter(|row| row.op.is_some()).map(|row| {
+            let key = &recording.keys[&row.key];
+            (row, key.size, key.prefix.map_or(0, |prefix| groups[prefix]))
+        }));
+    }
+    rows.sort_by_key(|(row, ..)| row.at_us);
+    let start = rows.first().map_or(0, |(row, ..)| row.at_us);
+    let mut out = HEADER.to_owned();
+    for (row, size, group) in &rows {
         trace::write_row(
             &mut out,
             (row.at_us - start) / 1000,
             &format!("{:016x}", row.key),
-            u64::from(row.size.or_else(known).unwrap_or(middle)),
+            u64::from(row.size.or(*size).unwrap_or(middle)),
             row.op.unwrap_or(Op::Get),
             row.ttl,
         );
+        let found = match (row.hit, row.op, row.size) {
+            (true, ..) => Found::Hit,
+            (false, Some(Op::Get), Some(_)) => Found::Filled,
+            (false, ..) => Found::Miss,
+        };
+        // The row goes on, so remove its line end.
+        out.pop();
+        let _ = writeln!(out, ",{},{group}", found.word());
     }
     (out, rows.len() as u64)
 }
@@ -299,7 +418,10 @@ mod tests {
         assert_eq!((recording.hits, recording.gets), (1, 2));
         assert_eq!(recording.sample, [b"user:1"]);
         assert_eq!(halves(std::slice::from_ref(&recording)), Some([0.0, 1.0]));
-        assert_eq!(rows(&[recording]), ["0.000,56,get,300", "0.910,56,get,"]);
+        assert_eq!(
+            rows(&[recording]),
+            ["0.000,56,get,300,filled,1", "0.910,56,get,,hit,1"]
+        );
     }
 
     #[test]
@@ -319,7 +441,11 @@ mod tests {
         );
         assert_eq!(
             rows(&[recording]),
-            ["0.000,66,set,0", "1.000,66,delete,", "2.000,66,get,"]
+            [
+                "0.000,66,set,0,hit,1",
+                "1.000,66,delete,,hit,1",
+                "2.000,66,get,,hit,1"
+            ]
         );
     }
 
@@ -327,7 +453,14 @@ mod tests {
     fn a_key_never_stored_gets_the_median_size() {
         let missed = "ts=1797506596.95000 gid=1 type=item_get key=gone status=not_found clsid=0 cfd=9 size=0\nskipped=7\nOK";
         let rows = rows(&[recorded(FILLED), recorded(missed)]);
-        assert_eq!(rows, ["0.000,56,get,300", "0.005,56,get,", "0.910,56,get,"]);
+        assert_eq!(
+            rows,
+            [
+                "0.000,56,get,300,filled,1",
+                "0.005,56,get,,miss,0",
+                "0.910,56,get,,hit,1"
+            ]
+        );
     }
 
     #[test]

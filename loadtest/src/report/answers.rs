@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::table::wrapped;
 use super::verdict::Verdict;
 use crate::measure::event::happened;
-use crate::measure::outcome::{EventSummary, Outcome, Recovery, ThresholdEnd, ratio};
+use crate::measure::outcome::{EventSummary, Outcome, Recovery, Remedy, ThresholdEnd, ratio};
 use crate::number::{count, percent, seconds, three_digits, whole};
 
 /// One of a report's opening questions, with its answer in a few sentences.
@@ -99,15 +99,23 @@ pub(super) fn headline(outcome: &Outcome) -> String {
         Verdict::Void | Verdict::Passed => String::new(),
     };
     let changes = changes(outcome);
-    let lost: f64 = changes.iter().copied().map(extra).sum();
-    let lost = if lost < 0.5 { "No".to_owned() } else { whole(lost) };
+    let balance = balance(outcome);
+    let lost = if balance < 0.5 {
+        "No".to_owned()
+    } else {
+        whole(balance)
+    };
     let hits = if lost == "1" { "hit was" } else { "hits were" };
-    let cost = match (&changes[..], totals.hit_rate()) {
-        _ if !outcome.probes.is_empty() => capacity(outcome),
+    let gained = match balance <= -1.0 {
+        true => format!(" {} were gained.", whole(-balance)),
+        false => String::new(),
+    };
+    let cost = match (&changes[..], outcome.measured.measured_totals().hit_rate()) {
+        _ if !outcome.probes.is_empty() || outcome.search_end.is_some() => capacity(outcome),
         ([], Some(rate)) => format!("{} of the reads were hits.", percent(Some(rate))),
         ([], None) => "Nothing was read.".to_owned(),
-        ([event], _) => format!("{lost} {hits} lost when {}.", happened(event)),
-        (several, _) => format!("{lost} {hits} lost in {} changes.", several.len()),
+        ([event], _) => format!("{lost} {hits} lost when {}.{gained}", happened(event)),
+        (several, _) => format!("{lost} {hits} lost in {} changes.{gained}", several.len()),
     };
     format!("{news}{cost}")
 }
@@ -130,10 +138,26 @@ pub(super) fn extra(event: &EventSummary) -> f64 {
         .unwrap_or(0.0)
 }
 
+/// The hits that all changes lost together. Negative if they gained hits.
+pub(super) fn balance(outcome: &Outcome) -> f64 {
+    let lost = |event: &EventSummary| {
+        event
+            .after
+            .effect
+            .map_or_else(|| extra(event), |effect| effect.lost)
+    };
+    changes(outcome).into_iter().map(lost).sum()
+}
+
+/// The hit rates with and without the changes, if they still differ at the end of the run.
+fn lasting(outcome: &Outcome) -> Option<[f64; 2]> {
+    changes(outcome).last()?.after.effect?.lasting
+}
+
 fn costliest(outcome: &Outcome) -> Option<&EventSummary> {
     changes(outcome)
         .into_iter()
-        .max_by(|a, b| extra(a).total_cmp(&extra(b)))
+        .max_by(|a, b| a.cost().total_cmp(&b.cost()))
 }
 
 /// Returns the worst window's miss rate as a multiple of the baseline miss rate, or `None` if the hit rate
@@ -141,7 +165,7 @@ fn costliest(outcome: &Outcome) -> Option<&EventSummary> {
 fn worst(event: &EventSummary) -> Option<f64> {
     let (before, lowest) = (event.baseline?, event.after.minimum?);
     let times = (1.0 - lowest) / (1.0 - before).max(1e-6);
-    (extra(event) >= 1.0 && times >= FALL).then_some(times)
+    (event.cost() >= 1.0 && times >= FALL).then_some(times)
 }
 
 fn failed_share(outcome: &Outcome) -> f64 {
@@ -162,27 +186,70 @@ fn failed_thresholds(outcome: &Outcome) -> String {
 }
 
 fn capacity(outcome: &Outcome) -> String {
+    if outcome.simulated {
+        return "A capacity cannot be simulated. Run the search without --dry-run.".to_owned();
+    }
     let highest = outcome
         .probes
         .iter()
         .filter(|probe| probe.held)
         .map(|probe| probe.rate);
     match highest.reduce(f64::max) {
+        Some(rate) if outcome.search_end.is_some_and(|end| rate >= end) => format!(
+            "The search reached the end of its range: the cluster answers at least {} requests per second within the \
+             latency limit. Raise `search.to` to find its capacity.",
+            whole(rate)
+        ),
         Some(rate) => format!(
             "The cluster answered {} requests per second within the latency limit.",
             whole(rate)
         ),
-        None => "The latency limit was exceeded at every request rate.".to_owned(),
+        None => match outcome.probes.first() {
+            Some(first) => format!(
+                "The latency limit was exceeded even at {} requests per second, where the search begins.",
+                whole(first.rate)
+            ),
+            None => "The search tried no request rate.".to_owned(),
+        },
     }
 }
 
 fn hit_rate(outcome: &Outcome) -> String {
     let Some(event) = costliest(outcome) else {
-        return match outcome.measured.run.totals.hit_rate() {
-            Some(rate) => format!("It was {} over the whole run.", percent(Some(rate))),
+        let when = match outcome.measured.measured_phases().count() {
+            0 => "over the whole run",
+            _ => "without the warm-up",
+        };
+        return match outcome.measured.measured_totals().hit_rate() {
+            Some(rate) => format!("It was {} {when}.", percent(Some(rate))),
             None => "Nothing was read from the cache.".to_owned(),
         };
     };
+    let Some([with, without]) = lasting(outcome) else {
+        return passing(outcome, event);
+    };
+    let what = if changes(outcome).len() == 1 {
+        "change"
+    } else {
+        "changes"
+    };
+    let end = format!(
+        "At the end it was {}. Without the {what}, it would have been {}.",
+        percent(Some(with)),
+        percent(Some(without))
+    );
+    let (before, when) = (percent(event.baseline), happened(event));
+    match worst(event) {
+        Some(_) => format!(
+            "It fell from {before} to {} when {when}. {end}",
+            percent(event.after.minimum)
+        ),
+        None => format!("It was {before} before {when}. {end}"),
+    }
+}
+
+/// What happened to the hit rate if the changes have no lasting effect.
+fn passing(outcome: &Outcome, event: &EventSummary) -> String {
     let (before, when, changes) = (percent(event.baseline), happened(event), changes(outcome));
     if worst(event).is_none() {
         let lowest = changes
@@ -190,11 +257,12 @@ fn hit_rate(outcome: &Outcome) -> String {
             .filter_map(|event| event.after.minimum)
             .reduce(f64::min);
         return match changes.len() {
-            1 => format!("It stayed at {before} when {when}."),
-            _ => format!(
-                "It did not fall. It was {} or higher after all changes.",
+            1 if event.cost() >= 1.0 => format!(
+                "It was {before} before {when}, and at least {} after.",
                 percent(lowest)
             ),
+            1 => format!("It stayed at {before} when {when}."),
+            _ => format!("It was {} or higher after all changes.", percent(lowest)),
         };
     }
     let lowest = percent(event.after.minimum);
@@ -239,11 +307,26 @@ fn extra_reads(outcome: &Outcome) -> String {
             "The database got no extra requests, because no server changed. It got {reads} in all."
         );
     };
-    let all: f64 = changes(outcome).into_iter().map(extra).sum();
+    let all = balance(outcome);
     if all < 0.5 {
-        return "The database got no extra requests.".to_owned();
+        let fewer = match all <= -1.0 {
+            true => format!(
+                "The database got {} fewer requests than without a change.",
+                whole(-all)
+            ),
+            false => "The database got no extra requests.".to_owned(),
+        };
+        let within = long(outcome, event.after.extra_reads_within);
+        return match within.filter(|_| event.cost() >= 1.0) {
+            Some(long) => format!(
+                "{fewer} But it got {} extra ones within {long} after {}.",
+                whole(event.cost()),
+                happened(event)
+            ),
+            None => fewer,
+        };
     }
-    let (all, most, when) = (whole(all), whole(extra(event)), happened(event));
+    let (all, most, when) = (whole(all), whole(extra(event).min(all)), happened(event));
     let requests = if all == "1" { "request" } else { "requests" };
     let many = if all == most {
         format!("The database got {all} extra {requests}.")
@@ -259,7 +342,17 @@ fn extra_reads(outcome: &Outcome) -> String {
             "90 % of {} came within {long}.",
             if all == most { "them" } else { "those" }
         ),
-        None => "They had not stopped when the run ended.".to_owned(),
+        None => match event
+            .after
+            .effect
+            .filter(|effect| effect.passing >= 1.0 && effect.lasting.is_some())
+        {
+            Some(effect) => format!(
+                "{} of them were a passing cost. The others do not stop.",
+                whole(effect.passing)
+            ),
+            None => "They had not stopped when the run ended.".to_owned(),
+        },
     };
     let peak = match worst(event) {
         Some(times) if times <= TIMES_MAX => format!(
@@ -304,6 +397,10 @@ fn advice(outcome: &Outcome) -> String {
         (Verdict::Failed, Some(advice)) => format!("Look at the failed expectations below. {advice}"),
         (Verdict::Failed, None) => "Look at the failed expectations below.".to_owned(),
         (_, Some(advice)) => advice,
+        (Verdict::Void, None) if outcome.simulated => {
+            "Run it without --dry-run to judge the rest.".to_owned()
+        }
+        (Verdict::Void, None) => "Repeat the run on a machine that is less busy.".to_owned(),
         (_, None) => match changes(outcome).len() {
             0 => "Nothing. This run shows no problem.".to_owned(),
             1 => "Nothing. You can make this change at any time of the day.".to_owned(),
@@ -338,47 +435,64 @@ fn improvement(outcome: &Outcome) -> Option<String> {
     if outcome.measured.metastable {
         return Some(protection(outcome));
     }
-    let Some(event) = costliest(outcome) else {
-        return without_change(outcome);
+    let remedies = match &outcome.remedies {
+        Some(remedies) => remedies.iter().map(remedy).collect(),
+        None => Vec::from_iter(by_reasons(outcome)),
     };
-    let times = worst(event)?;
-    let long = match long(outcome, event.after.recovery) {
-        Some(_) if outcome.is_replay() => "until the hit rate is back".to_owned(),
-        Some(long) => format!("for {long}"),
-        None => "for good".to_owned(),
+    let plan = plan(outcome).map(|plan| match remedies.is_empty() {
+        true => format!("Make {plan}"),
+        false => format!("Otherwise, make {plan}"),
+    });
+    let advice: Vec<String> = remedies.into_iter().chain(plan).collect();
+    (!advice.is_empty()).then(|| advice.join(" "))
+}
+
+/// What the database must be able to answer because of the changes.
+fn plan(outcome: &Outcome) -> Option<String> {
+    let amount = |times: f64| match times > TIMES_MAX {
+        true => "many times".to_owned(),
+        false => times_words(times),
     };
-    let times = if times > TIMES_MAX {
-        "many times".to_owned()
+    let event = costliest(outcome)?;
+    let for_good = lasting(outcome).filter(|[with, without]| with < without);
+    let for_good = for_good.map(|[with, without]| (1.0 - with) / (1.0 - without).max(1e-6));
+    let (times, long) = match (worst(event), for_good) {
+        (None, None) => return None,
+        (None, Some(times)) => {
+            return Some(format!(
+                "sure that the database can answer {:.0} % more requests for good.",
+                (times - 1.0) * 100.0
+            ));
+        }
+        (Some(peak), Some(times)) => (peak, format!("at first, and {} for good", amount(times))),
+        (Some(peak), None) => match long(outcome, event.after.recovery) {
+            Some(long) if !outcome.is_replay() => (peak, format!("for {long}")),
+            _ => (peak, "until the hit rate is back".to_owned()),
+        },
+    };
+    Some(format!(
+        "sure that the database can answer {} its usual number of requests {long}.",
+        amount(times)
+    ))
+}
+
+fn remedy(remedy: &Remedy) -> String {
+    let when = if remedy.is_of_peak {
+        " in its busiest second"
     } else {
-        times_words(times)
+        ""
     };
-    let plan = format!("sure that the database can answer {times} its usual number of requests {long}.");
-    Some(match remedy(event) {
-        "" => format!("Make {plan}"),
-        remedy => format!("{remedy} Otherwise, make {plan}"),
-    })
+    format!(
+        "{} In a simulation, the database then gets {} requests{when} instead of {}.",
+        remedy.advice,
+        whole(remedy.after),
+        whole(remedy.before)
+    )
 }
 
-/// Advice on making this kind of event cost fewer hits.
-fn remedy(event: &EventSummary) -> &'static str {
-    match event.action.as_str() {
-        "replace_node" => {
-            "Keep the old server running until Hearth's router has copied its items to the new one."
-        }
-        "add_node" | "remove_node" => {
-            "Let Hearth's router copy the items to their new server first. Then this change costs no hits."
-        }
-        "stop_node" | "start_node" | "network" => {
-            "Keep two copies of each item, so that another server can answer."
-        }
-        "flush" => "Empty one server at a time.",
-        "expire" => "Give items slightly different times to live, so that they do not expire together.",
-        _ => "",
-    }
-}
-
-fn without_change(outcome: &Outcome) -> Option<String> {
-    let totals = &outcome.measured.run.totals;
+/// Advice from the reasons of the misses, for a run that cannot be simulated.
+fn by_reasons(outcome: &Outcome) -> Option<String> {
+    let totals = outcome.measured.measured_totals();
     let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);
     let (evicted, expired) = (
         share(totals.misses_by_reason.evicted),
@@ -401,7 +515,9 @@ fn without_change(outcome: &Outcome) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::{answers, headline};
-    use crate::measure::outcome::{After, EventSummary, Outcome, Recovery, ThresholdEnd, ThresholdResult};
+    use crate::measure::outcome::{
+        After, EventSummary, Outcome, Probe, Recovery, Span, ThresholdEnd, ThresholdResult, Totals,
+    };
 
     fn joined(minimum: f64, extra: f64, recovery: Recovery) -> Outcome {
         let mut outcome = Outcome::default();
@@ -457,6 +573,42 @@ mod tests {
     }
 
     #[test]
+    fn the_headline_leaves_out_the_warm_up() {
+        let phase = |kind: &str, hits| Span {
+            kind: kind.to_owned(),
+            totals: Totals {
+                gets: 100,
+                hits,
+                misses: 100 - hits,
+                ..Totals::default()
+            },
+            ..Span::default()
+        };
+        let mut outcome = Outcome::default();
+        outcome.measured.phases = vec![phase("warmup", 10), phase("baseline", 80), phase("measure", 90)];
+        assert_eq!(headline(&outcome), "90.0 % of the reads were hits.");
+    }
+
+    #[test]
+    fn a_search_claims_no_capacity_that_it_did_not_find() {
+        let search = |simulated, rate| {
+            headline(&Outcome {
+                simulated,
+                search_end: Some(5_000.0),
+                probes: vec![Probe {
+                    rate,
+                    held: true,
+                    ..Probe::default()
+                }],
+                ..Outcome::default()
+            })
+        };
+        assert!(search(false, 4_000.0).contains("answered 4,000"));
+        assert!(search(false, 5_000.0).contains("end of its range"));
+        assert!(search(true, 5_000.0).contains("cannot be simulated"));
+    }
+
+    #[test]
     fn worse_news_than_lost_hits_comes_first() {
         let mut outcome = joined(0.8, 2_293.0, Recovery::Never);
         outcome.thresholds = vec![ThresholdResult {
@@ -468,7 +620,7 @@ mod tests {
             "{}",
             headline(&outcome)
         );
-        assert!(texts(&outcome)[2].contains("copy the items"), "the advice stays");
+        assert!(texts(&outcome)[2].contains("Make sure"), "the advice stays");
         outcome.measured.run.totals.mismatches = 3;
         assert_eq!(headline(&outcome), "3 reads returned a wrong value.");
         assert!(texts(&outcome)[2].starts_with("Do not use this cluster."));

@@ -88,7 +88,7 @@ fn facts(outcome: &Outcome) -> String {
             count(totals.offered),
             seconds(outcome.elapsed_seconds)
         ),
-        format!("{} hit", percent(totals.hit_rate())),
+        format!("{} hit", percent(outcome.measured.measured_totals().hit_rate())),
         format!(
             "{} wrong, {} outdated",
             count(totals.mismatches),

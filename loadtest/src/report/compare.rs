@@ -3,7 +3,7 @@
 //! For repeated runs, a difference counts if the 95 % confidence intervals do not overlap. For single runs,
 //! it must exceed a fixed noise estimate.
 
-use super::answers::{self, Answer, QUESTIONS, answers, changes, extra};
+use super::answers::{self, Answer, QUESTIONS, answers, balance, changes};
 use super::spans::{shown, twin, value};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use crate::former;
@@ -115,7 +115,7 @@ fn figure(group: &Group, phase: &str, metric: &Metric) -> Option<Figure> {
     let read = |outcome: &Outcome| match changes(outcome) {
         // With several changes, sum their extra reads, to match the total in the report's answers.
         several if several.len() > 1 && phase.is_empty() && metric.name == "extra_reads" => {
-            Some(several.into_iter().map(extra).sum::<f64>().round())
+            Some(balance(outcome).max(0.0).round())
         }
         _ => value(metric, &View::of(outcome, phase, false)?),
     };

@@ -12,7 +12,16 @@ pub(super) fn notes(outcome: &Outcome) -> Vec<String> {
         .unpredictable
         .as_ref()
         .map(|why| format!("There is no forecast: {why}."));
-    late.into_iter().chain(forecast).collect()
+    let has_changes = outcome
+        .measured
+        .events
+        .iter()
+        .any(|event| event.after.minimum.is_some());
+    let estimate = (has_changes && outcome.unpredictable.is_some()).then(|| {
+        "Lost hits are an estimate, because the run without the changes cannot be simulated.".to_owned()
+    });
+    let notes = late.into_iter().chain(forecast).chain(estimate);
+    notes.chain(outcome.caveats.iter().cloned()).collect()
 }
 
 /// Returns short texts on how the run was set up: scenario, cluster, workload, machine and seed.

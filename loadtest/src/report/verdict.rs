@@ -18,7 +18,7 @@ pub enum Verdict {
     Unanswered,
     /// At least one threshold failed.
     Failed,
-    /// Timing thresholds were not judged because the generator fell behind. All others passed.
+    /// Some thresholds were not judged, because the machine was too busy or the run was simulated. All others passed.
     Void,
     Passed,
 }
@@ -34,12 +34,17 @@ impl Verdict {
     #[must_use]
     pub fn of(outcome: &Outcome) -> Self {
         let totals = &outcome.measured.run.totals;
+        // The simulation answers most requests, so it is the machine that made them fail.
+        let simulated = outcome.predicted.as_ref().map(|figures| figures.run.totals);
+        let is_starved =
+            outcome.generator.was_starved && simulated.is_some_and(|run| run.failed() <= run.done);
         match () {
             () if outcome.interrupted => Self::Interrupted,
             () if outcome.measured.events.iter().any(|event| event.error.is_some()) => Self::Broken,
             () if totals.mismatches > 0 => Self::WrongValues,
-            () if totals.failed() > totals.done => Self::Unanswered,
+            () if totals.failed() > totals.done && !is_starved => Self::Unanswered,
             () if with_end(outcome, ThresholdEnd::Failed).next().is_some() => Self::Failed,
+            () if totals.failed() > totals.done => Self::Void,
             () if with_end(outcome, ThresholdEnd::Void).next().is_some() => Self::Void,
             () => Self::Passed,
         }
@@ -52,7 +57,7 @@ impl Verdict {
             Self::Interrupted => "Interrupted",
             Self::Broken => "Stopped by an error",
             Self::WrongValues | Self::Unanswered | Self::Failed => "Failed",
-            Self::Void => "Latency was not judged",
+            Self::Void => "Not everything was judged",
             Self::Passed => "Passed",
         }
     }

@@ -52,9 +52,9 @@ pub struct BenchArgs {
     /// Length of keys. Shorter ones are filled with zeros. Example: --key-size 32
     #[arg(short = 'K', long, alias = "keysize", value_name = "BYTES", default_value = "0", value_parser = key_len)]
     key_size: u32,
-    /// Length of values. Example: --data-size 100
-    #[arg(short, long, value_name = "BYTES", default_value_t = 32, value_parser = clap::value_parser!(u32).range(..=1 << 27))]
-    data_size: u32,
+    /// Length of values. Example: --data-size 100 [default: 32]
+    #[arg(short, long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(..=1 << 27))]
+    data_size: Option<u32>,
     /// Beginning of every key. Example: --key-prefix test:
     #[arg(long, value_name = "TEXT", default_value = "bench-")]
     key_prefix: String,
@@ -227,14 +227,18 @@ impl BenchArgs {
             (None, Some(queries)) => Some(queries.div_ceil((threads * connections) as u64)),
             (None, None) => None,
         };
-        let depth = former.depth.or_else(|| {
-            u16::try_from(self.data_size)
-                .ok()
-                .filter(|_| is_mutilate && self.data_size != 32)
+        let depth = match self.data_size.filter(|_| is_mutilate && former.depth.is_none()) {
+            Some(depth) => Some(
+                u16::try_from(depth)
+                    .map_err(|_too_deep| format!("-d {depth}: expected a depth of at most 65535"))?,
+            ),
+            None => former.depth,
+        };
+        let value_len = former.value_len()?.unwrap_or(if is_mutilate {
+            200
+        } else {
+            self.data_size.unwrap_or(32)
         });
-        let value_len = former
-            .value_len()?
-            .unwrap_or(if is_mutilate { 200 } else { self.data_size });
         Ok(Bench {
             targets,
             plan: Plan {
@@ -314,10 +318,9 @@ pub fn main(args: &BenchArgs) -> Exit {
 
 fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
     let keys = bench.plan.keys;
-    let versions = (0..bench.targets.len())
-        .map(|_| (0..keys).map(|_| AtomicU32::new(0)).collect::<Arc<[AtomicU32]>>())
-        .collect();
-    let crew = Crew::start(bench, versions)?;
+    // Targets may share their items, as a server and its proxy do. So all use one version for each key.
+    let versions: Arc<[AtomicU32]> = (0..keys).map(|_| AtomicU32::new(0)).collect();
+    let crew = Crew::start(bench, vec![versions; bench.targets.len()])?;
     for (number, target) in bench.targets.iter().enumerate() {
         crew.work(number, Work::Connect)?;
         let errors = if bench.fills {
@@ -372,4 +375,29 @@ fn slice(bench: &Bench, crew: &Crew, number: usize, work: Work) -> Result<Slice,
         client_cpu_nanos: spent(own(), own_before),
         rss_bytes: of_all(procfs::rss_bytes),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: super::BenchArgs,
+    }
+
+    #[test]
+    fn d_is_the_depth_of_mutilate_or_the_value_length_of_memtier() {
+        for (flags, pipeline, value_len) in [
+            ("-V 100 -d 32", 32, 100),
+            ("-V 100", 1, 100),
+            ("-d 64", 1, 64),
+            ("", 1, 32),
+        ] {
+            let words = ["bench"].into_iter().chain(flags.split_whitespace());
+            let plan = Line::parse_from(words).args.check().unwrap().plan;
+            assert_eq!((plan.pipeline, plan.value_len), (pipeline, value_len), "{flags}");
+        }
+    }
 }

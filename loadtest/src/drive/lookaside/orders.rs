@@ -18,6 +18,17 @@ impl Lookaside {
         self.running = true;
     }
 
+    /// Sets the factor for times to live until the speed of the replay is measured.
+    pub fn expect_pace(&mut self, ttl_factor: Option<f64>) {
+        self.trace_time.expected = ttl_factor;
+    }
+
+    /// The factor by which the speed of the replay changes times to live.
+    #[must_use]
+    pub fn ttl_factor(&self) -> f64 {
+        self.trace_time.factor()
+    }
+
     /// Stops issuing new requests.
     pub fn stop(&mut self) {
         self.running = false;

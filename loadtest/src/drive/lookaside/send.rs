@@ -41,9 +41,7 @@ impl Lookaside {
     }
 
     fn note(&mut self, request: &Request, now: Nanos) {
-        let ttl = request
-            .ttl
-            .map(|ttl| self.trace_time.scale(request.at_ms, ttl, now));
+        self.trace_time.note(request.at_ms, now);
         let lone = self.is_lone(request.key);
         let state = &mut self.states[request.key as usize];
         if lone {
@@ -54,7 +52,7 @@ impl Lookaside {
                 ..KeyState::default()
             };
         }
-        (state.value_len, state.ttl) = (request.value_len, ttl.unwrap_or(NO_TTL));
+        (state.value_len, state.ttl) = (request.value_len, request.ttl.unwrap_or(NO_TTL));
     }
 
     fn get_ticket(&mut self, key: u32, intended: Nanos, now: Nanos) -> Ticket {
@@ -181,6 +179,7 @@ impl Lookaside {
             NO_TTL => draw(self.ttl.as_ref(), self.jitter, &mut self.random),
             given => given,
         };
+        let ttl = self.trace_time.scale(ttl);
         let version = store.version;
         let ticket = Ticket {
             kind: store.kind,

@@ -8,25 +8,26 @@ use crate::workload::seed::Random;
 
 /// Rows needed to estimate the replay speed.
 const ROWS_MIN: u64 = 1_000;
+const PASSED_MS_MIN: f64 = 10_000.0;
+/// memcached takes a longer TTL for a Unix time.
+const RELATIVE_TTL_MAX: u32 = 30 * 86_400;
 
 /// Scales a trace's TTLs to the replay speed. Otherwise nothing would expire when an hour of traffic is
 /// replayed in a minute.
 #[derive(Debug, Default)]
 pub(super) struct TraceTime {
+    /// The factor until the speed is measured. `None` if the requests have no times of their own.
+    pub(super) expected: Option<f64>,
     rows: u64,
     began: Nanos,
     last_ms: u32,
     passed_ms: f64,
+    took_ms: f64,
 }
 
 impl TraceTime {
-    /// Returns the scaled TTL of a row sent at `now`. A nonzero TTL stays at least one second.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "floats saturate"
-    )]
-    pub(super) fn scale(&mut self, at_ms: u32, ttl: u32, now: Nanos) -> u32 {
+    /// Notes that the row with the time `at_ms` is sent at `now`.
+    pub(super) fn note(&mut self, at_ms: u32, now: Nanos) {
         if self.rows == 0 {
             (self.began, self.last_ms) = (now, at_ms);
         }
@@ -34,11 +35,30 @@ impl TraceTime {
         // When a trace repeats, its elapsed time keeps accumulating.
         self.passed_ms += f64::from(at_ms.saturating_sub(self.last_ms));
         self.last_ms = at_ms;
-        let took_ms = now.saturating_sub(self.began) as f64 / 1e6;
-        if ttl == 0 || self.rows < ROWS_MIN || self.passed_ms == 0.0 || took_ms == 0.0 {
-            return ttl;
+        self.took_ms = now.saturating_sub(self.began) as f64 / 1e6;
+    }
+
+    /// The time of the replay divided by the time of the trace.
+    pub(super) fn factor(&self) -> f64 {
+        // Many traces have only whole seconds.
+        let is_measured = self.rows >= ROWS_MIN && self.passed_ms >= PASSED_MS_MIN && self.took_ms > 0.0;
+        match is_measured {
+            true => self.took_ms / self.passed_ms,
+            false => self.expected.unwrap_or(1.0),
         }
-        ((f64::from(ttl) * took_ms / self.passed_ms).round() as u32).max(1)
+    }
+
+    /// Returns the scaled TTL. A nonzero TTL stays at least one second, and is not made an absolute time.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "floats saturate"
+    )]
+    pub(super) fn scale(&self, ttl: u32) -> u32 {
+        match ttl {
+            0 => 0,
+            ttl => ((f64::from(ttl) * self.factor()).round() as u32).clamp(1, RELATIVE_TTL_MAX),
+        }
     }
 }
 
@@ -124,13 +144,15 @@ mod tests {
     #[test]
     fn the_ttls_of_a_trace_keep_pace_with_its_replay() {
         // The trace has 100 rows per second and is replayed 100 times faster.
-        let mut time = TraceTime::default();
-        let last = (0..50_000_u32)
-            .map(|row| time.scale(row * 10, 3_600, u64::from(row) * 100_000))
-            .last();
-        assert_eq!(last, Some(36));
-        assert_eq!(time.scale(500_000, 0, 5_000_000_000), 0, "never stays never");
-        assert_eq!(time.scale(500_010, 5, 5_000_100_000), 1);
+        let mut time = TraceTime {
+            expected: Some(0.02),
+            ..TraceTime::default()
+        };
+        assert_eq!(time.scale(3_600), 72, "also those of the first rows");
+        (0..50_000_u32).for_each(|row| time.note(row * 10, u64::from(row) * 100_000));
+        assert_eq!(time.scale(3_600), 36);
+        assert_eq!(time.scale(0), 0, "never stays never");
+        assert_eq!(time.scale(5), 1);
     }
 
     #[test]

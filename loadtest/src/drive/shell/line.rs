@@ -2,7 +2,6 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -10,11 +9,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::wires::Orders;
 use super::{At, Core, Failure, Inner, State};
+use crate::access::Endpoint;
 
 const READ_LEN: usize = 16 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,11 +21,10 @@ const RECONNECT_MIN: Duration = Duration::from_millis(5);
 const RECONNECT_MAX: Duration = Duration::from_millis(250);
 
 /// Connects, reads replies until the connection fails, and reconnects with backoff.
-pub(super) async fn keep_connected<C: Core>(inner: Rc<Inner<C>>, number: usize) {
-    let address = inner.state.borrow().wires.lines[number].address;
+pub(super) async fn keep_connected<C: Core>(inner: Rc<Inner<C>>, number: usize, endpoint: Endpoint) {
     let mut pause = RECONNECT_MIN;
     loop {
-        match connect(address).await {
+        match connect(&endpoint).await {
             Ok((read, write)) => {
                 pause = RECONNECT_MIN;
                 {
@@ -50,9 +48,8 @@ pub(super) async fn keep_connected<C: Core>(inner: Rc<Inner<C>>, number: usize) 
     }
 }
 
-async fn connect(address: SocketAddr) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
-    stream.set_nodelay(true)?;
+async fn connect(endpoint: &Endpoint) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.socket()).await??;
     Ok(stream.into_split())
 }
 

@@ -28,6 +28,7 @@ use self::requests::Requests;
 use self::wires::{Line, Orders};
 pub use self::wires::{Lines, Wires};
 use super::timer::Alarm;
+use crate::access::Endpoint;
 use crate::clock;
 use crate::workload::arrival::Nanos;
 
@@ -147,12 +148,17 @@ impl<C: Core + 'static> Shell<C> {
     /// Opens `connections` connections to `address` and returns their indices. They connect and reconnect in
     /// the background.
     pub fn add_target(&self, address: SocketAddr, connections: usize) -> Range<usize> {
+        self.add_endpoint(&address.into(), connections)
+    }
+
+    /// Like `add_target`, for a server that may need TLS or a login.
+    pub fn add_endpoint(&self, endpoint: &Endpoint, connections: usize) -> Range<usize> {
         let mut state = self.inner.state.borrow_mut();
         let first = state.wires.lines.len();
         for line in first..first + connections {
             state.wires.lines.push(Line {
                 requests: Requests::default(),
-                address,
+                address: endpoint.address,
                 up: false,
                 socket: None,
                 blocked: false,
@@ -161,9 +167,11 @@ impl<C: Core + 'static> Shell<C> {
                 waker: None,
                 last_error: None,
             });
-            self.tasks
-                .borrow_mut()
-                .spawn_local(keep_connected(Rc::clone(&self.inner), line));
+            self.tasks.borrow_mut().spawn_local(keep_connected(
+                Rc::clone(&self.inner),
+                line,
+                endpoint.clone(),
+            ));
         }
         first..first + connections
     }

@@ -115,8 +115,26 @@ impl Term {
 /// Evaluates every threshold against a run's results.
 #[must_use]
 pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult> {
+    // On a machine that is too busy, requests time out or are never sent, and every count is off.
+    let undisturbed = outcome
+        .predicted
+        .as_ref()
+        .filter(|_| outcome.generator.was_starved);
+    let undisturbed = undisturbed.map(|predicted| Outcome {
+        measured: predicted.clone(),
+        simulated: true,
+        ..Outcome::default()
+    });
     let judge = |threshold: &Threshold| {
-        let (end, detail) = threshold.condition.judge(outcome);
+        let (mut end, mut detail) = threshold.condition.judge(outcome);
+        let holds_otherwise = |other| threshold.condition.judge(other).0 != ThresholdEnd::Failed;
+        if end == ThresholdEnd::Failed
+            && !threshold.condition.is_about_values()
+            && undisturbed.as_ref().is_some_and(holds_otherwise)
+        {
+            end = ThresholdEnd::Void;
+            detail = format!("the machine was too busy to judge this: {detail}");
+        }
         ThresholdResult {
             expr: threshold.expr.clone(),
             words: threshold.condition.words(),
@@ -137,10 +155,26 @@ impl Condition {
         metrics.any(|(.., term)| matches!(term, Term::Metric { predicted: true, .. }))
     }
 
+    /// Whether the condition asks for right values. A busy machine is no excuse for wrong ones.
+    fn is_about_values(&self) -> bool {
+        let terms = self.0.iter().flat_map(|(left, _, right)| [left, right]);
+        let mut metrics = terms.flat_map(Term::metrics);
+        metrics.any(|(_, metric, _)| ["mismatches", "stale_reads", "lost_deletes"].contains(&metric.name))
+    }
+
     fn judge(&self, outcome: &Outcome) -> (ThresholdEnd, String) {
         let (mut end, mut details) = (ThresholdEnd::Held, Vec::new());
         for (left, operator, right) in &self.0 {
             let metrics: Vec<_> = left.metrics().into_iter().chain(right.metrics()).collect();
+            let is_simulated =
+                |term: &Term| outcome.simulated || matches!(term, Term::Metric { predicted: true, .. });
+            if metrics
+                .iter()
+                .any(|(_, metric, term)| metric.needs_real_servers() && is_simulated(term))
+            {
+                let why = "a simulation does not know the speed of the servers";
+                return (ThresholdEnd::Void, why.to_owned());
+            }
             let late =
                 outcome.generator.late.is_some() && metrics.iter().any(|(_, metric, _)| metric.of_time);
             // A late generator voids timing thresholds, except in a search, where a rate that passed is still
@@ -470,6 +504,34 @@ mod tests {
         let search = Outcome { probes, ..late };
         assert_eq!(end("capacity >= 1000", &search).0, ThresholdEnd::Held);
         assert_eq!(end("capacity >= 3000", &search).0, ThresholdEnd::Void);
+    }
+
+    #[test]
+    fn a_busy_machine_voids_what_would_hold_without_it_except_wrong_values() {
+        let mut busy = outcome();
+        busy.predicted = Some(busy.measured.clone());
+        busy.measured.phases[1].totals = Totals {
+            hits: 10,
+            misses: 90,
+            stale_reads: 1,
+            ..Totals::default()
+        };
+        assert_eq!(end("resize.hit_rate > 0.6", &busy).0, ThresholdEnd::Failed);
+        busy.generator.was_starved = true;
+        assert_eq!(end("resize.hit_rate > 0.6", &busy).0, ThresholdEnd::Void);
+        assert_eq!(end("resize.hit_rate > 0.8", &busy).0, ThresholdEnd::Failed);
+        assert_eq!(end("resize.stale_reads == 0", &busy).0, ThresholdEnd::Failed);
+    }
+
+    #[test]
+    fn a_simulation_judges_no_latency_and_no_capacity() {
+        let simulated = Outcome {
+            simulated: true,
+            ..outcome()
+        };
+        for expr in ["resize.p99 < 1s", "capacity >= 1000"] {
+            assert_eq!(end(expr, &simulated).0, ThresholdEnd::Void, "{expr}");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod archive;
 mod binary;
 mod columns;
 mod requests;
+mod rounds;
 mod table;
 
 use std::fmt::Write as _;

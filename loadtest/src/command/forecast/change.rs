@@ -1,0 +1,270 @@
+//! The answer for one change: the hit rate right after it, and for good.
+
+use cluster::{HashKind, PlacementError};
+
+use super::ForecastArgs;
+use super::evidence::Evidence;
+use super::words::{self, bar, for_each, its_reads, paragraph, reads, resized};
+use crate::command::progress;
+use crate::forecast::{Change, Fleet, Forecast, Member, Model, Window};
+use crate::number::{bytes, percent, seconds, whole};
+use crate::table;
+
+/// Memory factors and row labels for the final table.
+const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double")];
+/// Width of the longest bar, in characters.
+const BAR: u32 = 16;
+
+/// The change requested on the command line.
+pub(super) enum Planned {
+    Remove(usize),
+    Add(String),
+    Restart(usize),
+    Memory(f64),
+}
+
+impl Planned {
+    /// Returns `None` if the command line names no change.
+    pub(super) fn read(args: &ForecastArgs, names: &[&str]) -> Result<Option<Self>, String> {
+        let position = |name: &String| {
+            let found = names.iter().position(|known| *known == name.trim());
+            found.ok_or_else(|| format!("`{name}` is none of the servers {}", names.join(", ")))
+        };
+        Ok(Some(
+            match (&args.remove, &args.add, &args.restart, args.memory) {
+                (Some(_), ..) if names.len() == 1 => return Err("the only server cannot leave".to_owned()),
+                (Some(name), ..) => Self::Remove(position(name)?),
+                (_, Some(name), ..) if position(name).is_ok() => {
+                    return Err(format!("`{name}` already is one of the servers"));
+                }
+                (_, Some(name), ..) => Self::Add(name.clone()),
+                (_, _, Some(name), _) => Self::Restart(position(name)?),
+                (.., Some(memory)) => Self::Memory(memory),
+                (.., None) => return Ok(None),
+            },
+        ))
+    }
+
+    /// The servers after the change.
+    fn members(&self, fleet: &Fleet) -> Vec<Member> {
+        let mut members = fleet.members.clone();
+        match self {
+            Self::Remove(number) => drop(members.remove(*number)),
+            Self::Add(name) => members.push(typical(fleet, name)),
+            Self::Restart(_) => {}
+            Self::Memory(factor) => return resized(fleet, *factor),
+        }
+        members
+    }
+
+    fn change(&self, fleet: &Fleet) -> Change {
+        match self {
+            Self::Restart(number) => Change::Restart(*number),
+            _ => Change::Members(self.members(fleet)),
+        }
+    }
+
+    fn moves_keys(&self) -> bool {
+        matches!(self, Self::Remove(_) | Self::Add(_))
+    }
+
+    fn describe(&self, fleet: &Fleet) -> String {
+        match self {
+            Self::Remove(number) => format!("Without {}", fleet.members[*number].name),
+            Self::Add(name) => format!("With {name}"),
+            Self::Restart(number) => format!("After a restart of {}", fleet.members[*number].name),
+            Self::Memory(factor) => format!("With {factor} times the memory"),
+        }
+    }
+}
+
+fn memory(members: &[Member]) -> f64 {
+    members.iter().map(|member| member.capacity.amount()).sum()
+}
+
+/// A new server like the first one, with the mean memory of all.
+fn typical(fleet: &Fleet, name: &str) -> Member {
+    let (first, mean) = (
+        fleet.members[0].capacity,
+        memory(&fleet.members) / fleet.members.len() as f64,
+    );
+    Member {
+        name: name.to_owned(),
+        capacity: first.times(mean / first.amount()),
+    }
+}
+
+/// Formats the forecast: a summary, the recovery curve, a table of other fleets and the warnings.
+pub(super) fn answer(
+    evidence: &Evidence,
+    fleet: &Fleet,
+    planned: &Planned,
+) -> Result<String, PlacementError> {
+    let (members, count) = (planned.members(fleet), fleet.members.len() as f64);
+    let growth = memory(&members) / memory(&fleet.members);
+    let progress = progress("computing", 12);
+    let model = Model::fit_for(fleet, growth.max(2.0 * (count + 1.0) / count), &mut || {
+        progress.inc(1)
+    })?;
+    progress.set_position(8);
+    let forecast = model.forecast(&planned.change(fleet))?;
+    let copied = planned
+        .moves_keys()
+        .then(|| model.windows(&Change::Copied(members)));
+    let copied = copied.transpose()?;
+    progress.set_position(10);
+    let mut out = summary(evidence, fleet, planned, &forecast, growth);
+    if let Some(copied) = &copied {
+        let hash = evidence
+            .about
+            .hash
+            .map_or_else(String::new, |hash| format!(" They place keys with {hash}."));
+        out += &paragraph(
+            &format!(
+                "That is for clients and proxies that copy nothing.{hash} Hearth's router copies the items that \
+                 move. Behind it, the database gets {} at first.",
+                its_reads(fleet, copied[0].hit_rate)
+            ),
+            "",
+        );
+    }
+    out += &curve(fleet, &forecast, copied.as_deref());
+    out += &other_fleets(fleet, &model)?;
+    let mut warnings = evidence.warnings.clone();
+    warnings.extend(words::unexplained(&model));
+    warnings.extend(words::guessed(fleet, &model, [growth], "The lasting hit rate is"));
+    if planned.moves_keys() && evidence.about.hash.is_none() {
+        warnings.push(unknown_hash(fleet, planned)?);
+    }
+    progress.finish_and_clear();
+    Ok(out + &words::warnings(warnings))
+}
+
+fn summary(
+    evidence: &Evidence,
+    fleet: &Fleet,
+    planned: &Planned,
+    forecast: &Forecast,
+    growth: f64,
+) -> String {
+    let first = forecast.windows[0];
+    let mut out = paragraph(
+        &format!(
+            "{} {} of reads hit instead of {}, for good.",
+            planned.describe(fleet),
+            percent(Some(forecast.for_good)),
+            percent(Some(fleet.hit_rate))
+        ),
+        "",
+    );
+    let database = format!(
+        "The database gets {}, and {} right after (first {} gets).",
+        its_reads(fleet, forecast.for_good),
+        reads(fleet, first.hit_rate),
+        whole(first.until)
+    );
+    out += &paragraph(&database, "");
+    if fleet.filled.is_some_and(|filled| filled > growth) {
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "bytes, saturating"
+        )]
+        let [used, left] = [
+            evidence.about.sum(|server| server.used),
+            growth * memory(&fleet.members),
+        ]
+        .map(|amount| bytes(amount as u64));
+        let full = format!(
+            "The items will not fit: they take {used}, and {left} remain. The servers begin to evict."
+        );
+        out += &paragraph(&full, "");
+    }
+    out
+}
+
+/// Says that the hash is not known, and what the worst kind of hash would cost.
+fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementError> {
+    let modulo = Fleet {
+        hash: "modulo".parse::<HashKind>().expect("a known hash"),
+        ..fleet.clone()
+    };
+    let first = Model::fit_for(&modulo, 1.0, &mut || {})?.windows(&planned.change(fleet))?[0];
+    Ok(format!(
+        "It is not known how your clients place keys. The figures are for consistent hashing. With modulo hashing, the \
+         database gets {} at first. Give --servers the names and the order of your clients, or add --client.",
+        its_reads(fleet, first.hit_rate)
+    ))
+}
+
+fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&[Window]>) -> String {
+    let rates = forecast.windows.iter().map(|window| window.hit_rate);
+    let worst = rates.fold(forecast.for_good, f64::min);
+    let row = |when: [String; 2], hit_rate: f64, with_copies: Option<f64>| {
+        let figures = |rate| format!("{} {}", percent(Some(rate)), reads(fleet, rate));
+        let mut row = when.to_vec();
+        row.extend([
+            figures(hit_rate),
+            bar((1.0 - hit_rate) / (1.0 - worst).max(f64::EPSILON), BAR),
+        ]);
+        row.extend(with_copies.map(figures));
+        row
+    };
+    let mut head = vec!["gets since", "after", "hits, reads", ""];
+    head.extend(copied.map(|_| "with copying"));
+    let mut rows = vec![head.into_iter().map(str::to_owned).collect()];
+    for (number, window) in forecast.windows.iter().enumerate() {
+        let when = [
+            whole(window.until),
+            seconds(window.until / fleet.traffic.gets_per_second()),
+        ];
+        rows.push(row(
+            when,
+            window.hit_rate,
+            copied.map(|copied| copied[number].hit_rate),
+        ));
+    }
+    let for_good = forecast.for_good;
+    rows.push(row(
+        ["for good".to_owned(), String::new()],
+        for_good,
+        copied.map(|_| for_good),
+    ));
+    format!("\n{}", table::lines(&rows))
+}
+
+/// The table of fleets with a server more or less, and with other memory. `~` marks a guess.
+fn other_fleets(fleet: &Fleet, model: &Model<'_>) -> Result<String, PlacementError> {
+    let today = fleet.members.len();
+    let counts: Vec<usize> = (today.saturating_sub(1).max(1)..=today + 1).collect();
+    let mut rows = vec![vec!["memory".to_owned()]];
+    let servers = |count: &usize| format!("{count} {}", if *count == 1 { "server" } else { "servers" });
+    rows[0].extend(counts.iter().map(servers));
+    for (factor, name) in MEMORY {
+        let cells = for_each(&counts, |count| {
+            let mut members = resized(fleet, factor);
+            let mut more = typical(fleet, "one more");
+            more.capacity = more.capacity.times(factor);
+            members.resize(*count, more);
+            let hit_rate = model.level(&members)?;
+            let mark = model
+                .guess(memory(&members) / memory(&fleet.members))
+                .map_or("", |_| "~");
+            Ok::<_, PlacementError>(format!(
+                "{mark}{} {}",
+                percent(Some(hit_rate)),
+                reads(fleet, hit_rate)
+            ))
+        })?;
+        rows.push([vec![name.to_owned()], cells].concat());
+    }
+    let table = table::lines(&rows);
+    let legend = if table.contains('~') {
+        " (~ is extrapolated)"
+    } else {
+        ""
+    };
+    Ok(format!(
+        "\nin the long run, hit rate and database reads{legend}:\n{table}"
+    ))
+}

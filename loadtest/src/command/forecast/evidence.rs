@@ -1,0 +1,310 @@
+//! Gathers what a forecast is based on, from running servers or from a recording, and says what it lacks.
+
+use std::io::Read as _;
+use std::path::Path;
+use std::time::Duration;
+
+use cluster::HashKind;
+
+use super::ForecastArgs;
+use crate::command::observe::{self, Limits, Observed};
+use crate::forecast::{Capacity, Fleet, Member, Share, Traffic};
+use crate::number::{percent, whole};
+use crate::record::about::{About, Server};
+use crate::record::{self, Found, Seen};
+use crate::workload::trace::{Op, Trace};
+
+/// Maximum ratio of lost events to recorded rows. Losing more makes keys look less popular than they are.
+const LOST_MAX: f64 = 1e-3;
+/// How long the servers' counters are read to learn their request rate, and to complete a recording.
+const GLANCE: Duration = Duration::from_secs(1);
+const LOOK: Duration = Duration::from_secs(10);
+/// Rows of each server that show the hash of the clients.
+const HASH_ROWS: usize = 400;
+/// A sample of the keys must stand for at least this many items.
+const SAMPLE_ITEMS_MIN: f64 = 50_000.0;
+/// The hit rate has not settled if the halves of the recording differ by the first figure, or its quarters
+/// by the second.
+const DRIFT_MAX: (f64, f64) = (0.015, 0.03);
+/// Fewer requests give a forecast with more than a point of noise.
+const ROWS_MIN: usize = 10_000;
+
+/// A fleet and its requests.
+pub(super) struct Evidence {
+    pub(super) about: About,
+    pub(super) trace: Trace,
+    /// What the servers answered to each row. Empty for the trace of another program or an older release.
+    pub(super) seen: Vec<Seen>,
+    /// The names of the groups of `seen`. A file has none.
+    pub(super) prefixes: Vec<String>,
+    /// Sentences about what is not known.
+    pub(super) warnings: Vec<String>,
+}
+
+/// Watches the servers.
+pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Evidence, String> {
+    let limits = Limits {
+        length: args.length,
+        rows: args.requests,
+        keep: share_to_keep(args, servers).await?,
+    };
+    let mut capture = observe::take(servers, |_| true, limits).await?;
+    capture.has_requests()?;
+    if let [first, others @ ..] = &capture.recordings[..]
+        && others.iter().any(|other| first.shares_keys_with(other))
+    {
+        return Err(
+            "the servers have the same keys, as replicas do. Name one set of servers that has each key once"
+                .to_owned(),
+        );
+    }
+    capture.about.hash = capture.hash(args.client)?;
+    let (text, _) = record::trace(&capture.recordings);
+    Ok(Evidence {
+        trace: Trace::of("the recording", text.as_bytes()).map_err(|error| error.to_string())?,
+        seen: text.lines().filter_map(Seen::read).collect(),
+        prefixes: record::prefixes(&capture.recordings),
+        about: capture.about,
+        warnings: Vec::new(),
+    })
+}
+
+/// A busy fleet delivers the requests in a moment. A share of its keys over the whole time says more.
+async fn share_to_keep(args: &ForecastArgs, servers: &[Observed]) -> Result<f64, String> {
+    let sum = |servers: &[Server], of: fn(&Server) -> f64| servers.iter().map(of).sum::<f64>();
+    let items = sum(&observe::look(servers, Duration::ZERO).await?, |server| {
+        server.items
+    });
+    if items < 2.0 * SAMPLE_ITEMS_MIN {
+        return Ok(1.0);
+    }
+    let rate = sum(&observe::look(servers, GLANCE).await?, |server| server.gets) / GLANCE.as_secs_f64();
+    // Writes take rows too, and so does the lookup inside each fill.
+    let fitting = args.requests as f64 / (1.5 * rate * args.length.as_secs_f64());
+    Ok(fitting.max(SAMPLE_ITEMS_MIN / items).min(1.0))
+}
+
+/// Reads a recording, and the fleet that it describes, if any.
+pub(super) fn read(file: &Path) -> Result<(Trace, Option<About>, Vec<Seen>), String> {
+    let trace = Trace::open(file, None).map_err(|error| error.to_string())?;
+    let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
+    let mut start = [0; record::HEADER.len() - 1];
+    let opened = std::fs::File::open(file).and_then(|mut file| file.read_exact(&mut start));
+    if opened.is_err() || !record::HEADER.as_bytes().starts_with(&start) {
+        return Ok((trace, None, Vec::new()));
+    }
+    let text = std::fs::read_to_string(file).map_err(|error| wrong(&error))?;
+    let about = About::read(&text).map_err(|line| wrong(&format!("line {line} is damaged")))?;
+    let seen: Vec<Seen> = text.lines().filter_map(Seen::read).collect();
+    if seen.len() != trace.rows.len() {
+        return Err(wrong(&"some rows have no `status` or no `group`"));
+    }
+    Ok((trace, about, seen))
+}
+
+/// Completes a recording with what the running servers report, where it does not describe them all.
+pub(super) async fn recorded(
+    args: &ForecastArgs,
+    servers: &[Observed],
+    (trace, about, seen): (Trace, Option<About>, Vec<Seen>),
+) -> Result<Evidence, String> {
+    let mut warnings = Vec::new();
+    let is_complete = |about: &About| {
+        let names = about.servers.iter().map(|server| &server.name);
+        servers.is_empty() || names.eq(servers.iter().map(|server| &server.name))
+    };
+    let about = match about {
+        Some(about) if is_complete(&about) => About {
+            hash: args.client.or(about.hash),
+            ..about
+        },
+        partial => {
+            let mut fleet = fleet_today(args.client, servers).await?;
+            match partial {
+                Some(partial) => mark_recorded(&mut fleet, &partial)?,
+                None => warnings.push(
+                    "The recording does not say which servers and which share of their keys it covers. The forecast \
+                     takes it for all requests of all servers, and is wrong otherwise. Record again with this release."
+                        .to_owned(),
+                ),
+            }
+            fleet
+        }
+    };
+    Ok(Evidence {
+        about,
+        trace,
+        seen,
+        prefixes: Vec::new(),
+        warnings,
+    })
+}
+
+/// The servers' figures, and the hash that a few of their requests show.
+async fn fleet_today(client: Option<HashKind>, servers: &[Observed]) -> Result<About, String> {
+    let limits = Limits {
+        length: LOOK,
+        rows: HASH_ROWS * servers.len(),
+        keep: 1.0,
+    };
+    let (looked, watched) = tokio::join!(
+        observe::look(servers, LOOK),
+        observe::take(servers, |_| true, limits)
+    );
+    let today = looked?.into_iter().map(|server| Server {
+        is_recorded: true,
+        hidden_deletes: 0.0,
+        lost: 0.0,
+        ..server
+    });
+    Ok(About {
+        servers: today.collect(),
+        // Servers that refuse `watch` leave the hash unknown, and the answer says so.
+        hash: watched.map_or(Ok(client), |watched| watched.hash(client))?,
+        keep: 1.0,
+    })
+}
+
+/// Notes in `fleet` which of its servers the recording covers.
+fn mark_recorded(fleet: &mut About, recording: &About) -> Result<(), String> {
+    fleet.keep = recording.keep;
+    fleet
+        .servers
+        .iter_mut()
+        .for_each(|server| server.is_recorded = false);
+    for recorded in recording.servers.iter().filter(|server| server.is_recorded) {
+        let name = &recorded.name;
+        let server = fleet.servers.iter_mut().find(|server| server.name == *name);
+        let server = server.ok_or_else(|| {
+            format!("the recording is of `{name}`, which is none of --servers. Use that name, or leave out --servers")
+        })?;
+        (server.is_recorded, server.lost) = (true, recorded.lost);
+        server.hidden_deletes = recorded.hidden_deletes * server.gets / recorded.gets.max(1.0);
+    }
+    Ok(())
+}
+
+impl Evidence {
+    /// Builds the fleet for the model, and adds the warnings that concern every figure.
+    pub(super) fn fleet(&mut self) -> Result<Fleet, String> {
+        let (about, rows) = (&self.about, self.trace.rows.len());
+        let lost = about.sum(|server| if server.is_recorded { server.lost } else { 0.0 });
+        if lost * about.keep > LOST_MAX * rows as f64 {
+            return Err(format!(
+                "{} events were lost beside {} recorded ones: the servers were too busy to report them. Record at a \
+                 quieter time, or one server only",
+                whole(lost),
+                whole(rows as f64)
+            ));
+        }
+        let (gets, items) = (about.sum(|server| server.gets), about.sum(|server| server.items));
+        if gets * about.recorded_share(|server| server.gets) < 1.0 || gets < 1.0 {
+            return Err("the servers get no reads at the moment, so they have no hit rate".to_owned());
+        }
+        if items * about.recorded_share(|server| server.items) < 1.0 || items < 1.0 {
+            return Err("the servers hold no items".to_owned());
+        }
+        let traffic = self
+            .traffic()
+            .ok_or_else(|| format!("{rows} requests say too little"))?;
+        let size = |server: &Server| server.memory + server.flash;
+        let member = |server: &Server| Member {
+            name: server.name.clone(),
+            capacity: match server.is_cache_node {
+                true => Capacity::Bytes(size(server)),
+                false => Capacity::Slabs(size(server)),
+            },
+        };
+        let evicting = about
+            .servers
+            .iter()
+            .filter(|server| server.evictions > 0.0)
+            .count();
+        let filled = about.sum(|server| server.used) / about.sum(size);
+        let fleet = Fleet {
+            members: about.servers.iter().map(member).collect(),
+            hash: about.hash.unwrap_or_default(),
+            traffic,
+            items,
+            hit_rate: about.sum(|server| server.hits) / gets,
+            filled: (2 * evicting < about.servers.len()).then_some(filled.min(1.0)),
+        };
+        let has_flash = about.servers.iter().any(|server| server.flash > 0.0);
+        self.warnings.extend(self.drift());
+        if has_flash {
+            self.warnings.push(
+                "Flash counts as memory here. It refuses some items, so a change of it has less effect."
+                    .to_owned(),
+            );
+        }
+        if rows < ROWS_MIN {
+            let rows = whole(rows as f64);
+            self.warnings.push(format!(
+                "The forecast is based on only {rows} requests, so it is rough. Watch for longer with --for."
+            ));
+        }
+        Ok(fleet)
+    }
+
+    fn traffic(&self) -> Option<Traffic> {
+        let about = &self.about;
+        let servers_gets = about.recorded_share(|server| server.gets);
+        let recorded_gets = servers_gets * about.sum(|server| server.gets);
+        let mut share = Share {
+            keys: about.keep * about.recorded_share(|server| server.items),
+            gets: servers_gets * about.keep,
+        };
+        // A sample has a popular key or lacks it, so its share of the gets is not its share of the keys. Its
+        // misses are those of many keys, and show how many gets it stands for.
+        let gets = self
+            .trace
+            .rows
+            .iter()
+            .zip(&self.seen)
+            .filter(|(row, _)| row.op == Op::Get);
+        let (gets, misses) = gets.fold((0.0, 0.0), |(gets, misses), (_, seen)| {
+            (gets + 1.0, misses + f64::from(seen.found != Found::Hit))
+        });
+        let miss_rate = 1.0 - about.sum(|server| server.hits) / about.sum(|server| server.gets);
+        if about.keep < 1.0 && misses >= 1_000.0 && miss_rate > 0.0 {
+            share.gets = share.keys * gets * miss_rate / misses;
+        }
+        let deletes = about.sum(|server| server.hidden_deletes);
+        Traffic::seen(
+            &self.trace,
+            &self.seen,
+            deletes / (recorded_gets + deletes),
+            share,
+        )
+    }
+
+    /// Returns a warning if the hit rate changed during the recording.
+    fn drift(&self) -> Option<String> {
+        let gets = self
+            .trace
+            .rows
+            .iter()
+            .zip(&self.seen)
+            .filter(|(row, _)| row.op == Op::Get);
+        let hits: Vec<bool> = gets.map(|(_, seen)| seen.found == Found::Hit).collect();
+        let rate = |part: &[bool]| part.iter().filter(|hit| **hit).count() as f64 / part.len() as f64;
+        let quarters: Vec<f64> = hits.chunks_exact((hits.len() / 4).max(1)).map(rate).collect();
+        let [first, second, third, last] = quarters[..] else {
+            return None;
+        };
+        let (lowest, highest) = (
+            first.min(second).min(third).min(last),
+            first.max(second).max(third).max(last),
+        );
+        let is_moving =
+            (first + second - third - last).abs() / 2.0 > DRIFT_MAX.0 || highest - lowest > DRIFT_MAX.1;
+        is_moving.then(|| {
+            let quarters = [first, second, third, last].map(|rate| percent(Some(rate)));
+            format!(
+                "The fleet has not settled: its hit rate was {} in the quarters of the recording. Ask again when it \
+                 stays the same.",
+                quarters.join(", ")
+            )
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! Sentences and figures that both kinds of answer use.
+
+use crate::forecast::{Fleet, Member, Model};
+use crate::number::{factor, seconds, three_digits, whole};
+use crate::report::table::wrapped;
+
+const WIDTH: usize = 80;
+/// Below this miss rate, a multiple of the database's reads says nothing.
+const MISSES_MIN: f64 = 0.0005;
+/// The model does not explain a fleet whose hit rate it misses by more than this.
+const MISSING_MAX: f64 = 0.015;
+/// Maximum number of simulations at a time.
+const THREADS_MAX: usize = 4;
+
+/// Wraps a text for the terminal. Each line begins with `indent`.
+pub(super) fn paragraph(text: &str, indent: &str) -> String {
+    // A figure stays on the line of its percent sign.
+    let lines = wrapped(&text.replace(" %", "\0%"), WIDTH - indent.len());
+    lines
+        .iter()
+        .map(|line| format!("{indent}{}\n", line.replace('\0', " ")))
+        .collect()
+}
+
+/// The database's reads for a table: a multiple of today's, or reads per second if there are hardly any today.
+pub(super) fn reads(fleet: &Fleet, hit_rate: f64) -> String {
+    match 1.0 - fleet.hit_rate {
+        today if today < MISSES_MIN => {
+            format!("{}/s", whole((1.0 - hit_rate) * fleet.traffic.gets_per_second()))
+        }
+        today => factor(Some((1.0 - hit_rate) / today)),
+    }
+}
+
+/// The same for a sentence: `1.20× its reads`.
+pub(super) fn its_reads(fleet: &Fleet, hit_rate: f64) -> String {
+    let reads = reads(fleet, hit_rate);
+    match reads.strip_suffix("/s") {
+        Some(rate) => format!("{rate} reads a second instead of almost none"),
+        None => format!("{reads} its reads"),
+    }
+}
+
+/// A bar of `share` times `width` characters.
+pub(super) fn bar(share: f64, width: u32) -> String {
+    let cells = (0..width).take_while(|cell| f64::from(*cell) + 0.5 < share * f64::from(width));
+    "█".repeat(cells.count())
+}
+
+/// The fleet's servers with `memory` times their memory.
+pub(super) fn resized(fleet: &Fleet, memory: f64) -> Vec<Member> {
+    let resized = |member: &Member| Member {
+        name: member.name.clone(),
+        capacity: member.capacity.times(memory),
+    };
+    fleet.members.iter().map(resized).collect()
+}
+
+/// Warns if the model does not reproduce today's hit rate.
+pub(super) fn unexplained(model: &Model<'_>) -> Option<String> {
+    (model.missing().abs() > MISSING_MAX).then(|| {
+        format!(
+            "A simulation of the servers as they are is {} points off their hit rate. The forecast can be as far off.",
+            three_digits((model.missing().abs() * 1e3).round() / 10.0)
+        )
+    })
+}
+
+/// Warns if a figure for one of these multiples of the memory is a guess. `which` names those figures.
+pub(super) fn guessed(
+    fleet: &Fleet,
+    model: &Model<'_>,
+    memories: impl IntoIterator<Item = f64>,
+    which: &str,
+) -> Option<String> {
+    let guesses = memories.into_iter().filter_map(|memory| model.guess(memory));
+    let shortest = guesses.map(|guess| guess.retention_seconds).reduce(f64::min)?;
+    Some(format!(
+        "{which} extrapolated, and can be off by several points. The recording lasted {}, and that much memory keeps \
+         an item for about {} or more. To be sure, watch that long with --for and --requests.",
+        seconds(fleet.traffic.seconds),
+        seconds(shortest)
+    ))
+}
+
+/// Formats the warnings at the end of an answer.
+pub(super) fn warnings(warnings: impl IntoIterator<Item = String>) -> String {
+    let warnings = warnings.into_iter();
+    warnings
+        .map(|warning| format!("\n{}", paragraph(&format!("Warning: {warning}"), "")))
+        .collect()
+}
+
+/// Runs one simulation for each input, on several threads. The results keep the order of the inputs.
+pub(super) fn for_each<I: Sync, R: Send, E: Send>(
+    inputs: &[I],
+    simulate: impl Fn(&I) -> Result<R, E> + Sync,
+) -> Result<Vec<R>, E> {
+    let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
+    let simulate = &simulate;
+    let mut results = Vec::new();
+    for some in inputs.chunks(threads) {
+        std::thread::scope(|scope| {
+            let running: Vec<_> = some
+                .iter()
+                .map(|input| scope.spawn(move || simulate(input)))
+                .collect();
+            results.extend(
+                running
+                    .into_iter()
+                    .map(|one| one.join().expect("a simulation does not panic")),
+            );
+        });
+    }
+    results.into_iter().collect()
+}

@@ -1,0 +1,400 @@
+//! Observes running servers for `record` and `forecast`: their statistics, their `watch` events and the list
+//! of their keys. It changes nothing, and reads no cached values.
+
+use std::collections::HashMap;
+use std::io;
+use std::time::Duration;
+
+use cluster::{HashKind, Placement, Topology};
+use futures_util::future::try_join_all;
+use indicatif::ProgressBar;
+use servers::key_list::{KeyList, listed_key};
+use servers::stream::Stream;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+
+use super::progress;
+use super::topology::target;
+use crate::access::{Access, Endpoint};
+use crate::number::percent;
+use crate::record::about::{About, Server};
+use crate::record::{Names, Recording, prefix_of};
+
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
+const LINE_LEN_MAX: u64 = 4096;
+/// Rows between progress bar updates.
+const TOLD_ROWS: usize = 1_000;
+/// A hash counts as the clients' hash if it predicts the server of at least this fraction of the sampled
+/// keys.
+const PLACED_MIN: f64 = 0.95;
+/// Limits of the items and of the prefixes that are read from a key list.
+const LISTED_MAX: u32 = 1_000_000;
+const PREFIXES_MAX: usize = 1_000;
+const BEHIND: &str = "Name the servers behind it instead";
+
+/// A server of the command line.
+#[derive(Debug, Clone)]
+pub(super) struct Observed {
+    pub(super) name: String,
+    endpoint: Endpoint,
+}
+
+/// Resolves a list of `HOST:PORT` or `NAME=HOST:PORT`. Servers may be remote, because they are only read.
+pub(super) fn resolve(written: &[String], access: &Access) -> Result<Vec<Observed>, String> {
+    let mut servers: Vec<Observed> = Vec::new();
+    for written in written.iter().map(|written| written.trim()) {
+        let target = target(written, true)?;
+        let is_same =
+            |other: &Observed| other.name == target.name || other.endpoint.address == target.address;
+        if servers.iter().any(is_same) {
+            return Err(format!("`{written}` is given twice"));
+        }
+        servers.push(Observed {
+            name: target.name,
+            endpoint: access.to(target.address, written),
+        });
+    }
+    Ok(servers)
+}
+
+/// Runs a future on a runtime of this thread.
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(work)
+}
+
+/// A server's reply to `stats`, and to `stats slabs` if it is stock memcached.
+#[derive(Default)]
+pub(super) struct Stats(HashMap<String, String>);
+
+impl Stats {
+    fn number(&self, name: &str) -> Option<f64> {
+        self.0
+            .get(name)?
+            .parse()
+            .ok()
+            .filter(|number: &f64| number.is_finite())
+    }
+
+    /// The bytes of all chunks that `stats slabs` counts under `name`.
+    fn chunks(&self, name: &str) -> Option<f64> {
+        let classes = self.0.keys().filter_map(|key| key.strip_suffix(":chunk_size"));
+        let of = |class| {
+            Some(self.number(&format!("{class}:chunk_size"))? * self.number(&format!("{class}:{name}"))?)
+        };
+        classes.map(of).sum::<Option<f64>>().filter(|bytes| *bytes > 0.0)
+    }
+
+    /// Describes the server, with what it has counted since `before`.
+    pub(super) fn since(&self, before: &Self, name: &str) -> Server {
+        let now = |name| self.number(name).unwrap_or(0.0);
+        let grown = |name| (now(name) - before.number(name).unwrap_or(0.0)).max(0.0);
+        let evictions = grown("evictions") + grown("extstore_objects_evicted");
+        Server {
+            name: name.to_owned(),
+            is_cache_node: self.is_cache_node(),
+            is_recorded: false,
+            // A memcached that evicts has all the chunks that it will ever have.
+            memory: (self.chunks("total_chunks").filter(|_| evictions > 0.0))
+                .unwrap_or(now("limit_maxbytes")),
+            used: self.chunks("used_chunks").unwrap_or(now("bytes")) + now("extstore_bytes_used"),
+            flash: now("extstore_limit_maxbytes"),
+            items: now("curr_items"),
+            gets: grown("get_hits") + grown("get_misses"),
+            hits: grown("get_hits"),
+            evictions,
+            hidden_deletes: grown("delete_hits") + grown("delete_misses"),
+            lost: grown("log_worker_dropped") + grown("log_watcher_skipped"),
+        }
+    }
+
+    fn is_cache_node(&self) -> bool {
+        self.0.contains_key("hearth_ghost_hits")
+    }
+}
+
+impl Observed {
+    async fn stats(&self) -> Result<Stats, String> {
+        let name = &self.name;
+        let connection = self.endpoint.connect(PATIENCE).await;
+        let mut connection = connection.map_err(|error| format!("{name}: {error}"))?;
+        let mut stats = Stats(connection.stats().await.map_err(|error| match error.to_string() {
+            why if why.contains("unauthenticated") => format!("{name} asks for a login. Add --login FILE"),
+            why => format!(
+                "{name} does not answer `stats`: {why}. If it uses TLS, add --tls-ca FILE. If it is a proxy, name \
+                 the servers behind it instead"
+            ),
+        })?);
+        let is_proxy = ["proxy_conn_requests", "num_servers"]
+            .iter()
+            .any(|name| stats.0.contains_key(*name));
+        if is_proxy || stats.number("limit_maxbytes").is_none_or(|limit| limit <= 0.0) {
+            return Err(format!(
+                "{name} is a proxy, and its keys cannot be watched. {BEHIND}"
+            ));
+        }
+        if !stats.is_cache_node() {
+            stats
+                .0
+                .extend(connection.stats_of(b"slabs").await.unwrap_or_default());
+        }
+        Ok(stats)
+    }
+
+    async fn watch(&self) -> Result<Watched, String> {
+        let begin = async {
+            let mut stream = BufReader::new(self.endpoint.stream().await?);
+            let mut answer = String::new();
+            for (classes, deletions) in [
+                ("fetchers mutations deletions", true),
+                ("fetchers mutations", false),
+            ] {
+                stream
+                    .write_all(format!("watch {classes}\r\n").as_bytes())
+                    .await?;
+                stream.flush().await?;
+                answer.clear();
+                (&mut stream).take(LINE_LEN_MAX).read_line(&mut answer).await?;
+                if answer.trim_end() == "OK" {
+                    return Ok(Watched { stream, deletions });
+                }
+            }
+            Err(io::Error::other(format!(
+                "it does not let itself be watched: {}. Start memcached without -W. If it is a proxy, name the \
+                 servers behind it instead",
+                answer.trim_end().escape_debug()
+            )))
+        };
+        match tokio::time::timeout(PATIENCE, begin).await {
+            Ok(watched) => watched.map_err(|error| format!("{}: {error}", self.name)),
+            Err(_) => Err(format!("{}: no answer to `watch`", self.name)),
+        }
+    }
+
+    /// Sums the items of the server's key list by their prefix.
+    pub(super) async fn contents(&self) -> Result<Contents, String> {
+        let listed = async {
+            let mut list = KeyList::begin(self.endpoint.connect(PATIENCE).await?).await?;
+            let mut contents = Contents::default();
+            for _ in 0..LISTED_MAX {
+                let Some(line) = list.next().await? else {
+                    contents.is_whole = true;
+                    break;
+                };
+                contents.add(&line);
+            }
+            Ok::<_, servers::key_list::InspectError>(contents)
+        };
+        match tokio::time::timeout(4 * PATIENCE, listed).await {
+            Ok(listed) => listed.map_err(|error| format!("{} does not list its keys: {error}", self.name)),
+            Err(_) => Err(format!("{} does not list its keys in time", self.name)),
+        }
+    }
+}
+
+/// The bytes of a server's items, and of those that were read since they were stored.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    /// By prefix. The empty one stands for all other keys.
+    pub(super) prefixes: HashMap<String, (f64, f64)>,
+    /// False if the list was too long to read.
+    pub(super) is_whole: bool,
+}
+
+impl Contents {
+    fn add(&mut self, line: &[u8]) {
+        let text = String::from_utf8_lossy(line);
+        let size = text
+            .split(' ')
+            .find_map(|field| field.strip_prefix("size=")?.parse::<u32>().ok());
+        let (Some(key), Some(size)) = (listed_key(line), size) else {
+            return;
+        };
+        let mut prefix = prefix_of(&key);
+        if self.prefixes.len() >= PREFIXES_MAX && !self.prefixes.contains_key(&prefix) {
+            prefix.clear();
+        }
+        let (bytes, read) = self.prefixes.entry(prefix).or_default();
+        *bytes += f64::from(size);
+        *read += if text.contains(" fetch=yes") {
+            f64::from(size)
+        } else {
+            0.0
+        };
+    }
+}
+
+pub(super) async fn stats(servers: &[Observed]) -> Result<Vec<Stats>, String> {
+    try_join_all(servers.iter().map(Observed::stats)).await
+}
+
+/// Describes the servers, with what they count during `length`.
+pub(super) async fn look(servers: &[Observed], length: Duration) -> Result<Vec<Server>, String> {
+    let before = stats(servers).await?;
+    tokio::time::sleep(length).await;
+    let both = stats(servers).await?.into_iter().zip(before).zip(servers);
+    Ok(both
+        .map(|((now, before), server)| now.since(&before, &server.name))
+        .collect())
+}
+
+/// What to record.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) length: Duration,
+    pub(super) rows: usize,
+    /// The share of the keys.
+    pub(super) keep: f64,
+}
+
+/// The events and statistics collected from a fleet.
+pub(super) struct Capture {
+    /// One for each server of `about`. Those of servers that were not watched are empty.
+    pub(super) recordings: Vec<Recording>,
+    pub(super) about: About,
+}
+
+/// Watches the servers that `is_watched` selects, until the time has passed or one of them has delivered its
+/// share of the rows. The others only report their statistics.
+pub(super) async fn take(
+    servers: &[Observed],
+    is_watched: impl Fn(&Observed) -> bool,
+    limits: Limits,
+) -> Result<Capture, String> {
+    let before = stats(servers).await?;
+    let watched = servers.iter().map(|server| async {
+        match is_watched(server) {
+            true => server.watch().await.map(Some),
+            false => Ok(None),
+        }
+    });
+    let watched = try_join_all(watched).await?;
+    let deletions: Vec<Option<bool>> = watched.iter().map(|one| Some(one.as_ref()?.deletions)).collect();
+    let names = Names::keeping(limits.keep);
+    let mut recordings: Vec<Recording> = servers.iter().map(|_| Recording::new(names.clone())).collect();
+    let rows = (limits.rows / watched.iter().flatten().count().max(1)).max(1);
+    let progress = progress("recording, ^C ends it earlier", limits.rows as u64);
+    let all = recordings.iter_mut().zip(watched).zip(servers);
+    let all = all.filter_map(|((recording, watched), server)| {
+        Some(follow(recording, watched?.stream, rows, &progress, &server.name))
+    });
+    let ended = tokio::select! {
+        ended = try_join_all(all) => ended.err(),
+        () = tokio::time::sleep(limits.length) => None,
+        _ = tokio::signal::ctrl_c() => None,
+    };
+    progress.finish_and_clear();
+    if let Some(End::Closed(name)) = ended {
+        return Err(format!("{name} closed the connection while it was watched"));
+    }
+    let after = stats(servers).await?;
+    let described = after.iter().zip(&before).zip(servers).zip(deletions);
+    let described = described.map(|(((after, before), server), deletions)| {
+        let server = after.since(before, &server.name);
+        Server {
+            is_recorded: deletions.is_some(),
+            hidden_deletes: if deletions == Some(false) {
+                server.hidden_deletes
+            } else {
+                0.0
+            },
+            ..server
+        }
+    });
+    let about = About {
+        servers: described.collect(),
+        hash: None,
+        keep: limits.keep,
+    };
+    Ok(Capture { recordings, about })
+}
+
+impl Capture {
+    pub(super) fn has_requests(&self) -> Result<(), String> {
+        match self.recordings.iter().all(Recording::is_empty) {
+            true => Err("no server told of a request; is there traffic?".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Verifies the clients' hash against the servers of the sampled keys, or detects it from them. `None`
+    /// if the keys do not show it.
+    pub(super) fn hash(&self, client: Option<HashKind>) -> Result<Option<HashKind>, String> {
+        let keys: usize = self
+            .recordings
+            .iter()
+            .map(|recording| recording.sample.len())
+            .sum();
+        if keys < 20 || self.recordings.len() == 1 {
+            return Ok(client);
+        }
+        let placed = |hash: HashKind| {
+            let servers = self
+                .about
+                .servers
+                .iter()
+                .map(|server| cluster::Server::new(&server.name));
+            let placement = Placement::new(&Topology::new(hash, servers)).ok();
+            let right = self.recordings.iter().enumerate().map(|(number, recording)| {
+                let is_right = |key: &&Vec<u8>| placement.as_ref().is_some_and(|of| of.owner(key) == number);
+                recording.sample.iter().filter(is_right).count()
+            });
+            right.sum::<usize>() as f64 / keys as f64
+        };
+        let fits = |hash: &HashKind| placed(*hash) >= PLACED_MIN;
+        let mut known = HashKind::names().filter_map(|name| name.parse().ok());
+        match client {
+            None => Ok(known.find(fits)),
+            Some(client) if fits(&client) => Ok(Some(client)),
+            Some(client) => Err(format!(
+                "{} of the keys lie where {client} puts them; {}. Check that the names and the order of the servers are those of your clients",
+                percent(Some(placed(client))),
+                known.find(fits).map_or_else(
+                    || "no client that is known here places them so".to_owned(),
+                    |hash| format!("they lie as {hash} puts them")
+                )
+            )),
+        }
+    }
+}
+
+/// A connection that streams `watch` events.
+struct Watched {
+    stream: BufReader<Box<dyn Stream>>,
+    /// Whether the server supports `watch deletions`. memcached 1.6.18 and older do not.
+    deletions: bool,
+}
+
+/// Why a recording ends before its time.
+enum End<'a> {
+    Full,
+    Closed(&'a str),
+}
+
+/// Reads `watch` events until the connection closes or the row limit is reached.
+async fn follow<'a>(
+    recording: &mut Recording,
+    mut stream: BufReader<Box<dyn Stream>>,
+    rows: usize,
+    progress: &ProgressBar,
+    name: &'a str,
+) -> Result<(), End<'a>> {
+    let mut line = Vec::new();
+    let mut told = 0;
+    while recording.len() < rows {
+        line.clear();
+        let read = (&mut stream)
+            .take(LINE_LEN_MAX)
+            .read_until(b'\n', &mut line)
+            .await;
+        if !read.is_ok_and(|len| len > 0) {
+            return Err(End::Closed(name));
+        }
+        recording.hear(String::from_utf8_lossy(&line).trim_end());
+        if recording.len() >= told + TOLD_ROWS {
+            progress.inc((recording.len() - told) as u64);
+            told = recording.len();
+        }
+    }
+    Err(End::Full)
+}

@@ -1,0 +1,316 @@
+//! Simulates a finished run again in other ways: without its changes, to learn what they cost, and with each
+//! remedy that its figures suggest, to learn whether it helps.
+
+use std::time::Duration;
+
+use super::{Prepared, simulated};
+use crate::measure::effect::{Pair, Stretch};
+use crate::measure::outcome::{EventSummary, Figures, Outcome, Remedy, Totals, ratio};
+use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
+
+/// A remedy is tried if evictions or expiry make more than this share of the reads miss.
+const AVOIDABLE: f64 = 0.02;
+/// A change needs a remedy if it costs more than this share of the run's database reads.
+const COSTLY: f64 = 0.01;
+/// A remedy helps if it saves this share of the change's cost, or without a change, of the database's reads.
+const HELPS: (f64, f64) = (0.25, 0.05);
+/// The jitter that is tried for keys that expire together.
+const JITTER: f64 = 0.3;
+
+/// Adds the effects of the changes and the remedies to the outcome. `stretches` are those of its run.
+pub(super) fn examine(
+    scenario: &Scenario,
+    prepared: &Prepared,
+    stretches: &[Stretch],
+    outcome: &mut Outcome,
+) {
+    let has_failed = outcome.measured.events.iter().any(|event| event.error.is_some());
+    if outcome.interrupted || has_failed || outcome.unpredictable.is_some() || scenario.search.is_some() {
+        return;
+    }
+    if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
+        judge(&mut outcome.measured, stretches, &without);
+    }
+    if !outcome.measured.metastable {
+        outcome.remedies = Some(remedies(scenario, prepared, outcome));
+    }
+}
+
+fn is_change(action: &str) -> bool {
+    !matches!(action, "load" | "backend" | "mark")
+}
+
+/// Simulates the same requests without the changes. Returns `None` if the reasons of the misses already say
+/// what the changes cost: keys have moved, and nothing was evicted.
+fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> Option<Vec<Stretch>> {
+    let mut changes = run.events.iter().filter(|event| is_change(&event.action));
+    let only_moves = |event: &EventSummary| matches!(event.action.as_str(), "add_node" | "remove_node");
+    changes.clone().next()?;
+    if run.run.totals.misses_by_reason.evicted == 0 && changes.all(only_moves) {
+        return None;
+    }
+    let mut unchanged = scenario.clone();
+    unchanged.events.retain(|event| !is_change(event.action.name()));
+    for (phase, span) in unchanged.phases.iter_mut().zip(&run.phases) {
+        phase.length = match scenario.load.mode {
+            Loop::Closed => Length::Requests(span.totals.offered),
+            Loop::Open => {
+                Length::Time(Duration::try_from_secs_f64(span.end_seconds - span.start_seconds).ok()?)
+            }
+        };
+    }
+    let (_, _, stretches) = simulated(&unchanged, prepared, Vec::new()).ok()?;
+    Some(stretches)
+}
+
+/// Each change gets the difference up to the next change. Together, they have that of the whole run.
+fn judge(run: &mut Figures, with: &[Stretch], without: &[Stretch]) {
+    let changes = run
+        .events
+        .iter_mut()
+        .filter(|event| is_change(&event.action) && event.after.minimum.is_some());
+    let mut changes: Vec<&mut EventSummary> = changes.collect();
+    changes.sort_by_key(|event| event.at_get);
+    let starts: Vec<u64> = changes
+        .iter()
+        .map(|event| event.at_get)
+        .chain([u64::MAX])
+        .collect();
+    let pair = Pair::new(with, without, starts[0].min(run.run.totals.gets));
+    for (event, ends) in changes.into_iter().zip(starts.windows(2)) {
+        pair.judge(ends[0]..ends[1], event.at_seconds, &mut event.after);
+    }
+}
+
+/// Simulates the remedies that the run suggests, and returns those that help.
+fn remedies(scenario: &Scenario, prepared: &Prepared, outcome: &Outcome) -> Vec<Remedy> {
+    let (run, as_is) = (
+        &outcome.measured,
+        outcome.predicted.as_ref().unwrap_or(&outcome.measured),
+    );
+    let (totals, cost) = (
+        run.measured_totals(),
+        run.events.iter().map(EventSummary::cost).sum::<f64>(),
+    );
+    let is_costly = cost >= 1.0 && cost > COSTLY * totals.misses as f64;
+    let reads = |totals: Totals| totals.backend_reads.max(totals.misses) as f64;
+    let peak = |figures: &Figures| {
+        figures
+            .measured_phases()
+            .filter_map(|phase| phase.backend_peak)
+            .fold(0.0, f64::max)
+    };
+    let mut candidates = if is_costly {
+        for_changes(scenario)
+    } else {
+        Vec::new()
+    };
+    candidates.extend(for_misses(scenario, &totals));
+    let helping = candidates.into_iter().filter_map(|(advice, aim, other)| {
+        let (other, ..) = simulated(&other, prepared, Vec::new()).ok()?;
+        let (before, after) = match aim {
+            Aim::Peak => (peak(as_is), peak(&other.measured)),
+            Aim::Change | Aim::Misses => (
+                reads(as_is.measured_totals()),
+                reads(other.measured.measured_totals()),
+            ),
+        };
+        let needed = match aim {
+            Aim::Change => HELPS.0 * cost,
+            Aim::Peak => HELPS.0 * before,
+            Aim::Misses => HELPS.1 * before,
+        };
+        (before - after >= needed.max(1.0)).then(|| Remedy {
+            advice: advice.to_owned(),
+            is_of_peak: aim == Aim::Peak,
+            before,
+            after,
+        })
+    });
+    helping.collect()
+}
+
+/// What a remedy is to reduce.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Aim {
+    Change,
+    /// The database reads of the busiest second.
+    Peak,
+    Misses,
+}
+
+type Candidate = (&'static str, Aim, Scenario);
+
+fn with(scenario: &Scenario, change: impl FnOnce(&mut Scenario)) -> Scenario {
+    let mut other = scenario.clone();
+    change(&mut other);
+    other
+}
+
+/// The remedies for the scenario's changes that it does not use yet.
+fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
+    let any = |is: fn(&Action) -> bool| scenario.events.iter().any(|event| is(&event.action));
+    let cluster = &scenario.cluster;
+    let routers = match &cluster.router {
+        Some(RouterSpec::Started(routers)) => Some(routers.clone()),
+        Some(RouterSpec::Running(_)) | None => None,
+    };
+    let copies = routers.as_ref().is_some_and(|routers| routers.warm);
+    let copying = Some(RouterSpec::Started(Routers {
+        warm: true,
+        ..routers.unwrap_or_default()
+    }));
+    let mut candidates = Vec::new();
+    if !copies
+        && any(|action| {
+            matches!(
+                action,
+                Action::AddNode { .. } | Action::RemoveNode { .. } | Action::SetHash { .. }
+            )
+        })
+    {
+        let other = with(scenario, |other| other.cluster.router.clone_from(&copying));
+        candidates.push((
+            "Let Hearth's router copy the items to their new server.",
+            Aim::Change,
+            other,
+        ));
+    }
+    if !cluster.replicated
+        && any(|action| {
+            matches!(
+                action,
+                Action::StopNode { .. } | Action::Network { .. } | Action::ReplaceNode { .. }
+            )
+        })
+    {
+        let other = with(scenario, |other| {
+            other.cluster.router = copying;
+            (other.cluster.replicated, other.cluster.on_node_down) = (true, OnNodeDown::Miss);
+        });
+        candidates.push((
+            "Replicate the items, so that another server can answer.",
+            Aim::Change,
+            other,
+        ));
+    }
+    if scenario.workload.fill == Fill::Lookaside
+        && any(|action| matches!(action, Action::Expire { rank: Some(_) }))
+    {
+        let other = with(scenario, |other| other.workload.fill = Fill::Lease);
+        candidates.push((
+            "Use leases, so that one client reads the database while the others wait.",
+            Aim::Change,
+            other,
+        ));
+    }
+    if any(|action| matches!(action, Action::Expire { rank: None })) {
+        let other = with(scenario, |other| {
+            other
+                .workload
+                .ttl
+                .iter_mut()
+                .for_each(|ttl| ttl.jitter = Some(ttl.jitter.unwrap_or(0.0).max(JITTER)));
+        });
+        candidates.push((
+            "Let the times to live differ by up to 30 %, so that items do not expire together.",
+            Aim::Peak,
+            other,
+        ));
+    }
+    candidates
+}
+
+/// The remedies for evictions and expiry, if these cause many misses.
+fn for_misses(scenario: &Scenario, totals: &Totals) -> Vec<Candidate> {
+    let is_frequent = |misses| ratio(misses, totals.gets).is_some_and(|share| share > AVOIDABLE);
+    let mut candidates = Vec::new();
+    if is_frequent(totals.misses_by_reason.evicted) {
+        let other = with(scenario, |other| {
+            other.cluster.node.memory.0 = other.cluster.node.memory.0.saturating_mul(2)
+        });
+        candidates.push((
+            "Give the servers twice the memory, because they evict items that are read again.",
+            Aim::Misses,
+            other,
+        ));
+    }
+    let expires_all = scenario
+        .events
+        .iter()
+        .any(|event| matches!(event.action, Action::Expire { .. }));
+    if is_frequent(totals.misses_by_reason.expired) && scenario.workload.ttl.is_some() && !expires_all {
+        let other = with(scenario, |other| {
+            if let Some(ttl) = &mut other.workload.ttl {
+                ttl.base
+                    .iter_mut()
+                    .for_each(|base| base.0 = base.0.saturating_mul(2));
+                ttl.mix
+                    .iter_mut()
+                    .for_each(|one| one.ttl = one.ttl.saturating_mul(2));
+            }
+        });
+        candidates.push((
+            "Store items for twice as long, because they expire before they are read again.",
+            Aim::Misses,
+            other,
+        ));
+    }
+    candidates
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::conduct::{prepare, simulate};
+    use crate::measure::outcome::Outcome;
+    use crate::report::end_card;
+    use crate::scenario::{Overrides, from_text};
+
+    /// Simulates two or three servers of 1 MiB for 4 MB of items.
+    fn full(nodes: u32, warm: bool, event: &str) -> Outcome {
+        let text = format!(
+            r#"
+            name = "full"
+            cluster = {{ nodes = {nodes}, router = {{ warm = {warm} }}, node = {{ memory = "1MiB" }} }}
+            workload = {{ keys = 4_000, popularity = {{ dist = "uniform" }}, value_size = 1000 }}
+            load = {{ mode = "closed" }}
+            phase = [
+                {{ name = "fill", kind = "warmup", requests = 10_000 }},
+                {{ name = "steady", kind = "baseline", requests = 5_000 }},
+                {{ name = "after", kind = "measure", requests = 20_000 }},
+            ]
+            event = [{event}]
+            "#
+        );
+        let scenario = from_text("full.toml", &text, &Overrides::default()).unwrap();
+        simulate(&scenario, &prepare(&scenario).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn lost_hits_are_the_difference_from_the_same_run_without_the_change() {
+        for (nodes, warm, action) in [
+            (2, true, "add_node"),
+            (2, false, "add_node"),
+            (3, true, "remove_node"),
+            (2, true, "flush"),
+        ] {
+            let with = full(nodes, warm, &format!(r#"{{ at = "after+0s", do = "{action}" }}"#));
+            let misses = |run: &Outcome| run.measured.run.totals.misses as f64;
+            let difference = misses(&with) - misses(&full(nodes, warm, ""));
+            let (lost, card) = (
+                with.measured.events[0].after.effect.unwrap().lost,
+                end_card(&with),
+            );
+            assert!(
+                (lost - difference).abs() < 50.0,
+                "{action}: {lost}, not {difference}"
+            );
+            assert_eq!(card.contains("No hits were lost"), difference < 0.0, "{card}");
+            assert!(
+                !(warm && card.contains("copy the items")),
+                "the router copies already: {card}"
+            );
+            assert!(card.contains("twice the memory"), "{card}");
+        }
+    }
+}

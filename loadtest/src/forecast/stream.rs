@@ -1,0 +1,284 @@
+//! Extends a recording to as many rounds as a simulation needs.
+//!
+//! Each round repeats the recorded requests, so bursts, loops, sizes and TTLs stay as they were. Only one
+//! thing is not recorded: when a key was last used before its first request. So in each round, each recorded
+//! key draws such a gap, and takes the identity of a key that has rested that long. If the gap is endless,
+//! it becomes a new key.
+//!
+//! ```text
+//! recording   a b a c d b
+//! round 1     1 2 1 3 4 2
+//! round 2     2 1 2 5 3 1      a takes over 2, b takes over 1, c is new, d takes over 3
+//! ```
+
+use std::collections::BTreeMap;
+
+use rand::RngExt as _;
+use rand_distr::Exp1;
+
+use super::gaps::Survival;
+use super::traffic::{Key, Traffic};
+use crate::workload::seed::{Random, mix, stream};
+use crate::workload::trace::Op;
+
+/// Keys that begin or end in the same of these parts of a round count as simultaneous.
+const MOMENTS: f64 = 64.0;
+/// Of a key's gets that follow each other closely, this many are simulated. The others hit in any case.
+const CLOSE_GETS_MAX: u8 = 4;
+
+/// How long keys rest, for each kind of the traffic.
+#[derive(Debug, Clone)]
+pub(super) struct Rests {
+    pub(super) kinds: Vec<Survival>,
+    /// For servers that do not evict: the longest rest of any item. A key that such a server had has rested
+    /// at most this long, and every other key is new.
+    pub(super) longest: Option<f64>,
+}
+
+impl Rests {
+    /// Draws the gap before a key's first request. `None` makes it a new key.
+    fn draw(&self, key: &Key, random: &mut Random) -> Option<f64> {
+        let (curve, first, drawn) = (
+            &self.kinds[key.kind],
+            f64::from(key.first),
+            random.random::<f64>(),
+        );
+        let most = curve.at(first);
+        match (self.longest, key.was_there) {
+            (Some(_), Some(false)) => None,
+            (Some(longest), Some(true)) => {
+                let least = curve.at(longest);
+                let gap = curve
+                    .time_of(least + drawn * (most - least))
+                    .filter(|_| most > least);
+                Some(gap.unwrap_or(first + drawn * (longest - first)))
+            }
+            _ => curve.time_of(drawn * most),
+        }
+    }
+}
+
+/// The recorded keys that take part in each round.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Sample {
+    /// Each key takes part this many times, if the recording holds too few keys.
+    copies: u32,
+    /// The keys are divided into this many parts, which take turns.
+    parts: u32,
+}
+
+impl Sample {
+    /// The sample that is nearest to this multiple of the recorded keys.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "saturating"
+    )]
+    pub(super) fn of(multiple: f64) -> Self {
+        Self {
+            copies: (multiple.round() as u32).clamp(1, 256),
+            parts: ((1.0 / multiple) as u32).clamp(1, 1 << 16),
+        }
+    }
+
+    pub(super) fn multiple(self) -> f64 {
+        f64::from(self.copies) / f64::from(self.parts)
+    }
+}
+
+/// One request of the stream: a recorded request, for another key.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Step {
+    pub(super) identity: u32,
+    pub(super) row: u32,
+}
+
+/// The requests of a simulation.
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    pub(super) sample: Sample,
+    pub(super) rounds: Vec<Vec<Step>>,
+    /// The number of different keys.
+    pub(super) identities: u32,
+    /// The share of the fleet's keys that the stream holds.
+    pub(super) kept: f64,
+}
+
+/// The keys and the rows of one part of a [`Sample`].
+#[derive(Debug, Clone, Default)]
+struct Part {
+    keys: Vec<u32>,
+    rows: Vec<u32>,
+}
+
+/// How often an identity was used since its first round.
+#[derive(Debug, Clone, Copy)]
+struct Use {
+    requests: f32,
+    born: usize,
+}
+
+/// The identities that no recorded key has at the moment.
+struct Resting {
+    /// For each kind and moment: identities with their turn, the next one last.
+    kinds: Vec<BTreeMap<i64, Vec<(f32, u32)>>>,
+    uses: Vec<Use>,
+}
+
+impl Resting {
+    /// Takes the identity whose last use is nearest to `moment`.
+    fn take(&mut self, kind: usize, moment: i64) -> Option<u32> {
+        let moments = &mut self.kinds[kind];
+        let around = [
+            moments.range(..=moment).next_back(),
+            moments.range(moment..).next(),
+        ];
+        let around = around.into_iter().flatten().map(|(at, _)| *at);
+        let nearest = around.min_by_key(|at| at.abs_diff(moment))?;
+        let waiting = moments.get_mut(&nearest)?;
+        let (_, identity) = waiting.pop()?;
+        if waiting.is_empty() {
+            moments.remove(&nearest);
+        }
+        Some(identity)
+    }
+
+    fn create(&mut self, born: usize) -> u32 {
+        self.uses.push(Use { requests: 0.0, born });
+        u32::try_from(self.uses.len() - 1).expect("a stream has a limited length")
+    }
+}
+
+impl Stream {
+    /// Builds `rounds` rounds. Gets of one key count as close within `close` requests.
+    pub(super) fn new(traffic: &Traffic, rests: &Rests, sample: Sample, rounds: usize, close: f64) -> Self {
+        let parts = parts(traffic, sample, close);
+        let copies = sample.copies as usize;
+        let mut random = stream(1, "forecast", 0);
+        let mut resting = Resting {
+            kinds: vec![BTreeMap::new(); traffic.kinds.len()],
+            uses: Vec::new(),
+        };
+        let mut identities = vec![0; traffic.keys.len() * copies];
+        let rounds = (0..rounds).map(|round| {
+            let part = &parts[round % parts.len()];
+            let places = part.keys.iter().map(|key| *key as usize * copies);
+            let places: Vec<usize> = places.flat_map(|first| first..first + copies).collect();
+            let round = Round {
+                traffic,
+                number: round,
+                copies,
+                places: &places,
+            };
+            round.begin(rests, &mut resting, &mut identities, &mut random);
+            round.end(&mut resting, &identities, &mut random);
+            let steps = part.rows.iter().flat_map(|&row| {
+                let first = traffic.requests[row as usize].key as usize * copies;
+                let of_key = identities[first..first + copies].iter();
+                of_key.map(move |&identity| Step { identity, row })
+            });
+            steps.collect()
+        });
+        Self {
+            sample,
+            rounds: rounds.collect(),
+            identities: u32::try_from(resting.uses.len()).unwrap_or(u32::MAX),
+            kept: traffic.share.keys * sample.multiple(),
+        }
+    }
+}
+
+/// Divides the keys and the rows into the parts of the sample, and leaves out gets that hit in any case.
+fn parts(traffic: &Traffic, sample: Sample, close: f64) -> Vec<Part> {
+    let mut parts = vec![Part::default(); sample.parts as usize];
+    let part_of = |key: u32| usize::try_from(mix(u64::from(key)) % u64::from(sample.parts)).unwrap_or(0);
+    // For each key: the row at which its close gets began, and their number.
+    let mut runs = vec![(0, 0_u8); traffic.keys.len()];
+    for (row, request) in (0_u32..).zip(&traffic.requests) {
+        let (key, part) = (
+            &traffic.keys[request.key as usize],
+            &mut parts[part_of(request.key)],
+        );
+        if key.first == row {
+            part.keys.push(request.key);
+        }
+        let (began, gets) = &mut runs[request.key as usize];
+        let is_plain_hit = request.op == Op::Get && !request.has_missed && key.is_filled;
+        if !is_plain_hit || f64::from(row - *began) > close {
+            (*began, *gets) = (row, 0);
+        }
+        *gets = gets.saturating_add(1);
+        if *gets <= CLOSE_GETS_MAX {
+            part.rows.push(row);
+        }
+    }
+    parts
+}
+
+/// One round. A place is one copy of a recorded key.
+struct Round<'a> {
+    traffic: &'a Traffic,
+    number: usize,
+    copies: usize,
+    places: &'a [usize],
+}
+
+impl Round<'_> {
+    fn key(&self, place: usize) -> &Key {
+        &self.traffic.keys[place / self.copies]
+    }
+
+    /// The moment of a row of this round. Negative rows lie in earlier rounds.
+    #[expect(clippy::cast_possible_truncation, reason = "saturating")]
+    fn moment(&self, row: f64) -> i64 {
+        ((self.number as f64 + row / self.traffic.length()) * MOMENTS).floor() as i64
+    }
+
+    /// Gives each place an identity.
+    fn begin(&self, rests: &Rests, resting: &mut Resting, identities: &mut [u32], random: &mut Random) {
+        // Among keys that begin together, the popular ones tend to have rested for the shorter time.
+        let mut together: BTreeMap<_, (Vec<(f64, usize)>, Vec<f64>)> = BTreeMap::new();
+        for &place in self.places {
+            let key = self.key(place);
+            let known = rests.longest.and(key.was_there);
+            let (places, gaps) = together
+                .entry((self.moment(f64::from(key.first)), key.kind, known))
+                .or_default();
+            places.push((
+                random.sample::<f64, _>(Exp1) / (f64::from(key.requests) - 0.5),
+                place,
+            ));
+            gaps.push(rests.draw(key, random).unwrap_or(f64::INFINITY));
+        }
+        for (mut places, mut gaps) in together.into_values() {
+            places.sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
+            gaps.sort_unstable_by(f64::total_cmp);
+            for ((_, place), gap) in places.into_iter().zip(gaps) {
+                let key = self.key(place);
+                let last_use = self.moment(f64::from(key.first) - gap);
+                let earlier = (last_use >= 0).then(|| resting.take(key.kind, last_use));
+                identities[place] = earlier.flatten().unwrap_or_else(|| resting.create(self.number));
+            }
+        }
+    }
+
+    /// Lets the identities of this round rest. Those with many requests tend to be taken first.
+    fn end(&self, resting: &mut Resting, identities: &[u32], random: &mut Random) {
+        for &place in self.places {
+            let (key, identity) = (self.key(place), identities[place]);
+            let used = &mut resting.uses[identity as usize];
+            used.requests += key.requests as f32;
+            let rate = (used.requests - 0.5) / ((self.number - used.born) as f32 + 1.0).sqrt();
+            let waiting = resting.kinds[key.kind].entry(self.moment(f64::from(key.last)));
+            waiting
+                .or_default()
+                .push((rate / random.sample::<f32, _>(Exp1), identity));
+        }
+        let first = self.moment(0.0);
+        for moments in &mut resting.kinds {
+            for (_, waiting) in moments.range_mut(first..) {
+                waiting.sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Compares the gets after a change with the same gets of a run without changes.
+//!
+//! The reason of a miss does not tell what a change cost. On full servers, a key that moved may have been
+//! evicted long before, and a new server also prevents evictions.
+
+use std::ops::Range;
+
+use super::outcome::{After, Effect, Recovery};
+
+/// A difference counts if it exceeds this multiple of the square root of the misses that depend on chance.
+const CHANCE: f64 = 1.5;
+/// The two runs are compared over this many gets before the first change, to find the simulation's error.
+const BEFORE_GETS: u64 = 20_000;
+/// A lasting difference is at least this share of the gets, and keeps this part of its size from the second
+/// third of the gets to the last.
+const LASTING_MIN: f64 = 0.005;
+const LASTING_KEPT: f64 = 0.7;
+/// The extra reads are over when this share of them has come.
+const MOST: f64 = 0.9;
+
+/// Up to 1,000 consecutive gets of a run.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Stretch {
+    pub first_get: u64,
+    pub gets: u64,
+    pub hits: u64,
+    /// Misses of evicted and expired items. They differ between two runs of the same requests.
+    pub by_chance: u64,
+    /// When the last of them ended, in seconds since the start of the run.
+    pub end_seconds: f64,
+}
+
+/// Sums a figure over the gets with these numbers. A stretch across an edge counts by its part.
+fn sum(run: &[Stretch], gets: &Range<u64>, of: fn(&Stretch) -> u64) -> f64 {
+    let first = run.partition_point(|stretch| stretch.first_get + stretch.gets <= gets.start);
+    let inside = run[first..]
+        .iter()
+        .take_while(|stretch| stretch.first_get < gets.end);
+    let part = |stretch: &Stretch| {
+        let end = gets.end.min(stretch.first_get + stretch.gets);
+        end.saturating_sub(gets.start.max(stretch.first_get)) as f64 / stretch.gets.max(1) as f64
+    };
+    inside.map(|stretch| of(stretch) as f64 * part(stretch)).sum()
+}
+
+/// A run, and the same requests without its changes.
+#[derive(Debug)]
+pub struct Pair<'a> {
+    with: &'a [Stretch],
+    without: &'a [Stretch],
+    /// The hits for each get that `without` has too many even before the first change.
+    bias: f64,
+}
+
+impl<'a> Pair<'a> {
+    #[must_use]
+    pub fn new(with: &'a [Stretch], without: &'a [Stretch], first_change: u64) -> Self {
+        let mut pair = Self {
+            with,
+            without,
+            bias: 0.0,
+        };
+        let before = first_change.saturating_sub(BEFORE_GETS)..first_change;
+        if sum(without, &before, |stretch| stretch.by_chance) > 0.0 {
+            pair.bias = pair.clearly_lost(&before) / (before.end - before.start) as f64;
+        }
+        pair
+    }
+
+    fn lost(&self, gets: &Range<u64>) -> f64 {
+        let hits = |run| sum(run, gets, |stretch| stretch.hits);
+        hits(self.without) - hits(self.with) - self.bias * (gets.end - gets.start) as f64
+    }
+
+    /// The lost hits, or 0 if chance explains them.
+    fn clearly_lost(&self, gets: &Range<u64>) -> f64 {
+        // An edge inside a stretch divides its misses only roughly.
+        let is_cut = |stretch: &&Stretch| {
+            let inside = stretch.first_get + 1..stretch.first_get + stretch.gets;
+            inside.contains(&gets.start) || inside.contains(&gets.end)
+        };
+        let cut: u64 = self
+            .without
+            .iter()
+            .filter(is_cut)
+            .map(|one| one.gets - one.hits)
+            .sum();
+        let chance =
+            CHANCE * (sum(self.without, gets, |stretch| stretch.by_chance) + cut as f64 / 2.0).sqrt();
+        Some(self.lost(gets))
+            .filter(|lost| lost.abs() > chance)
+            .unwrap_or(0.0)
+    }
+
+    /// Replaces the estimates in `after` by the difference over these gets. They begin at `at_seconds`.
+    pub fn judge(&self, gets: Range<u64>, at_seconds: f64, after: &mut After) {
+        let end_of = |run: &[Stretch]| run.last().map_or(0, |last| last.first_get + last.gets);
+        let (start, end) = (
+            gets.start,
+            gets.end.min(end_of(self.with)).min(end_of(self.without)),
+        );
+        let third = end.saturating_sub(start) / 3;
+        if third == 0 {
+            return;
+        }
+        let (middle, last) = (end - 2 * third..end - third, end - third..end);
+        let rate = self.clearly_lost(&last) / third as f64;
+        let is_lasting = rate <= -LASTING_MIN
+            || (rate >= LASTING_MIN && rate >= LASTING_KEPT * self.lost(&middle) / third as f64);
+        let lasting_loss = if is_lasting { rate.max(0.0) } else { 0.0 };
+        // For the end of each stretch: the hits that were lost so far, beside the lasting loss.
+        let inside = self
+            .with
+            .iter()
+            .filter(|stretch| (start..end).contains(&stretch.first_get));
+        let so_far = inside.scan(0.0, |lost, stretch| {
+            let until = end.min(stretch.first_get + stretch.gets);
+            *lost +=
+                self.lost(&(stretch.first_get..until)) - lasting_loss * (until - stretch.first_get) as f64;
+            Some((*lost, until, stretch.end_seconds))
+        });
+        let so_far: Vec<(f64, u64, f64)> = so_far.collect();
+        let lost = self.clearly_lost(&(start..end));
+        let peak = so_far.iter().max_by(|one, other| one.0.total_cmp(&other.0));
+        let passing = match peak {
+            _ if !is_lasting && lost > 0.0 => lost,
+            Some(&(peak, until, _)) if is_lasting && self.clearly_lost(&(start..until)) > 0.0 => {
+                peak.max(0.0)
+            }
+            _ => 0.0,
+        };
+        let most = so_far
+            .iter()
+            .find(|point| passing > 0.0 && point.0 >= MOST * passing);
+        let hit_rate = sum(self.with, &last, |stretch| stretch.hits) / third as f64;
+        after.extra_reads = Some(lost.max(0.0));
+        after.extra_reads_within = match most {
+            _ if lasting_loss > 0.0 => Recovery::Never,
+            Some(&(_, until, seconds)) => Recovery::After {
+                seconds: (seconds - at_seconds).max(0.0),
+                gets: until - start,
+            },
+            None => Recovery::Unknown,
+        };
+        after.effect = Some(Effect {
+            lost,
+            passing,
+            lasting: is_lasting.then_some([hit_rate, hit_rate + rate]),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{After, Effect, Pair, Stretch};
+
+    /// A run of full servers with these misses in each 1,000 gets.
+    fn run(misses: impl IntoIterator<Item = u64>) -> Vec<Stretch> {
+        let stretch = |(number, misses): (u64, u64)| Stretch {
+            first_get: number * 1_000,
+            gets: 1_000,
+            hits: 1_000 - misses,
+            by_chance: misses,
+            end_seconds: (number + 1) as f64,
+        };
+        (0..).zip(misses).map(stretch).collect()
+    }
+
+    #[test]
+    fn the_passing_cost_of_a_change_is_told_from_its_lasting_effect() {
+        let without = run([200; 12]);
+        for (what, misses, (lost, passing, lasting)) in [
+            (
+                "nothing",
+                [200, 200, 200, 205, 195, 210, 200, 190, 200, 205, 200, 200],
+                (0, 0, None),
+            ),
+            (
+                "a dip",
+                [200, 200, 200, 600, 400, 200, 200, 200, 200, 200, 200, 200],
+                (600, 600, None),
+            ),
+            (
+                "a gain",
+                [200, 200, 200, 100, 100, 100, 100, 100, 100, 100, 100, 100],
+                (-900, 0, Some(90)),
+            ),
+            (
+                "a dip, then a gain",
+                [200, 200, 200, 500, 100, 100, 100, 100, 100, 100, 100, 100],
+                (-500, 300, Some(90)),
+            ),
+            (
+                "a dip and a loss",
+                [200, 200, 200, 700, 300, 300, 300, 300, 300, 300, 300, 300],
+                (1_300, 400, Some(70)),
+            ),
+            ("a simulation that is off", [250; 12], (0, 0, None)),
+        ] {
+            let (with, mut after) = (run(misses), After::default());
+            Pair::new(&with, &without, 3_000).judge(3_000..u64::MAX, 3.0, &mut after);
+            let effect: Effect = after.effect.unwrap();
+            assert_eq!(
+                (
+                    effect.lost.round(),
+                    effect.passing.round(),
+                    effect.lasting.map(|rates| (rates[0] * 100.0).round())
+                ),
+                (f64::from(lost), f64::from(passing), lasting.map(f64::from)),
+                "{what}"
+            );
+            assert_eq!(after.extra_reads, Some(effect.lost.max(0.0)), "{what}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Repeats a trace without making it look better than it is.
+//!
+//! Real traffic keeps bringing keys that were never asked for. In a plain repetition they all come again,
+//! and every read hits. So the keys that the trace uses for the shortest time get new names in each round.
+
+use super::{Row, Trace};
+use crate::workload::keyspace::KeySpace;
+
+/// The rate of new keys is taken from the last of this many parts of the trace.
+const PARTS: usize = 4;
+/// The longest suffix of a renamed key.
+const SUFFIX_LEN: usize = 12;
+
+impl Trace {
+    /// The trace `rounds` times in a row. Each round has new keys at the rate at which the trace ends.
+    #[must_use]
+    pub fn repeated(self, rounds: u32) -> Self {
+        let renewed = self.short_lived_keys();
+        let (mut bytes, mut ends, mut value_lens, mut scratch) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut numbers: Vec<u32> = (0..self.keys.len()).collect();
+        let length_ms = self.rows.last().map_or(0, |row| row.at_ms);
+        let mut rows = Vec::new();
+        for round in 0..rounds.max(1) {
+            let named = if round == 0 {
+                numbers.clone()
+            } else {
+                renewed.clone()
+            };
+            for key in named {
+                let text = self.keys.text(key, &mut scratch);
+                let suffix = if round == 0 {
+                    String::new()
+                } else {
+                    format!("~{round}")
+                };
+                // A key keeps its name if no new one fits.
+                let end = u32::try_from(bytes.len() + text.len() + suffix.len()).ok();
+                let (Some(end), true) = (end, round == 0 || text.len() + SUFFIX_LEN <= 250) else {
+                    continue;
+                };
+                bytes.extend(text.iter().chain(suffix.as_bytes()));
+                numbers[key as usize] = u32::try_from(ends.len()).expect("fewer keys than bytes");
+                ends.push(end);
+                value_lens.push(self.keys.value_len(key));
+            }
+            rows.extend(self.rows.iter().map(|row| Row {
+                at_ms: row.at_ms.saturating_add(length_ms.saturating_mul(round)),
+                key: numbers[row.key as usize],
+                ..*row
+            }));
+        }
+        Self {
+            name: self.name,
+            rows,
+            keys: KeySpace::listed(bytes, ends, value_lens),
+        }
+    }
+
+    /// As many keys as a round must bring, those with the shortest time from first to last request.
+    fn short_lived_keys(&self) -> Vec<u32> {
+        let mut spans = vec![(usize::MAX, 0); self.keys.len() as usize];
+        for (at, row) in self.rows.iter().enumerate() {
+            let span = &mut spans[row.key as usize];
+            *span = (span.0.min(at), at);
+        }
+        let last_part = self.rows.len() - self.rows.len() / PARTS;
+        let new = spans.iter().filter(|(first, _)| *first >= last_part).count() * PARTS;
+        let mut keys: Vec<u32> = (0..self.keys.len()).collect();
+        keys.sort_by_key(|key| spans[*key as usize].1.saturating_sub(spans[*key as usize].0));
+        keys.truncate(new);
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Trace;
+
+    #[test]
+    fn each_round_brings_new_keys_as_the_trace_does() {
+        for (new_every, new_keys) in [(4, 1_000), (usize::MAX, 0)] {
+            let row = |at: usize| match (at + 1) % new_every {
+                0 => format!("{at},once{at},200\n"),
+                _ => format!("{at},key{},200\n", at % 49),
+            };
+            let text = format!("time_s,key,size\n{}", (0..4_000).map(row).collect::<String>());
+            let trace = Trace::of("trace", text.as_bytes()).unwrap().repeated(3);
+            assert_eq!((trace.rows.len(), trace.keys.len()), (12_000, 49 + 3 * new_keys));
+            assert!(trace.rows.is_sorted_by_key(|row| row.at_ms));
+        }
+    }
+}

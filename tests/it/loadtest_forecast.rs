@@ -1,0 +1,164 @@
+//! Tests `loadtest forecast`, `record` and `bench` on running servers: with TLS and a login, from a recording,
+//! and at a proxy.
+
+use std::{
+    fs,
+    process::{Child, Command, Stdio},
+};
+
+use tempfile::TempDir;
+use tests::{
+    client::Client,
+    process::{Process, Program, run_to_end},
+};
+
+use crate::router_tls::cert;
+
+/// Clients that read 300 keys until they are dropped.
+struct Traffic(Child);
+
+impl Traffic {
+    fn start(folder: &TempDir, nodes: &[Process], flags: &[&str]) -> Self {
+        let nodes: Vec<String> = nodes.iter().map(|node| node.addr().to_string()).collect();
+        let scenario = format!(
+            r#"name = "traffic"
+            cluster = {{ mode = "attach", nodes = {nodes:?} }}
+            workload = {{ keys = 300, value_size = 100 }}
+            load = {{ rate = 3000, connections = 2, timeout = "30s" }}
+            phase = [{{ name = "all", kind = "measure", duration = "10m" }}]"#
+        );
+        fs::write(folder.path().join("traffic.toml"), scenario).expect("the scenario is written");
+        let mut command = Command::new(Program::Loadtest.locate().expect("loadtest"));
+        command
+            .args(["run", "traffic.toml", "--allow-writes", "--view", "quiet"])
+            .args(flags);
+        let child = command.current_dir(folder).stdout(Stdio::null()).spawn();
+        Self(child.expect("loadtest starts"))
+    }
+}
+
+impl Drop for Traffic {
+    fn drop(&mut self) {
+        let _ended = self.0.kill();
+        let _ended = self.0.wait();
+    }
+}
+
+/// Runs `loadtest`, checks its exit code, and returns all its output on one line.
+#[track_caller]
+fn loadtest(args: &[&[&str]], expected: i32) -> String {
+    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args.concat());
+    assert_eq!(code, Some(expected), "{args:?}: {stdout}{stderr}");
+    format!("{stdout} {stderr}")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+#[test]
+fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let users = folder.path().join("users").display().to_string();
+    fs::write(&users, "ada:secret\n").expect("the users are written");
+    let tls = format!(
+        "ssl_chain_cert={},ssl_key={}",
+        cert("first.pem"),
+        cert("first.key")
+    );
+    let node = [Process::start(
+        Program::CacheNode,
+        &["-m", "8", "-t", "1", "-Z", "-o", &tls, "-Y", &users],
+    )];
+    let (address, ca) = (node[0].addr().to_string(), cert("root.pem"));
+    let (ask, access) = (
+        ["forecast", "--servers", &address, "--requests", "4000"],
+        ["--tls-ca", &ca, "--login", &users],
+    );
+    assert!(loadtest(&[&ask, &access[..2]], 1).contains("--login"));
+
+    let _traffic = Traffic::start(&folder, &node, &access);
+    let answer = loadtest(&[&ask, &access], 0);
+    for words in [
+        "They evict nothing",
+        "can shrink to",
+        "is away",
+        "loadtest: 100.0 %",
+        "flash",
+    ] {
+        assert!(answer.contains(words), "{words}: {answer}");
+    }
+}
+
+#[test]
+fn a_recording_of_one_server_carries_its_fleet_and_its_hash() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "2", "-t", "1"]));
+    let [first, second] = nodes.each_ref().map(|node| node.addr().to_string());
+    let [file, users] = ["recording.csv", "users"].map(|name| folder.path().join(name).display().to_string());
+    fs::write(&users, "ada:secret\n").expect("the users are written");
+    let traffic = Traffic::start(&folder, &nodes, &[]);
+    let all = format!("{first},{second}");
+    let record = [
+        "record",
+        "--nodes",
+        &first,
+        "--servers",
+        &all,
+        "--rows",
+        "3000",
+        "-o",
+        &file,
+    ];
+    let told = loadtest(&[&record, &["--login", &users]], 0);
+    assert!(told.contains("1 of 2 servers"), "{told}");
+    let mut client = Client::connect(nodes[0].addr());
+    assert_eq!(
+        client.ask("get login"),
+        "END",
+        "a server that asks for no login is sent no password"
+    );
+    drop((traffic, nodes));
+
+    let answer = loadtest(&[&["forecast", "--recording", &file, "--remove", &second]], 0);
+    assert!(
+        answer.contains("with rendezvous") && answer.contains("router copies"),
+        "{answer}"
+    );
+}
+
+#[test]
+fn a_proxy_is_not_taken_for_a_server_and_shares_its_values_with_it() {
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let router = Process::start(
+        Program::Router,
+        &[
+            "--sharded",
+            &node.addr().to_string(),
+            "-t",
+            "1",
+            "--server-timeout",
+            "30s",
+        ],
+    );
+    let [direct, proxy] = [node.addr(), router.addr()].map(|address| address.to_string());
+    let refusal = loadtest(&[&["forecast", "--servers", &proxy]], 1);
+    assert!(refusal.contains("is a proxy"), "{refusal}");
+
+    let targets = [format!("direct={direct}"), format!("router={proxy}")];
+    let bench = [
+        "bench",
+        "--target",
+        &targets[0],
+        "--target",
+        &targets[1],
+        "--timeout",
+        "30",
+    ];
+    loadtest(
+        &[
+            &bench,
+            &["-n", "300", "--rounds", "3", "-c", "1", "--key-maximum", "20"],
+        ],
+        0,
+    );
+}
