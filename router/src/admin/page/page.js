@@ -74,7 +74,7 @@ const memoryOf = ({ name, memory }) => {
   const card = make("section", null, "card"), head = card.appendChild(make("div", null, "head"));
   head.append(make("h2", `What would more or less memory change for pool ${name}?`));
   if (memory.missing) {
-    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “loadtest forecast --memory” to estimate it from the traffic.", "dim"));
+    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “loadtest forecast --servers A,B,C” to estimate it from the traffic.", "dim"));
     return card;
   }
   if (memory.is_per_server) head.append(make("span", "memory of each server", "dim"));
