@@ -145,10 +145,28 @@ impl Curve {
         let rates = buckets.iter().enumerate().scan(1.0, |rate, (at, bucket)| {
             let expected = if at < full { *rate } else { *rate * beyond };
             *rate = (f64::from(bucket.hits) + prior * expected) / (f64::from(bucket.gets) + prior);
-            Some(*rate)
+            Some((*rate, f64::from(bucket.gets) + prior))
         });
-        rates.collect()
+        never_rising(rates)
     }
+}
+
+/// Replaces neighbours by their weighted mean wherever a rate rises (isotonic regression). Misses that do not
+/// depend on the distance then do not look like a lack of memory.
+fn never_rising(rates: impl Iterator<Item = (f64, f64)>) -> Vec<f64> {
+    let mut pools: Vec<(f64, f64, usize)> = Vec::new();
+    for (mut rate, mut weight) in rates {
+        let mut count = 1;
+        while let Some(before) = pools.pop_if(|before| before.0 < rate) {
+            rate = (before.0 * before.1 + rate * weight) / (before.1 + weight);
+            (weight, count) = (weight + before.1, count + before.2);
+        }
+        pools.push((rate, weight, count));
+    }
+    let rates = pools.into_iter();
+    rates
+        .flat_map(|(rate, _, count)| std::iter::repeat_n(rate, count))
+        .collect()
 }
 
 #[cfg(test)]

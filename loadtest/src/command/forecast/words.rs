@@ -14,12 +14,8 @@ const THREADS_MAX: usize = 4;
 
 /// Wraps a text for the terminal. Each line begins with `indent`.
 pub(super) fn paragraph(text: &str, indent: &str) -> String {
-    // A figure stays on the line of its percent sign.
-    let lines = wrapped(&text.replace(" %", "\0%"), WIDTH - indent.len());
-    lines
-        .iter()
-        .map(|line| format!("{indent}{}\n", line.replace('\0', " ")))
-        .collect()
+    let lines = wrapped(text, WIDTH - indent.len());
+    lines.iter().map(|line| format!("{indent}{line}\n")).collect()
 }
 
 /// The database's reads for a table: a multiple of today's, or reads per second if there are hardly any today.

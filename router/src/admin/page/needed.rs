@@ -12,6 +12,8 @@ const MARGIN: f64 = 1.05;
 const REFERENCE: u32 = 2;
 /// Misses below this share of the gets are always within the margin. The estimate cannot resolve them.
 const NEGLIGIBLE: f64 = 0.001;
+/// After a change of servers, the estimates show the change itself for this many seconds, and are not used.
+const SETTLE_SECONDS: u64 = 90;
 /// The figure is withdrawn when the servers have given no estimate for this many seconds.
 const SILENCE_MAX_SECONDS: u64 = 300;
 
@@ -49,12 +51,21 @@ pub(super) struct Needed {
     /// Needs and their times. Each is higher than the later ones, so there is at most one for each number of
     /// servers.
     peaks: VecDeque<(u64, u32)>,
+    /// The number of servers, and the time from which their estimates count.
+    servers: Option<(u32, u64)>,
 }
 
 impl Needed {
     /// Takes the newest result of [`fewest`]. A need counts for `hold` seconds. So do the pool's `servers` at
     /// the start, because their earlier need is not known.
     pub(super) fn update(&mut self, fewest: Option<u32>, servers: u32, now: u64, hold: u64) {
+        let (known, settled_at) = self.servers.get_or_insert((servers, now));
+        if *known != servers {
+            (*known, *settled_at) = (servers, now + SETTLE_SECONDS);
+        }
+        if now < *settled_at {
+            return;
+        }
         let Some(fewest) = fewest else {
             let is_old = |(at, _): &(u64, u32)| now > at + SILENCE_MAX_SECONDS;
             if self.peaks.back().is_some_and(is_old) {
@@ -106,6 +117,16 @@ mod tests {
         assert_eq!(fewest(&[known.clone(), new.clone()]), Some(2));
         assert_eq!(fewest(&[known, new, (0, Answer::Unknown)]), None);
         assert_eq!(fewest(&[]), None);
+    }
+
+    #[test]
+    fn the_misses_of_a_change_do_not_cause_the_next_change() {
+        let mut needed = Needed::default();
+        for (now, fewest, servers, published) in [(0, 5, 4, 5), (30, 9, 5, 5), (90, 9, 5, 5), (120, 6, 5, 6)]
+        {
+            needed.update(Some(fewest), servers, now, 600);
+            assert_eq!(needed.servers(), Some(published), "at {now}");
+        }
     }
 
     #[test]
