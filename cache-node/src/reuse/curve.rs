@@ -134,7 +134,7 @@ impl Curve {
     /// The hit rate at each distance. A bucket with few gets continues the rate of the one before it.
     fn hit_rates(&self, buckets: &[Bucket], capacity: f64) -> Vec<f64> {
         let weight = (self.gets / self.seen).max(1.0);
-        let full = index(position(capacity));
+        let full = index(position(capacity).round());
         let far: f32 = buckets[full..].iter().map(|bucket| bucket.gets).sum();
         // If the store keeps a fixed part of a larger set of keys, its hit rate falls with the distance.
         let beyond = match f64::from(far) >= FAR_GETS_MIN * weight {

@@ -26,6 +26,8 @@ const SAMPLE_ITEMS_MIN: f64 = 50_000.0;
 /// The hit rate has not settled if the halves of the recording differ by the first figure, or its quarters
 /// by the second.
 const DRIFT_MAX: (f64, f64) = (0.015, 0.03);
+/// A smaller memcached has so few pages that a single one changes its hit rate.
+const PAGES_BYTES_MIN: f64 = (16 << 20) as f64;
 /// Fewer requests give a forecast with more than a point of noise.
 const ROWS_MIN: usize = 10_000;
 
@@ -230,6 +232,14 @@ impl Evidence {
             filled: (2 * evicting < about.servers.len()).then_some(filled.min(1.0)),
         };
         let has_flash = about.servers.iter().any(|server| server.flash > 0.0);
+        let is_tiny = |server: &Server| !server.is_cache_node && server.memory < PAGES_BYTES_MIN;
+        if about.servers.iter().any(is_tiny) {
+            self.warnings.push(
+                "memcached gives each item size whole pages of 1 MiB. On servers this small, that can cost several \
+                 points which the forecast does not see."
+                    .to_owned(),
+            );
+        }
         self.warnings.extend(self.drift());
         if has_flash {
             self.warnings.push(
