@@ -237,7 +237,7 @@ impl Round<'_> {
     /// Gives each place an identity.
     fn begin(&self, rests: &Rests, resting: &mut Resting, identities: &mut [u32], random: &mut Random) {
         // Among keys that begin together, the popular ones tend to have rested for the shorter time.
-        let mut together: BTreeMap<_, (Vec<(f64, usize)>, Vec<f64>)> = BTreeMap::new();
+        let mut together: BTreeMap<_, (Vec<_>, Vec<f64>)> = BTreeMap::new();
         for &place in self.places {
             let key = self.key(place);
             let known = rests.longest.and(key.was_there);
@@ -251,7 +251,7 @@ impl Round<'_> {
             gaps.push(rests.draw(key, random).unwrap_or(f64::INFINITY));
         }
         for (mut places, mut gaps) in together.into_values() {
-            places.sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
+            places.sort_unstable_by(|one, other| f64::total_cmp(&one.0, &other.0));
             gaps.sort_unstable_by(f64::total_cmp);
             for ((_, place), gap) in places.into_iter().zip(gaps) {
                 let key = self.key(place);
