@@ -135,8 +135,9 @@ fn copying_saves_the_misses_of_keys_that_move() {
     let fleet = Real::new(1_000.0, &mut keys).recorded(40_000, 20_000, 4);
     let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
     let at_first = |change| model.windows(&change).unwrap()[0].hit_rate - fleet.hit_rate;
-    assert!(at_first(Change::Members(members(5, 1_000.0))) < -0.02);
-    assert!(at_first(Change::Copied(members(5, 1_000.0))) >= 0.0);
+    let [left, copied] =
+        [Change::Members, Change::Copied].map(|change| at_first(change(members(5, 1_000.0))));
+    assert!(copied > 0.0 && copied > left + 0.01, "{left} and {copied}");
 }
 
 #[test]
