@@ -301,6 +301,7 @@ mod tests {
                 with.measured.events[0].after.effect.unwrap().lost,
                 end_card(&with),
             );
+            let card = card.split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(
                 (lost - difference).abs() < 50.0,
                 "{action}: {lost}, not {difference}"

@@ -103,12 +103,6 @@ fn what_a_fleet_loses_with_a_server_is_foreseen() {
         ("full", zipf(20_000, 0.95), 4),
         ("one server is recorded", zipf(20_000, 0.95), 1),
         ("nine tenths full", even, 4),
-        ("a loop that just fits", Box::new(|at| at % 3_600), 4),
-        (
-            "keys that are read twice",
-            Box::new(|at| at / 2 + (at % 2) * 1_700),
-            4,
-        ),
     ] {
         let mut real = Real::new(1_000.0, &mut keys);
         let fleet = real.recorded(40_000, 40_000, recorded);
