@@ -44,6 +44,8 @@ pub(crate) struct Settings {
     pub warm_rate: Option<u32>,
     /// The keys that the router may delete on servers.
     pub own_keys: OwnKeys,
+    /// How long fewer servers must have been enough before `router_pool_servers_needed` falls.
+    pub scale_down_after: Duration,
     pub defaults: Defaults,
     /// The values that macros in the configuration file can use.
     pub outside: BuildContext,
@@ -78,6 +80,7 @@ impl Settings {
             busy_poll: options.busy_poll,
             threads,
             warm_for: options.warm_for,
+            scale_down_after: options.scale_down_after,
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
             own_keys: OwnKeys::beginning_with(options.own_keys.clone()),

@@ -10,7 +10,6 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::timeout;
 
 use super::plain::connection;
 use crate::server::Server;

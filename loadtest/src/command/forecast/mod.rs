@@ -1,0 +1,118 @@
+//! `loadtest forecast`: sizes a running fleet, or predicts the cost of changing it. It reads the servers'
+//! statistics and records their traffic with `watch`, unless a recording is given. It changes nothing on the
+//! servers.
+
+mod change;
+mod evidence;
+mod sizing;
+mod words;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::ArgPredicate;
+use cluster::HashKind;
+use service::amount;
+
+use self::change::Planned;
+use super::observe;
+use super::refuse;
+use crate::access::AccessArgs;
+use crate::exit::Exit;
+
+/// Everything `forecast` was asked for.
+#[derive(Debug, Clone, clap::Args)]
+#[command(group = clap::ArgGroup::new("change"))]
+pub struct ForecastArgs {
+    /// All servers, with the names and in the order that your clients use. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
+    #[arg(
+        long,
+        value_name = "A,B,C",
+        value_delimiter = ',',
+        required_unless_present = "recording"
+    )]
+    pub servers: Vec<String>,
+    /// Client library or hash that places the keys, such as pymemcache, dalli or ketama [default: detected]
+    #[arg(long, value_name = "NAME")]
+    pub client: Option<HashKind>,
+    /// Forecast the removal of this server. Example: --remove 10.0.0.2:11211
+    #[arg(long, value_name = "SERVER", group = "change")]
+    pub remove: Option<String>,
+    /// Forecast the addition of this server. It does not have to run. Example: --add 10.0.0.5:11211
+    #[arg(long, value_name = "SERVER", group = "change")]
+    pub add: Option<String>,
+    /// Forecast a restart of this server without its items. Example: --restart 10.0.0.2:11211
+    #[arg(long, value_name = "SERVER", group = "change")]
+    pub restart: Option<String>,
+    /// Forecast another memory size for all servers. Example: --memory 2x
+    #[arg(long, value_name = "2x", group = "change", value_parser = times)]
+    pub memory: Option<f64>,
+    /// Requests to observe. More requests give a better forecast. Example: --requests 1000000
+    #[arg(long, value_name = "N", default_value_t = 400_000)]
+    pub requests: usize,
+    /// Longest time to observe. Example: --for 10m [default: 1m, and 4m for a change]
+    #[arg(long = "for", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = amount::time)]
+    #[arg(default_value_ifs = ["remove", "add", "restart", "memory"].map(|change| (change, ArgPredicate::IsPresent, "4m")))]
+    pub length: Duration,
+    /// Use this recording of `loadtest record` instead of observing the servers. Example: --recording recording.csv
+    #[arg(long, value_name = "FILE")]
+    pub recording: Option<PathBuf>,
+    #[command(flatten)]
+    pub access: AccessArgs,
+}
+
+fn times(text: &str) -> Result<f64, String> {
+    let factor = text.strip_suffix('x').unwrap_or(text).parse().ok();
+    factor
+        .filter(|factor| (0.1..=10.0).contains(factor))
+        .ok_or_else(|| "expected 0.1x to 10x, like 2x".to_owned())
+}
+
+/// Observes the servers, computes the forecast and prints it.
+#[must_use]
+pub fn main(args: &ForecastArgs) -> Exit {
+    match answer(args) {
+        Ok(answer) => super::print(&answer),
+        Err(exit) => exit,
+    }
+}
+
+fn answer(args: &ForecastArgs) -> Result<String, Exit> {
+    let wrong = |problem: String| refuse(&problem, Exit::BadInput);
+    let failed = |problem: String| refuse(&format!("no forecast: {problem}"), Exit::RunError);
+    let servers = observe::resolve(&args.servers, &args.access.load().map_err(wrong)?).map_err(wrong)?;
+    let recording = args
+        .recording
+        .as_deref()
+        .map(evidence::read)
+        .transpose()
+        .map_err(wrong)?;
+    let names: Vec<&str> = match (&servers[..], &recording) {
+        ([], Some((_, Some(about), _))) => about.servers.iter().map(|server| &*server.name).collect(),
+        ([], _) => {
+            return Err(wrong(
+                "the recording does not name its servers. Add --servers".to_owned(),
+            ));
+        }
+        (servers, _) => servers.iter().map(|server| &*server.name).collect(),
+    };
+    let planned = Planned::read(args, &names).map_err(wrong)?;
+    let observed = observe::block_on(async {
+        let evidence = match recording {
+            Some(recording) => evidence::recorded(args, &servers, recording).await?,
+            None => evidence::live(args, &servers).await?,
+        };
+        let contents = match servers.first() {
+            Some(first) if planned.is_none() && args.recording.is_none() => first.contents().await,
+            _ => Err("a recording has no names of keys".to_owned()),
+        };
+        Ok((evidence, contents))
+    });
+    let (mut evidence, contents) = observed.map_err(failed)?;
+    let fleet = evidence.fleet().map_err(failed)?;
+    let answer = match &planned {
+        Some(planned) => change::answer(&evidence, &fleet, planned),
+        None => sizing::answer(&evidence, &fleet, &contents),
+    };
+    answer.map_err(|error| failed(error.to_string()))
+}
