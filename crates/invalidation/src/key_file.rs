@@ -299,6 +299,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_files_of_an_earlier_release_open() {
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/key-sets-1");
+        for (name, keys) in [("gutter.keys", "gutter:1"), ("database.keys", "user:7")] {
+            let folder = tempfile::tempdir().expect("a folder");
+            fs::copy(stored.join(name), folder.path().join("test.keys")).expect("copied");
+            assert_eq!(open(folder.path()).await.1, keys);
+        }
+    }
+
+    #[tokio::test]
     async fn a_failed_write_is_reported() {
         let folder = tempfile::tempdir().expect("a folder");
         let (file, _) = open(folder.path()).await;

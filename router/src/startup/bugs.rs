@@ -114,9 +114,9 @@ impl Router {
 
     /// Whether all requests from earlier configurations have ended.
     fn old_requests_ended(&self) -> bool {
-        let (tell, told) = mpsc::channel();
+        let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         self.0.stop.workers[0].send(Control::OldRequestsEnded(tell));
-        told.recv().expect("the worker runs")
+        told.blocking_recv().expect("the worker runs")
     }
 }
 
