@@ -36,6 +36,8 @@ mod startup;
 mod tools;
 
 pub mod embedded;
+#[cfg(test)]
+mod simulation;
 
 pub use args::{Coordinator, FlushPolicy, GetErrors, Options, ProtectDatabase};
 pub use coordination::records::OnPartition;

@@ -1,0 +1,121 @@
+//! A simulated cache server: the real session and store of a node behind simulated sockets.
+
+use std::cell::RefCell;
+use std::fmt::Write as _;
+use std::rc::Rc;
+
+use bytes::BytesMut;
+use cache_node::simulated::{Connection, Process, Saved, Served};
+use host::simulation::{Listener, Machine, Stream};
+use host::{clock, random};
+use protocol::UnixSeconds;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Notify;
+use tokio::task::{spawn_local, yield_now};
+
+use super::plan::ServerKind;
+
+pub(super) const PORT: u16 = 11211;
+
+/// The process of a server, once it runs.
+#[derive(Clone, Default)]
+pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>);
+
+struct Running {
+    server: CacheServer,
+    kind: ServerKind,
+    pid: usize,
+    /// A `hearth` command may have fenced other connections.
+    fenced: Notify,
+}
+
+fn now() -> UnixSeconds {
+    UnixSeconds(clock::unix().as_secs())
+}
+
+impl CacheServer {
+    pub(super) fn start(machine: Machine, kind: ServerKind, saved: Option<Saved>) -> Self {
+        let server = Self::default();
+        let own = server.clone();
+        machine.start(async move {
+            own.0.replace(Some(Process::start(random::u64(), now(), saved.as_ref())));
+            let running = Rc::new(Running {
+                server: own,
+                kind,
+                // In a container, each process has the same id.
+                pid: [1, 2 + random::below(30_000)][random::below(2)],
+                fenced: Notify::new(),
+            });
+            let listener = Listener::bind(PORT);
+            loop {
+                spawn_local(Rc::clone(&running).serve(listener.accept().await));
+            }
+        });
+        server
+    }
+
+    pub(super) fn save(&self) -> Option<Saved> {
+        self.0.borrow().as_ref().map(Process::save)
+    }
+}
+
+impl Running {
+    async fn serve(self: Rc<Self>, mut stream: Stream) {
+        let (mut connection, mut input, mut out) = (Connection::default(), BytesMut::new(), BytesMut::new());
+        loop {
+            let served = self.execute(&mut connection, &mut input, &mut out);
+            // A real server has several threads, so other connections get in between.
+            if served == Served::More && !input.is_empty() {
+                if random::below(8) == 0 {
+                    yield_now().await;
+                }
+                continue;
+            }
+            if !out.is_empty() && stream.write_all(&out).await.is_err() || served == Served::Closed {
+                return;
+            }
+            out.clear();
+            input.reserve(1024);
+            tokio::select! {
+                biased;
+                read = stream.read_buf(&mut input) => if !matches!(read, Ok(1..)) { return },
+                () = self.fenced.notified() => {}
+            }
+            if random::below(4) == 0 {
+                yield_now().await;
+            }
+        }
+    }
+
+    fn execute(&self, connection: &mut Connection, input: &mut BytesMut, out: &mut BytesMut) -> Served {
+        if input.starts_with(b"hearth ") {
+            match self.kind {
+                // It becomes a command that no server knows.
+                ServerKind::Memcached => input[0] = b'H',
+                ServerKind::Node | ServerKind::SavingNode => self.fenced.notify_waiters(),
+            }
+        }
+        let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());
+        let mut process = self.server.0.borrow_mut();
+        let served = process.as_mut().expect("it runs").serve(connection, now(), input, out);
+        if is_stats {
+            let stats = out.split_off(before);
+            out.extend_from_slice(self.own_stats(&String::from_utf8_lossy(&stats)).as_bytes());
+        }
+        served
+    }
+
+    /// Keeps the lines that describe the server and its items. Some others describe the process of the test.
+    fn own_stats(&self, stats: &str) -> String {
+        let mut own = String::new();
+        for line in stats.split_inclusive('\n') {
+            match line.split(' ').nth(1) {
+                Some("pid") => drop(write!(own, "STAT pid {}\r\n", self.pid)),
+                Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => own += line,
+                None | Some("uptime" | "time" | "version" | "curr_items" | "total_items" | "cmd_flush") => own += line,
+                Some(_) => {}
+            }
+        }
+        own
+    }
+}

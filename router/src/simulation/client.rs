@@ -1,0 +1,170 @@
+//! A client of one router. Everything that it writes and reads goes into the history.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{Stream, connect, elapsed};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::time::timeout;
+
+use super::history::{Moment, value};
+use super::router::PORT;
+use super::world::{Broken, World};
+
+/// A running router answers every request within this time.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Write {
+    Set,
+    Add,
+    Cas(u64),
+    MetaSet,
+    Delete,
+    /// `md KEY I`. The item stays, and is marked as stale.
+    Invalidate,
+}
+
+pub(super) struct Client {
+    world: Rc<World>,
+    pub router: usize,
+    stream: Option<BufReader<Stream>>,
+}
+
+struct Exchange<'a> {
+    world: &'a World,
+    router: usize,
+    stream: &'a mut BufReader<Stream>,
+    began: Moment,
+}
+
+impl Client {
+    pub(super) fn new(world: &Rc<World>, router: usize) -> Self {
+        Self { world: Rc::clone(world), router, stream: None }
+    }
+
+    /// Sends a request and reads its reply. `None` if the router is away.
+    async fn ask<T>(&mut self, request: &str, read: impl AsyncFnOnce(Exchange<'_>) -> io::Result<T>) -> Option<T> {
+        let (world, router) = (&*self.world, self.router);
+        let began = world.history.borrow_mut().now();
+        let mut stream = self.stream.take()?;
+        let exchange = async {
+            stream.write_all(request.as_bytes()).await?;
+            read(Exchange { world, router, stream: &mut stream, began }).await
+        };
+        let answer = timeout(ANSWER_MAX, exchange).await;
+        if answer.is_err() && world.routers[router].frozen_until.get() < began.time {
+            let request = request.lines().next().unwrap_or_default();
+            world.fail(Broken::NoAnswer, format!("router {router} has not answered `{request}`"));
+        }
+        let answer = answer.ok()?.ok()?;
+        self.stream = Some(stream);
+        Some(answer)
+    }
+
+    /// Connects if needed. As behind a load balancer, only a router that has started gets new clients.
+    pub(super) async fn is_connected(&mut self) -> bool {
+        let router = &self.world.routers[self.router];
+        if self.stream.is_none() && router.frozen_until.get() <= elapsed() && self.world.running(self.router).is_some() {
+            let stream = timeout(ANSWER_MAX, connect((router.machine.address(), PORT).into())).await;
+            self.stream = stream.ok().and_then(Result::ok).map(|stream| BufReader::with_capacity(1024, stream));
+        }
+        self.stream.is_some()
+    }
+
+    /// Sends `get` or `gets`. Returns the keys that were found, and their cas uniques.
+    pub(super) async fn get(&mut self, command: &str, keys: &[String]) -> Option<Vec<(String, u64)>> {
+        self.is_connected().await;
+        let read = async |mut exchange: Exchange<'_>| {
+            let mut found = Vec::new();
+            loop {
+                let line = exchange.line().await?;
+                let words: Vec<&str> = line.split(' ').collect();
+                let ["VALUE", key, _flags, length, ref cas @ ..] = words[..] else {
+                    return Ok(found);
+                };
+                if !keys.iter().any(|asked| asked == key) {
+                    exchange.world.fail(Broken::ForeignValue, format!("nobody asked for {key}"));
+                }
+                let value = exchange.value(length).await?;
+                exchange.judge(key, &value);
+                found.push((key.to_owned(), cas.first().and_then(|cas| cas.parse().ok()).unwrap_or(0)));
+            }
+        };
+        self.ask(&format!("{command} {}\r\n", keys.join(" ")), read).await
+    }
+
+    /// Sends `mg`. A value that is marked as stale may be old.
+    pub(super) async fn meta_get(&mut self, key: &str) {
+        self.is_connected().await;
+        let read = async |mut exchange: Exchange<'_>| {
+            let line = exchange.line().await?;
+            if let ["VA", length, ref flags @ ..] = line.split(' ').collect::<Vec<_>>()[..] {
+                let value = exchange.value(length).await?;
+                if !flags.contains(&"X") {
+                    exchange.judge(key, &value);
+                }
+            }
+            Ok(())
+        };
+        self.ask(&format!("mg {key} v\r\n"), read).await;
+    }
+
+    /// Returns whether the write was acknowledged, or `None` if the router is away.
+    pub(super) async fn write(&mut self, write: Write, key: &str) -> Option<bool> {
+        if !self.is_connected().await {
+            return None;
+        }
+        let (command, successes): (_, &[&str]) = match write {
+            Write::Set => ("set", &["STORED"]),
+            Write::Add => ("add", &["STORED"]),
+            Write::Cas(_) => ("cas", &["STORED"]),
+            Write::MetaSet => ("ms", &["HD"]),
+            Write::Delete => ("delete", &["DELETED", "NOT_FOUND"]),
+            Write::Invalidate => ("md", &["HD", "NF"]),
+        };
+        let number = self.world.history.borrow_mut().begin_write(key, command, self.router);
+        let value = value(key, number);
+        let length = value.len();
+        let request = match write {
+            Write::Set | Write::Add => format!("{command} {key} 0 0 {length}\r\n{value}\r\n"),
+            Write::Cas(unique) => format!("cas {key} 0 0 {length} {unique}\r\n{value}\r\n"),
+            Write::MetaSet => format!("ms {key} {length}\r\n{value}\r\n"),
+            Write::Delete => format!("delete {key}\r\n"),
+            Write::Invalidate => format!("md {key} I\r\n"),
+        };
+        let reply = self.ask(&request, async |mut exchange| exchange.line().await).await?;
+        let is_acknowledged = successes.contains(&reply.as_str());
+        match is_acknowledged {
+            true => self.world.history.borrow_mut().acknowledge(number),
+            false => self.world.history.borrow_mut().refuse(number),
+        }
+        Some(is_acknowledged)
+    }
+}
+
+impl Exchange<'_> {
+    async fn line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        self.stream.read_line(&mut line).await?;
+        let length = line.strip_suffix("\r\n").ok_or(io::ErrorKind::UnexpectedEof)?.len();
+        line.truncate(length);
+        Ok(line)
+    }
+
+    async fn value(&mut self, length: &str) -> io::Result<Vec<u8>> {
+        let length: usize = length.parse().expect("a router writes numbers");
+        let mut value = vec![0; length + 2];
+        self.stream.read_exact(&mut value).await?;
+        value.truncate(length);
+        Ok(value)
+    }
+
+    fn judge(&self, key: &str, value: &[u8]) {
+        let judged = self.world.history.borrow_mut().read(key, value, self.router, self.began);
+        if let Err(how) = judged {
+            self.world.fail(Broken::ForeignValue, how);
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Carries out the faults of a plan, and notes when they make an impossible situation.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, elapsed};
+use tokio::time::sleep;
+
+use super::impossible::Situation;
+use super::plan::{End, Folder, Process, ServerKind, Weather};
+use super::world::{Broken, World};
+use crate::SyncPolicy;
+
+/// How often a fault looks whether a process has ended, and how long it waits for that.
+const TICK: Duration = Duration::from_millis(10);
+const KILL_WITHIN: Duration = Duration::from_millis(500);
+const STOP_WITHIN: Duration = Duration::from_secs(20);
+
+pub(super) struct Faults {
+    world: Rc<World>,
+    /// The processes that are paused or restarting.
+    away: RefCell<BTreeSet<Process>>,
+    /// The faults of each link. The newest counts.
+    links: RefCell<BTreeMap<(Process, Process), Vec<Link>>>,
+    /// The routers' folders before the first event.
+    older_folders: Vec<DiskImage>,
+    /// The routers whose disks have been slow or full.
+    bad_disks: RefCell<BTreeSet<usize>>,
+    /// The routers that have been without their coordinator.
+    unheard: RefCell<BTreeSet<usize>>,
+    apart_since: Cell<Option<Duration>>,
+}
+
+impl Faults {
+    pub(super) fn new(world: &Rc<World>) -> Self {
+        Self {
+            world: Rc::clone(world),
+            away: RefCell::default(),
+            links: RefCell::default(),
+            older_folders: world.routers.iter().map(|router| router.machine.disk_image()).collect(),
+            bad_disks: RefCell::default(),
+            unheard: RefCell::default(),
+            apart_since: Cell::default(),
+        }
+    }
+
+    /// Runs `fault`, unless the process has one already. In calm weather, only one router is away at a time.
+    async fn while_away(&self, process: Process, fault: impl Future<Output = ()>) {
+        let is_calm = self.world.cluster.weather == Weather::Calm;
+        if is_calm && !self.away.borrow().is_empty() || !self.away.borrow_mut().insert(process) {
+            return;
+        }
+        self.take_stock();
+        fault.await;
+        self.away.borrow_mut().remove(&process);
+        self.take_stock();
+    }
+
+    fn freeze(&self, process: Process, lasts: Duration) {
+        if let Process::Router(router) = process {
+            self.world.routers[router].frozen_until.set(elapsed() + lasts);
+        }
+    }
+
+    pub(super) async fn pause(&self, process: Process, lasts: Duration) {
+        let pause = async {
+            let machine = self.world.machine(process);
+            self.freeze(process, lasts);
+            machine.pause();
+            sleep(lasts).await;
+            machine.resume();
+        };
+        self.while_away(process, pause).await;
+    }
+
+    pub(super) async fn restart(&self, process: Process, (end, folder): (End, Folder), lasts: Duration, mut dice: Dice) {
+        let restart = async {
+            let (world, machine) = (&self.world, self.world.machine(process));
+            let has_saved = self.end(process, end, lasts).await;
+            let ended = elapsed();
+            sleep(lasts).await;
+            let mut items = None;
+            match process {
+                Process::Server(server) => {
+                    let saved = world.servers[server].saved.borrow();
+                    items = match folder {
+                        Folder::Same => saved.last().filter(|_| has_saved).cloned(),
+                        Folder::Older => saved.get(dice.below(saved.len())).cloned(),
+                        Folder::Empty => None,
+                    };
+                }
+                Process::Router(router) => {
+                    match folder {
+                        Folder::Same => {}
+                        Folder::Empty => machine.set_disk_image(DiskImage::default()),
+                        Folder::Older => machine.set_disk_image(self.older_folders[router].clone()),
+                    }
+                    let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
+                    let is_lost = folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
+                    if is_lost && self.unheard.borrow().contains(&router) {
+                        world.situations.borrow_mut().note(Situation::StateLost, ended, elapsed());
+                    }
+                }
+                Process::Coordinator => {}
+            }
+            world.start(process, items);
+        };
+        self.while_away(process, restart).await;
+    }
+
+    /// Ends a process. Returns whether it has saved its items.
+    async fn end(&self, process: Process, end: End, lasts: Duration) -> bool {
+        let (world, machine) = (&self.world, self.world.machine(process));
+        let mut has_saved = false;
+        match (end, process) {
+            (End::Orderly, Process::Router(router)) => {
+                if let Some(running) = world.running(router) {
+                    running.terminate.notify_one();
+                    if !has_ended(machine, STOP_WITHIN).await {
+                        world.fail(Broken::NoAnswer, format!("router {router} has not stopped"));
+                    }
+                }
+            }
+            (End::Orderly, Process::Server(server)) if world.cluster.server_kind == ServerKind::SavingNode => {
+                let server = &world.servers[server];
+                let saved = server.process.borrow().save();
+                has_saved = saved.is_some();
+                server.saved.borrow_mut().extend(saved);
+            }
+            (End::KillAfter(steps), _) => {
+                machine.kill_after(steps);
+                has_ended(machine, KILL_WITHIN).await;
+            }
+            (End::PowerFailure, _) => {
+                self.freeze(process, lasts);
+                machine.cut_power();
+            }
+            (End::Orderly | End::Kill, _) => {}
+        }
+        machine.kill();
+        has_saved
+    }
+
+    pub(super) async fn spoil_disk(&self, router: usize, state: DiskState, lasts: Duration) {
+        let machine = self.world.routers[router].machine;
+        self.bad_disks.borrow_mut().insert(router);
+        machine.set_disk_state(state);
+        sleep(lasts).await;
+        machine.set_disk_state(DiskState::Fine);
+    }
+
+    pub(super) async fn spoil_links(&self, spoiled: &[(Process, Process, Link)], lasts: Duration) {
+        let change = |change: &dyn Fn(&mut Vec<Link>, Link)| {
+            for (from, to, link) in spoiled {
+                let mut links = self.links.borrow_mut();
+                let faults = links.entry((*from, *to)).or_default();
+                change(faults, *link);
+                let link = faults.last().copied().unwrap_or_default();
+                self.world.machine(*from).set_link(self.world.machine(*to), link);
+            }
+            self.take_stock();
+        };
+        change(&|faults, link| faults.push(link));
+        sleep(lasts).await;
+        change(&|faults, link| drop(faults.iter().position(|own| *own == link).map(|at| faults.remove(at))));
+    }
+
+    /// Gives each server a new machine. Returns false if one of them has another fault.
+    pub(super) fn move_servers(&self) -> bool {
+        let is_server = |process: &Process| matches!(process, Process::Server(_));
+        let has_bad_link = |((from, to), faults): (&(Process, Process), &Vec<Link>)| {
+            !faults.is_empty() && (is_server(from) || is_server(to))
+        };
+        if self.away.borrow().iter().any(is_server) || self.links.borrow().iter().any(has_bad_link) {
+            return false;
+        }
+        for (number, server) in self.world.servers.iter().enumerate() {
+            server.machine.replace(Machine::new(&format!("s{number}'"))).kill();
+            server.saved.borrow_mut().clear();
+            self.world.start(Process::Server(number), None);
+        }
+        true
+    }
+
+    fn reaches(&self, router: usize, peer: Process) -> bool {
+        let (router, links) = (Process::Router(router), self.links.borrow());
+        let works = |link| !matches!(links.get(&link).and_then(|faults| faults.last()), Some(Link::Holds | Link::Refuses));
+        router == peer || works((router, peer)) && works((peer, router)) && !self.away.borrow().contains(&peer)
+    }
+
+    /// Looks at who reaches whom.
+    fn take_stock(&self) {
+        let cluster = &self.world.cluster;
+        let is_heard = |router: usize| {
+            let keeper = cluster.keeper().filter(|keeper| *keeper != Process::Router(router));
+            keeper.is_some_and(|keeper| self.reaches(router, keeper))
+        };
+        self.unheard.borrow_mut().extend((0..cluster.routers).filter(|router| !is_heard(*router)));
+        let channels = || (0..cluster.servers).map(Process::Server).chain(cluster.keeper());
+        let has_server = |router| (0..cluster.servers).any(|server| self.reaches(router, Process::Server(server)));
+        let are_apart = |one, other| !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel));
+        let routers = || (0..cluster.routers).filter(|router| has_server(*router));
+        if routers().any(|one| routers().any(|other| are_apart(one, other))) {
+            self.apart_since.set(self.apart_since.get().or(Some(elapsed())));
+        } else if let Some(since) = self.apart_since.take() {
+            self.world.situations.borrow_mut().note(Situation::NoCommonChannel, since, elapsed());
+        }
+    }
+}
+
+async fn has_ended(machine: Machine, patience: Duration) -> bool {
+    let until = elapsed() + patience;
+    while machine.is_alive() && elapsed() < until {
+        sleep(TICK).await;
+    }
+    !machine.is_alive()
+}

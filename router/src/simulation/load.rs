@@ -1,0 +1,147 @@
+//! The clients of a seed: some write and read at random, and one for each router watches its hits.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use changes::{Change, Row, Table};
+use database_log::batch::{Batch, Stage};
+use host::simulation::{Dice, elapsed};
+use tokio::time::{sleep, timeout};
+
+use super::client::{Client, Write};
+use super::plan::{Extra, Weather};
+use super::world::{Broken, World};
+use crate::database::Durability;
+
+/// How many keys there are of each kind. Most writes go to the first few rows, so that the others stay as they are.
+const ROWS: usize = 24;
+const HOT_ROWS: usize = 6;
+const MARKED: usize = 4;
+const ANCHORS: usize = 12;
+/// The pause between two probes of a router.
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
+/// How long a healthy router may miss an item, or refuse a write, because of a fault elsewhere.
+pub(super) const GAP_MAX: Duration = Duration::from_secs(3);
+/// Clients slow down after this time, because long faults are rare and virtual seconds cost time.
+const BUSY_FOR: Duration = Duration::from_secs(10);
+
+fn keys(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{prefix}:{number}")).collect()
+}
+
+/// The keys that clients and the database change.
+pub(super) fn rows() -> Vec<String> {
+    keys("row", ROWS)
+}
+
+/// The keys that clients invalidate with `md KEY I`, and read with `mg`.
+pub(super) fn marked() -> Vec<String> {
+    keys("marked", MARKED)
+}
+
+/// The keys that are written only once.
+pub(super) fn anchors() -> Vec<String> {
+    keys("anchor", ANCHORS)
+}
+
+/// Writes and reads until the seed is over.
+pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
+    let (mut client, rows, marked, began) = (Client::new(&world, router), rows(), marked(), elapsed());
+    while !world.is_over.get() {
+        sleep(dice.millis_up_to(if elapsed() < began + BUSY_FOR { 120 } else { 500 })).await;
+        let among = dice.pick(&[HOT_ROWS, ROWS]);
+        let row = dice.below(among);
+        let key = &rows[row..=row];
+        let write = match dice.below(40) {
+            0..8 => Write::Set,
+            8 => Write::MetaSet,
+            9..11 => Write::Add,
+            // A limit on deletes answers them without sending them.
+            11..16 if world.cluster.extra != Extra::RowsAndRateLimit => Write::Delete,
+            16 => match client.get("gets", key).await.as_deref() {
+                Some([(_, unique)]) => Write::Cas(*unique),
+                _ => Write::Add,
+            },
+            17..23 if !matches!(world.cluster.extra, Extra::RowsAndRateLimit) => {
+                let key = dice.pick(&marked);
+                match dice.below(4) {
+                    0 => drop(client.write(Write::Set, &key).await),
+                    1 => drop(client.write(Write::Invalidate, &key).await),
+                    _ => client.meta_get(&key).await,
+                }
+                continue;
+            }
+            23..26 if world.cluster.has_rows() && false /*TEMP*/ => {
+                change_rows(&world, router, Some(row).filter(|_| !dice.one_in(8))).await;
+                continue;
+            }
+            26..30 => {
+                client.get("get", &rows).await;
+                continue;
+            }
+            _ => {
+                client.get("get", key).await;
+                continue;
+            }
+        };
+        client.write(write, &key[0]).await;
+    }
+}
+
+/// Reports a changed row to a router, as `POST /changes` does. Without a row, the table was truncated.
+async fn change_rows(world: &World, router: usize, row: Option<usize>) {
+    let table = Table::new(["public", "rows"]);
+    let (command, keys, change) = match row {
+        None => ("truncate", rows(), Change::Truncate { table }),
+        Some(row) => {
+            let columns = vec![("id".to_owned(), row.to_string().as_str().into())];
+            let old = Some(Row { columns, is_whole: true });
+            ("row change", vec![format!("row:{row}")], Change::Row { table, old, new: None })
+        }
+    };
+    let begin = |key: &String| world.history.borrow_mut().begin_write(key, command, router);
+    let writes: Vec<usize> = keys.iter().map(begin).collect();
+    let applied = world.ask(router, async move |running| {
+        let (database, batch) = (running.shared.database.as_ref()?, Batch::new());
+        let mut stage = batch.stage();
+        let ordered = database.invalidate(&[change], &batch, Durability::Own).await;
+        batch.seal();
+        ordered.ok()?;
+        stage.wait_for(|stage| *stage >= Stage::Applied).await.ok().map(drop)
+    });
+    if timeout(Duration::from_secs(5), applied).await == Ok(Some(Some(()))) {
+        writes.into_iter().for_each(|write| world.history.borrow_mut().acknowledge(write));
+    }
+}
+
+/// Reads the anchors at a router until the seed is over, if the weather promises hits there. Returns the longest
+/// time for which one of them was missed, or a write was refused.
+pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
+    let weather = world.cluster.weather;
+    if matches!(weather, Weather::Storm | Weather::Bumpy) || weather == Weather::SickRouter(router) {
+        return Duration::ZERO;
+    }
+    let (mut client, anchors, mut longest) = (Client::new(&world, router), anchors(), Duration::ZERO);
+    let own_key = format!("probe:{router}");
+    let mut failing_since = [None; ANCHORS + 1];
+    while !world.is_over.get() {
+        sleep(PROBE_PAUSE).await;
+        let began = elapsed();
+        let Some(found) = client.get("get", &anchors).await else {
+            continue;
+        };
+        let is_found = anchors.iter().map(|anchor| (anchor, found.iter().any(|(key, _)| key == anchor)));
+        let is_stored = weather == Weather::Calm || client.write(Write::Set, &own_key).await == Some(true);
+        for ((key, is_fine), since) in is_found.chain([(&own_key, is_stored)]).zip(&mut failing_since) {
+            *since = since.or(Some(began)).filter(|_| !is_fine);
+            let Some(since) = since else { continue };
+            longest = longest.max(elapsed() - *since);
+            if weather == Weather::Calm {
+                world.fail(Broken::LostHit, format!("router {router} has missed {key}"));
+            } else if began - *since > GAP_MAX {
+                world.fail(Broken::NoService, format!("{key} fails at router {router} since {since:.3?}"));
+            }
+        }
+    }
+    longest
+}

@@ -1,0 +1,28 @@
+//! Runs whole clusters in one thread from a seed, and checks Hearth's promises. Routers, the store of records and
+//! the nodes' sessions are the code that ships. Only network, disks and clocks are simulated, by the crate `host`.
+//!
+//! `docs/how-it-works/simulation.md` says how to run it, and how to read a failure.
+
+mod history;
+mod plan;
+
+mod cache_server;
+mod coordinator;
+
+mod router;
+
+mod impossible;
+
+mod world;
+
+mod client;
+mod faults;
+mod operator;
+
+mod load;
+
+mod story;
+
+mod runner;
+
+mod tests;

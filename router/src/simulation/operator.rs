@@ -1,0 +1,151 @@
+//! The operator of a seed, who changes servers and routes and remembers the last wish.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{Dice, elapsed};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::plan::{Edit, Pool, Way};
+use super::router::{File, POOL};
+use super::world::World;
+use crate::control::ListChange;
+use crate::route::config::definition::ServerList;
+
+/// How long the operator waits for an answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Lists that are requested within this time have no order, because clocks differ and messages take time.
+const AT_ONCE: Duration = Duration::from_millis(100);
+
+pub(super) struct Operator {
+    world: Rc<World>,
+    /// The newest version of the configuration file.
+    file: Rc<RefCell<File>>,
+    last: RefCell<LastWish>,
+}
+
+#[derive(Default)]
+struct LastWish {
+    number: u64,
+    /// When all earlier requests had reached their routers.
+    quiet_from: Duration,
+    /// The servers that the cluster must end with, if that is certain.
+    servers: Option<Vec<String>>,
+}
+
+impl Operator {
+    pub(super) fn new(world: &Rc<World>) -> Self {
+        let file = world.routers[0].file.borrow().clone();
+        let last = LastWish { servers: Some(file.servers.clone()), ..LastWish::default() };
+        Self { world: Rc::clone(world), file: Rc::new(RefCell::new(file)), last: RefCell::new(last) }
+    }
+
+    pub(super) fn wanted(&self) -> Option<Vec<String>> {
+        self.last.borrow().servers.clone()
+    }
+
+    /// The cluster may rightly have lost or dropped the last wish.
+    pub(super) fn doubt(&self) {
+        let mut last = self.last.borrow_mut();
+        (last.number, last.servers) = (last.number + 1, None);
+    }
+
+    /// Runs a request that reaches the routers within `spread`. If it is accepted and has no rival, its servers count.
+    async fn wish(&self, servers: &[String], spread: Duration, request: impl Future<Output = bool>) {
+        self.doubt();
+        let (number, has_rival) = {
+            let mut last = self.last.borrow_mut();
+            let has_rival = elapsed() < last.quiet_from;
+            let clocks = Duration::from_millis(self.world.cluster.clocks_differ_ms);
+            let margin = if self.world.cluster.routers > 1 { AT_ONCE + clocks } else { Duration::ZERO };
+            last.quiet_from = last.quiet_from.max(elapsed() + spread + margin);
+            (last.number, has_rival)
+        };
+        if request.await && !has_rival && self.last.borrow().number == number {
+            self.last.borrow_mut().servers = Some(servers.to_vec());
+        }
+    }
+
+    pub(super) async fn request(&self, router: usize, servers: Vec<String>, way: Way, spread: Duration, mut dice: Dice) {
+        let post = || self.post(router, servers.clone(), way == Way::ApiWithForce);
+        match way {
+            Way::Api | Way::ApiWithForce => self.wish(&servers, Duration::ZERO, post()).await,
+            Way::ApiTwice => {
+                let gap_ms = dice.pick(&[0, 20, 300]);
+                let gap = dice.millis_up_to(gap_ms);
+                let again = async {
+                    sleep(gap).await;
+                    post().await
+                };
+                let both = async { tokio::join!(biased; post(), again).1 };
+                self.wish(&servers, gap, both).await;
+            }
+            Way::File if self.file.borrow().servers == servers => {}
+            Way::File => {
+                self.file.borrow_mut().servers.clone_from(&servers);
+                self.wish(&servers, spread, self.roll_out(spread, dice)).await;
+            }
+        }
+    }
+
+    async fn post(&self, router: usize, servers: Vec<String>, force: bool) -> bool {
+        let change = ListChange {
+            pool: POOL.to_owned(),
+            list: ServerList { servers, weights: None },
+            force,
+            ..ListChange::default()
+        };
+        let answer = self.world.ask(router, async move |running| running.control.change(change).await.is_ok());
+        timeout(PATIENCE, answer).await == Ok(Some(true))
+    }
+
+    pub(super) async fn abort(&self, router: usize) {
+        let abort = self.world.ask(router, async |running| drop(running.control.abort().await));
+        let no_list = async {
+            let _ = timeout(PATIENCE, abort).await;
+            false
+        };
+        self.wish(&[], Duration::ZERO, no_list).await;
+    }
+
+    pub(super) async fn edit(&self, edit: Edit, spread: Duration, dice: Dice) {
+        let pool = self.file.borrow().pool;
+        match (edit, pool) {
+            (Edit::Harmless, _) => self.file.borrow_mut().edits += 1,
+            (Edit::OtherKindOfPool, Pool::Sharded) => self.file.borrow_mut().pool = Pool::Replicated,
+            (Edit::OtherKindOfPool, Pool::Replicated) => self.file.borrow_mut().pool = Pool::Sharded,
+        }
+        if edit == Edit::OtherKindOfPool {
+            self.doubt();
+        }
+        self.roll_out(spread, dice).await;
+    }
+
+    /// Gives each router the newest file, at some time within `spread`. Returns whether all have taken it.
+    async fn roll_out(&self, spread: Duration, mut dice: Dice) -> bool {
+        let mut copies = JoinSet::new();
+        for router in 0..self.world.cluster.routers {
+            let (world, file) = (Rc::clone(&self.world), Rc::clone(&self.file));
+            let delay = spread.mul_f64(dice.pick(&[0.0, 0.1, 0.5, 1.0]));
+            copies.spawn_local(async move {
+                sleep(delay).await;
+                let file = file.borrow().clone();
+                copy_file(&world, router, file).await
+            });
+        }
+        copies.join_all().await.into_iter().all(|is_taken| is_taken)
+    }
+}
+
+/// Replaces a router's file. A router that is starting or paused reads it as soon as it can.
+async fn copy_file(world: &World, router: usize, file: File) -> bool {
+    world.routers[router].file.replace(file);
+    while world.running(router).is_none() && world.routers[router].machine.is_alive() {
+        sleep(AT_ONCE).await;
+    }
+    let json = world.routers[router].file.borrow().json(&world.cluster);
+    let load = world.ask(router, async move |running| running.control.load(json.into(), None).await.is_ok());
+    timeout(PATIENCE, load).await == Ok(Some(true))
+}

@@ -1,0 +1,348 @@
+//! What a seed means: a cluster, and the events that happen to it. A plan is plain data, so it can be printed and
+//! shrunk.
+
+use std::fmt;
+use std::time::Duration;
+
+use host::simulation::{Dice, Direction, DiskState, Link};
+
+use crate::{OnPartition, SyncPolicy};
+
+/// Events begin within this many milliseconds.
+const EVENTS_MS: u64 = 6000;
+
+#[derive(Debug, Clone)]
+pub(super) struct Plan {
+    pub seed: u64,
+    pub cluster: Cluster,
+    pub events: Vec<Event>,
+}
+
+/// Which events a seed has. The milder they are, the more the cluster must achieve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Weather {
+    /// Only planned changes. No hit may be lost.
+    Calm,
+    /// Changes of servers, while connections break and routers crash. No item may be lost for good.
+    Bumpy,
+    /// Only this router has faults. The others must keep their hits.
+    SickRouter(usize),
+    /// One replica and the coordinator are away. Reads and writes must go on.
+    ReplicaAway,
+    /// Anything. No old value may be read.
+    Storm,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Coordinator {
+    None,
+    /// The store of records runs on a machine of its own, as etcd does.
+    Separate,
+    FirstRouter,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ServerKind {
+    Node,
+    /// A node that saves its items at an orderly stop.
+    SavingNode,
+    /// A server without `hearth` commands and without a contents id.
+    Memcached,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pool {
+    Sharded,
+    Replicated,
+}
+
+/// What the route has beside its pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extra {
+    Nothing,
+    NearCache,
+    /// The last server is a failover pool.
+    Failover,
+    Ejection,
+    /// Rows of a database change, and a route changes their keys.
+    Rows,
+    /// Rows of a database change, and a route limits deletes.
+    RowsAndRateLimit,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cluster {
+    pub weather: Weather,
+    pub routers: usize,
+    pub workers: usize,
+    pub coordinator: Coordinator,
+    pub on_partition: OnPartition,
+    pub pool: Pool,
+    pub extra: Extra,
+    pub servers: usize,
+    pub server_kind: ServerKind,
+    pub server_timeout: Duration,
+    pub router_dead_after: Duration,
+    pub sync: SyncPolicy,
+    pub latency_max_ms: u64,
+    /// Each machine's clock is ahead by up to this much.
+    pub clocks_differ_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Process {
+    Router(usize),
+    Server(usize),
+    Coordinator,
+}
+
+/// How a process ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Orderly,
+    Kill,
+    /// It is killed after this many more writes to the network or the disk.
+    KillAfter(usize),
+    PowerFailure,
+}
+
+/// The folder with which a process starts again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Folder {
+    Same,
+    Empty,
+    /// A copy from an earlier time.
+    Older,
+}
+
+/// How a list of servers reaches the routers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    Api,
+    ApiWithForce,
+    /// The same request is sent twice.
+    ApiTwice,
+    /// The file reaches each router at another time.
+    File,
+}
+
+/// An edit of the routes, which reaches each router at another time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Edit {
+    /// It moves no keys.
+    Harmless,
+    /// A sharded pool becomes replicated, or the other way round.
+    OtherKindOfPool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum What {
+    Restart(Process, End, Folder),
+    Pause(Process),
+    Disk(usize, DiskState),
+    /// The link from a router to a process, and the link back.
+    Links(usize, Process, Link, Link),
+    /// A router's links to all servers.
+    NoServers(usize, Link),
+    /// All links of a process.
+    Isolate(Process, Link),
+    /// The bytes of a router's connections are delivered late. The number is a mask that chooses among them.
+    Stick(usize, Process, Direction, u8),
+    /// A router's connections break after this many bytes.
+    Cut(usize, Process, Direction, usize),
+    /// All servers but `without` are requested at a router.
+    List { router: usize, without: Option<usize>, way: Way },
+    Abort(usize),
+    Routes(Edit),
+    /// All servers end, and return empty at new addresses.
+    NewAddresses,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Event {
+    pub at: Duration,
+    pub lasts: Duration,
+    pub what: What,
+    /// Decides the details, so that they stay the same when other events are left out.
+    pub luck: u64,
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "seed {}: {:?}", self.seed, self.cluster)?;
+        for Event { at, lasts, what, .. } in &self.events {
+            writeln!(f, "  at {at:.3?} for {lasts:.3?}: {what:?}")?;
+        }
+        Ok(())
+    }
+}
+
+impl Plan {
+    pub(super) fn of(seed: u64) -> Self {
+        let mut dice = Dice(seed);
+        let cluster = Cluster::draw(&mut dice);
+        let count = 1 + dice.below(if cluster.weather == Weather::Storm { 12 } else { 6 });
+        let mut events: Vec<Event> = Vec::new();
+        for _ in 0..count {
+            // Half of the events closely follow another, where the short phases of a change are.
+            let at = match events.last() {
+                Some(last) if dice.one_in(2) => {
+                    let gap_ms = dice.pick(&[10, 100, 1500]);
+                    last.at + dice.millis_up_to(gap_ms)
+                }
+                _ => dice.millis_up_to(EVENTS_MS),
+            };
+            let usual_ms = dice.pick(&[50, 200, 500, 1000, 1000, 2000, 2000, 3000, 3000, 9000]);
+            let lasts = Duration::from_millis(usual_ms / 2) + dice.millis_up_to(usual_ms);
+            let luck = dice.roll();
+            events.extend(cluster.draw_event(&mut dice).map(|what| Event { at, lasts, what, luck }));
+        }
+        events.sort_by_key(|event| event.at);
+        Self { seed, cluster, events }
+    }
+}
+
+impl Cluster {
+    /// Routers without a coordinator share only a replicated pool with a fixed list. Failover pools and ejection
+    /// are for a single router. The manual says so.
+    fn draw(dice: &mut Dice) -> Self {
+        use {Coordinator as C, Extra as E, Weather as W};
+        let weather = [W::Calm, W::Calm, W::Bumpy, W::Bumpy, W::SickRouter(0), W::SickRouter(1), W::ReplicaAway];
+        let weather = weather.get(dice.below(20)).copied().unwrap_or(W::Storm);
+        let coordinator = match weather {
+            W::SickRouter(_) => dice.pick(&[C::Separate, C::FirstRouter]),
+            W::ReplicaAway => C::Separate,
+            _ => dice.pick(&[C::None, C::None, C::Separate, C::Separate, C::FirstRouter]),
+        };
+        let pool = match weather {
+            W::ReplicaAway => Pool::Replicated,
+            W::Calm | W::Bumpy => Pool::Sharded,
+            _ => dice.pick(&[Pool::Sharded, Pool::Sharded, Pool::Replicated]),
+        };
+        let routers = match (coordinator, pool, weather) {
+            (C::None, Pool::Sharded, _) => 1,
+            (C::None, Pool::Replicated, _) => dice.pick(&[1, 2]),
+            (_, _, W::SickRouter(_)) => dice.pick(&[2, 3]),
+            _ => dice.pick(&[1, 2, 2, 2, 3]),
+        };
+        let extra = match dice.pick(&[E::NearCache, E::Failover, E::Ejection, E::Rows, E::RowsAndRateLimit]) {
+            E::Failover | E::Ejection if routers > 1 || pool == Pool::Replicated || weather != W::Storm => E::Nothing,
+            E::NearCache | E::Rows | E::RowsAndRateLimit if dice.one_in(2) => E::Nothing,
+            extra => extra,
+        };
+        Self {
+            weather,
+            routers,
+            workers: dice.pick(&[1, 1, 2]),
+            coordinator,
+            on_partition: match weather {
+                W::Storm => dice.pick(&[OnPartition::Serve, OnPartition::Serve, OnPartition::Miss]),
+                _ => OnPartition::Serve,
+            },
+            pool,
+            extra,
+            servers: dice.pick(&[3, 3, 4]),
+            server_kind: dice.pick(&[ServerKind::Node, ServerKind::SavingNode, ServerKind::Memcached]),
+            server_timeout: Duration::from_millis(dice.pick(&[400, 1000])),
+            router_dead_after: Duration::from_secs(dice.pick(&[5, 5, 5, 60])),
+            sync: dice.pick(&[SyncPolicy::Off, SyncPolicy::Each]),
+            latency_max_ms: dice.pick(&[0, 0, 1, 3, 10]),
+            clocks_differ_ms: dice.pick(&[0, 0, 200, 5000]),
+        }
+    }
+
+    /// Whether the seed changes the list of servers and the routes.
+    pub(super) fn has_changes(&self) -> bool {
+        self.extra != Extra::Failover && (self.routers == 1 || self.coordinator != Coordinator::None)
+    }
+
+    pub(super) fn has_rows(&self) -> bool {
+        matches!(self.extra, Extra::Rows | Extra::RowsAndRateLimit)
+    }
+
+    /// The process that keeps the records for all routers.
+    pub(super) const fn keeper(&self) -> Option<Process> {
+        match self.coordinator {
+            Coordinator::None => None,
+            Coordinator::Separate => Some(Process::Coordinator),
+            Coordinator::FirstRouter => Some(Process::Router(0)),
+        }
+    }
+
+    fn draw_event(&self, dice: &mut Dice) -> Option<What> {
+        let (router, server) = (dice.below(self.routers), Process::Server(dice.below(self.servers)));
+        let steps = dice.below(30);
+        let crash = dice.pick(&[End::Kill, End::KillAfter(steps)]);
+        let outage = |dice: &mut Dice, process| match dice.below(4) {
+            0 => What::Pause(process),
+            1 => What::Isolate(process, dice.pick(&[Link::Holds, Link::Refuses])),
+            _ => What::Restart(process, dice.pick(&[End::Orderly, crash, End::PowerFailure]), Folder::Same),
+        };
+        Some(match (self.weather, dice.below(20)) {
+            (Weather::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
+            (Weather::Calm, 3..5) => What::Routes(Edit::Harmless),
+            (Weather::Calm, _) | (Weather::Bumpy, 0..10) => self.draw_list(dice),
+            (Weather::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
+            (Weather::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
+            (Weather::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),
+            (Weather::SickRouter(sick), _) => self.draw_network_fault(dice, sick),
+            (Weather::ReplicaAway, 0..10) => outage(dice, Process::Coordinator),
+            (Weather::ReplicaAway, _) => outage(dice, Process::Server(0)),
+            (Weather::Storm, 0..3) => match outage(dice, server) {
+                What::Restart(_, end, _) => What::Restart(server, end, Self::draw_folder(dice, 2)),
+                other => other,
+            },
+            (Weather::Storm, 3..6) => match outage(dice, Process::Router(router)) {
+                What::Restart(router, end, _) => What::Restart(router, end, Self::draw_folder(dice, 6)),
+                other => other,
+            },
+            (Weather::Storm, 6..8) if self.coordinator == Coordinator::Separate => outage(dice, Process::Coordinator),
+            (Weather::Storm, 6..8) => outage(dice, server),
+            (Weather::Storm, 8) => {
+                let slow = DiskState::Slow(dice.millis_up_to(1500));
+                What::Disk(router, dice.pick(&[slow, DiskState::Full]))
+            }
+            (Weather::Storm, 9..15) => self.draw_network_fault(dice, router),
+            (Weather::Storm, _) if !self.has_changes() => return dice.one_in(3).then_some(What::Routes(Edit::Harmless)),
+            (Weather::Storm, 15) => match dice.below(6) {
+                0 | 1 => What::Abort(router),
+                2 => What::NewAddresses,
+                _ => What::Routes(Edit::Harmless),
+            },
+            (Weather::Storm, 16) if self.extra != Extra::Ejection => What::Routes(Edit::OtherKindOfPool),
+            (Weather::Storm, _) => self.draw_list(dice),
+        })
+    }
+
+    fn draw_folder(dice: &mut Dice, other_one_in: usize) -> Folder {
+        match dice.one_in(other_one_in) {
+            true => dice.pick(&[Folder::Empty, Folder::Older]),
+            false => Folder::Same,
+        }
+    }
+
+    fn draw_list(&self, dice: &mut Dice) -> What {
+        What::List {
+            router: dice.below(self.routers),
+            without: Some(dice.below(self.servers + 1)).filter(|server| *server < self.servers),
+            way: dice.pick(&[Way::Api, Way::ApiWithForce, Way::ApiTwice, Way::File]),
+        }
+    }
+
+    fn draw_network_fault(&self, dice: &mut Dice, router: usize) -> What {
+        let keeper = self.keeper().filter(|keeper| *keeper != Process::Router(router) && dice.one_in(3));
+        let peer = keeper.unwrap_or(Process::Server(dice.below(self.servers)));
+        let direction = dice.pick(&[Direction::ToServer, Direction::ToServer, Direction::ToClient]);
+        let slow = Link::Slow(Duration::from_millis(dice.pick(&[5, 50, 300])));
+        match dice.below(10) {
+            0 => What::Links(router, peer, Link::Holds, Link::Open),
+            1 => What::Links(router, peer, Link::Open, Link::Holds),
+            2 => What::Links(router, peer, Link::Holds, Link::Holds),
+            3 => What::Links(router, peer, Link::Refuses, Link::Refuses),
+            4 => What::Links(router, peer, slow, slow),
+            5 => What::NoServers(router, dice.pick(&[Link::Holds, Link::Refuses])),
+            6 | 7 => What::Stick(router, peer, direction, dice.pick(&[0b0101_0101, 0b1010_1010, u8::MAX])),
+            _ => What::Cut(router, peer, direction, 1 + dice.below(300)),
+        }
+    }
+}

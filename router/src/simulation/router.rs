@@ -1,0 +1,227 @@
+//! A simulated router. It has the parts that `startup` gives a real one, as tasks instead of threads.
+
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use cluster::transition::Phase;
+use coordination::own::Own;
+use coordination::store::Store;
+use host::disk::Disk;
+use host::random;
+use host::simulation::{Listener, Machine};
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use super::coordinator::Calls;
+use super::plan::{Cluster, Coordinator, Extra, Pool};
+use crate::args::{self, Options};
+use crate::control::Control;
+use crate::shared::Shared;
+use crate::startup::assemble::{Assembled, Checked};
+use crate::startup::{StartError, background, ledger};
+use crate::worker::listener::Listeners;
+use crate::worker::{self, Worker, WorkerHandle};
+
+pub(super) const PORT: u16 = 11211;
+pub(super) const POOL: &str = "main";
+/// No real folder can have this path, so code that bypasses the simulated disk fails.
+pub(super) const STATE: &str = "/dev/null/state";
+pub(super) const NEAR_CACHE_TTL: Duration = Duration::from_secs(1);
+
+/// What a configuration file says.
+#[derive(Debug, Clone)]
+pub(super) struct File {
+    pub servers: Vec<String>,
+    pub pool: Pool,
+    /// Counts edits that move no keys.
+    pub edits: u64,
+}
+
+impl File {
+    pub(super) fn json(&self, cluster: &Cluster) -> Value {
+        let mut pools = json!({POOL: {"servers": self.servers}});
+        let route = match self.pool {
+            Pool::Sharded => json!({"type": "PoolRoute", "pool": POOL, "hash": "rendezvous"}),
+            Pool::Replicated => json!({"type": "ReplicatedPoolRoute", "pool": POOL}),
+        };
+        let route = match cluster.extra {
+            Extra::Nothing => route,
+            Extra::NearCache => {
+                let ttl_ms = NEAR_CACHE_TTL.as_secs() * 1000;
+                json!({"type": "NearCacheRoute", "target": route, "admit": "all", "ttl_ms": ttl_ms})
+            }
+            Extra::Failover => {
+                let (main, spare) = self.servers.split_at(self.servers.len() - 1);
+                pools = json!({POOL: {"servers": main}, "spare": {"servers": spare}});
+                json!({"type": "FailoverRoute", "children": [route, "PoolRoute|spare"]})
+            }
+            Extra::Ejection => {
+                pools[POOL]["auto_eject_hosts"] = true.into();
+                pools[POOL]["server_failure_limit"] = 2.into();
+                pools[POOL]["server_retry_timeout"] = 500.into();
+                route
+            }
+            Extra::Rows => json!({"type": "ModifyKeyRoute", "target": route, "ensure_key_prefix": "app:"}),
+            Extra::RowsAndRateLimit => json!({"type": "RateLimitRoute", "target": route, "rates": {"deletes_rate": 1}}),
+        };
+        pools[POOL]["connect_timeout"] = (1000 + self.edits).into();
+        json!({"pools": pools, "route": route})
+    }
+}
+
+/// A router that has started.
+pub(super) struct Running {
+    pub shared: Arc<Shared>,
+    pub control: Control,
+    /// Asks for an orderly stop.
+    pub terminate: Notify,
+}
+
+impl Running {
+    pub(super) fn is_ready(&self) -> bool {
+        self.shared.gate.is_ready()
+    }
+
+    /// The names of the pool's servers.
+    pub(super) fn servers(&self) -> Vec<String> {
+        let config = self.shared.config.load();
+        let mut servers: Vec<_> = config.servers().map(|server| format!("{}={}", server.name, server.address)).collect();
+        servers.sort();
+        servers
+    }
+
+    /// What the router still has to do, if anything.
+    pub(super) fn unrest(&self) -> Option<String> {
+        let progress = self.shared.change.progress.borrow().clone();
+        let pending: u64 = self.shared.pending().iter().map(|server| server.pending).sum();
+        if progress.phase != Phase::Steady || progress.is_waiting || !progress.delays.is_empty() {
+            Some(format!("a change waits in phase {:?}: {:?}", progress.phase, progress.delays))
+        } else if pending > 0 {
+            Some(format!("{pending} deletes are pending"))
+        } else {
+            (!self.is_ready()).then(|| "it is not ready".to_owned())
+        }
+    }
+}
+
+/// One process of a router, from the outside.
+#[derive(Clone, Default)]
+pub(super) struct RouterProcess(pub Rc<RefCell<Option<Result<Rc<Running>, String>>>>);
+
+/// What a router's process is started with.
+pub(super) struct Start {
+    pub cluster: Cluster,
+    pub file: File,
+    pub calls: Calls,
+    pub keeper: Option<Machine>,
+}
+
+impl RouterProcess {
+    pub(super) fn start(machine: Machine, start: Start) -> Self {
+        let process = Self::default();
+        let own = process.clone();
+        machine.start(host::ordered(async move {
+            if let Err(error) = own.run(machine, start).await {
+                own.0.replace(Some(Err(error.to_string())));
+            }
+            machine.kill();
+        }));
+        process
+    }
+
+    async fn run(&self, machine: Machine, start: Start) -> Result<(), StartError> {
+        let options = options(&start, machine);
+        let disk = Disk::start().map_err(StartError::Thread)?;
+        let checked = Checked::new(&options, start.cluster.workers, &[], &disk)?;
+        let listener = Listener::bind(PORT);
+        let ledger = ledger::open(&options, &checked.settings.tls, &disk)?;
+        let store = start.keeper.map(|keeper| match keeper == machine {
+            true => keep_records(&start.calls, &disk),
+            false => start.calls.client(keeper),
+        });
+        let Assembled { shared, common, driver, membership, file } =
+            checked.assemble(&options, Arc::clone(&ledger), disk, store, machine.name())?;
+
+        let (ledger_ended, has_ledger_ended) = watch::channel(false);
+        let ledger_task = host::spawn(Arc::clone(&ledger).run(membership, has_ledger_ended));
+        ledger.first_look().await;
+
+        let (mut tasks, mut workers) = (Vec::new(), Vec::new());
+        for number in 0..start.cluster.workers {
+            let (config, shared, common) = (shared.config.load_full(), Arc::clone(&shared), Arc::clone(&common));
+            let made = Worker::new(number, Listeners::default(), config, shared, common);
+            let (worker, handle) = made.map_err(StartError::Thread)?;
+            tasks.push(tokio::task::spawn_local(worker));
+            workers.push(handle);
+        }
+        let accepting = host::spawn(accept(listener, workers.clone()));
+
+        let (ended, has_ended) = watch::channel(false);
+        let (control, driver) = Control::new(Arc::clone(&shared), driver, workers.clone(), file, has_ended);
+        let driver = host::spawn(driver);
+        let is_draining = Rc::new(Cell::new(false));
+        //DATABASE
+        control.started().await;
+        let running = Rc::new(Running { shared, control, terminate: Notify::new() });
+        self.0.replace(Some(Ok(Rc::clone(&running))));
+
+        running.terminate.notified().await;
+        self.0.replace(None);
+        is_draining.set(true);
+        workers.iter().for_each(|worker| worker.send(worker::Control::Drain));
+        let drained = async {
+            for task in tasks {
+                let _ = task.await;
+            }
+        };
+        let _ = timeout(options.drain_timeout, drained).await;
+        accepting.abort();
+        workers.iter().for_each(|worker| worker.send(worker::Control::Stop));
+        for (ended, task) in [(ended, driver), (ledger_ended, ledger_task)] {
+            ended.send_replace(true);
+            let _ = timeout(options.drain_timeout, task).await;
+        }
+        Ok(())
+    }
+}
+
+/// Opens the store of records on this machine's disk, and serves it to the routers.
+pub(super) fn keep_records(calls: &Calls, disk: &Disk) -> Arc<dyn Store> {
+    let store: Arc<dyn Store> = Arc::new(Own::open(Some((disk, Path::new(STATE)))));
+    host::spawn(calls.clone().serve(Arc::clone(&store)));
+    store
+}
+
+async fn accept(listener: Listener, workers: Vec<WorkerHandle>) {
+    loop {
+        let client = listener.accept().await;
+        workers[random::below(workers.len())].send(worker::Control::Simulated(client));
+    }
+}
+
+fn options(start: &Start, machine: Machine) -> Options {
+    static DEFAULTS: LazyLock<Options> = LazyLock::new(|| {
+        Options::read(["router", "--config", "{}", "--state", STATE, "--disable-reload-configs"]).unwrap()
+    });
+    let cluster = &start.cluster;
+    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/src/simulation/rows.toml");
+    Options {
+        config: Some(start.file.json(cluster).to_string().into()),
+        coordinator: match cluster.coordinator {
+            Coordinator::None => None,
+            _ if start.keeper == Some(machine) => Some(args::Coordinator::Own),
+            _ => Some(args::Coordinator::Router("keeper:2379".to_owned())),
+        },
+        on_partition: cluster.on_partition,
+        server_timeout: cluster.server_timeout,
+        lost_router_after: cluster.router_dead_after,
+        spool_sync: cluster.sync,
+        spool: std::env::var_os("NOSTATE").is_none().then(|| STATE.into()), //TEMP
+        invalidation_rules: cluster.has_rows().then(|| rules.into()),
+        ..DEFAULTS.clone()
+    }
+}

@@ -1,0 +1,267 @@
+//! One run of a plan: the start, the events under load, the recovery, and the verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use host::simulation::{Dice, Link, elapsed, fingerprint};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use super::client::{Client, Write};
+use super::faults::Faults;
+use super::impossible::Situation;
+use super::load;
+use super::operator::Operator;
+use super::plan::{End, Event, Folder, Plan, Process, ServerKind, Way, Weather, What};
+use super::world::{Broken, World};
+
+/// A new cluster stores and finds items within this time.
+const START_MAX: Duration = Duration::from_secs(15);
+/// After the last fault, all routers store and find new items within this time.
+const RECOVERY_MAX: Duration = Duration::from_secs(15);
+/// After the last fault, all changes and deletes are done within this time, plus `--router-dead-after`.
+const REST_MAX: Duration = Duration::from_secs(30);
+const CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// The events begin at a multiple of this time, so that they are easy to find in a trace.
+const ROUND: u64 = 1;
+
+/// What a run has shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Verdict {
+    pub broken: BTreeMap<Broken, String>,
+    pub excused: BTreeSet<Situation>,
+    /// The longest time for which a router without a fault of its own missed an item or refused a write.
+    pub longest_gap: Duration,
+    pub hits: u64,
+    pub lasted: Duration,
+    pub fingerprint: u64,
+}
+
+struct Story {
+    world: Rc<World>,
+    faults: Faults,
+    operator: Operator,
+}
+
+pub(super) async fn tell(plan: Plan) -> Verdict {
+    let mut dice = Dice(!plan.seed);
+    let world = World::new(plan.cluster, &mut dice);
+    let mut longest_gap = Duration::ZERO;
+    if start(&world).await {
+        let (faults, operator) = (Faults::new(&world), Operator::new(&world));
+        let story = Rc::new(Story { world: Rc::clone(&world), faults, operator });
+        let routers = plan.cluster.routers;
+        let probes: Vec<_> = (0..routers).map(|router| spawn_local(load::probe(Rc::clone(&world), router))).collect();
+        for client in 0..routers.max(2) + 1 {
+            spawn_local(load::work(Rc::clone(&world), client % routers, Dice(dice.roll())));
+        }
+        let mut events = JoinSet::new();
+        for event in &plan.events {
+            events.spawn_local(Rc::clone(&story).happen(*event));
+        }
+        events.join_all().await;
+        story.recover().await;
+        world.is_over.set(true);
+        for probe in probes {
+            longest_gap = longest_gap.max(probe.await.unwrap());
+        }
+        read_everything(&world).await;
+    }
+    let (history, mut broken, mut excused) = (world.history.borrow(), world.broken.take(), BTreeSet::new());
+    for old in &history.old_reads {
+        match world.situations.borrow().excuse(&world.cluster, old) {
+            Some(situation) => drop(excused.insert(situation)),
+            None => drop(broken.entry(Broken::OldValue).or_insert_with(|| old.to_string())),
+        }
+    }
+    Verdict { broken, excused, longest_gap, hits: history.hits, lasted: elapsed(), fingerprint: fingerprint() }
+}
+
+/// Repeats `check` until it has no complaint. After `patience`, the last complaint breaks the promise.
+async fn eventually(world: &World, promise: Broken, patience: Duration, check: impl AsyncFn() -> Option<String>) -> bool {
+    let until = elapsed() + patience;
+    while let Some(complaint) = check().await {
+        if elapsed() > until {
+            world.fail(promise, complaint);
+            return false;
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+    true
+}
+
+/// Starts all processes, and stores all keys.
+async fn start(world: &Rc<World>) -> bool {
+    for process in world.processes() {
+        world.start(process, None);
+    }
+    let serves = async || {
+        let unrest = (0..world.cluster.routers).find_map(|router| unrest(world, router));
+        if unrest.is_some() { unrest } else { stores_and_finds(world).await }
+    };
+    let mut has_started = eventually(world, Broken::NoStart, START_MAX, serves).await;
+    let mut client = Client::new(world, 0);
+    for key in [load::anchors(), load::rows(), load::marked()].concat() {
+        if has_started && client.write(Write::Set, &key).await != Some(true) {
+            world.fail(Broken::NoStart, format!("{key} was not stored"));
+            has_started = false;
+        }
+    }
+    if has_started && world.cluster.server_kind == ServerKind::SavingNode {
+        take_snapshots(world);
+    }
+    sleep(Duration::from_secs(elapsed().as_secs() + ROUND) - elapsed()).await;
+    tracing::info!("the events begin");
+    has_started
+}
+
+/// A copy of a folder with saved items needs an orderly stop, after which the node starts again at once.
+fn take_snapshots(world: &World) {
+    if world.cluster.weather != Weather::Storm {
+        return;
+    }
+    for (number, server) in world.servers.iter().enumerate() {
+        let saved = server.process.borrow().save();
+        server.saved.borrow_mut().extend(saved.clone());
+        world.start(Process::Server(number), saved);
+    }
+}
+
+/// Stores new keys through each router, and reads them through the next. Returns what failed.
+async fn stores_and_finds(world: &Rc<World>) -> Option<String> {
+    let routers = world.cluster.routers;
+    for router in 0..routers {
+        let keys: Vec<String> = (0..8).map(|key| format!("new:{}:{key}", elapsed().as_millis())).collect();
+        let (mut writer, mut reader) = (Client::new(world, router), Client::new(world, (router + 1) % routers));
+        for key in &keys {
+            if writer.write(Write::Set, key).await != Some(true) {
+                return Some(format!("router {router} does not store {key}"));
+            }
+        }
+        if reader.get("get", &keys).await.is_none_or(|found| found.len() < keys.len()) {
+            return Some(format!("router {} does not find new keys", reader.router));
+        }
+    }
+    None
+}
+
+fn unrest(world: &World, router: usize) -> Option<String> {
+    let unrest = match (world.running(router), &*world.routers[router].process.borrow().0.borrow()) {
+        (Some(running), _) => running.unrest()?,
+        (None, Some(Err(error))) => format!("it did not start: {error}"),
+        (None, _) => "it does not run".to_owned(),
+    };
+    Some(format!("router {router}: {unrest}"))
+}
+
+/// Reads all keys at all routers. Unless there was a storm, the anchors must still be there.
+async fn read_everything(world: &Rc<World>) {
+    for router in 0..world.cluster.routers {
+        let (mut client, anchors) = (Client::new(world, router), load::anchors());
+        client.get("get", &load::rows()).await;
+        for key in load::marked() {
+            client.meta_get(&key).await;
+        }
+        let found = client.get("get", &anchors).await.map_or(0, |found| found.len());
+        if found < anchors.len() && !matches!(world.cluster.weather, Weather::Storm | Weather::ReplicaAway) {
+            world.fail(Broken::LostItem, format!("router {router} finds {found} of {} anchors", anchors.len()));
+        }
+    }
+}
+
+impl Story {
+    async fn happen(self: Rc<Self>, event: Event) {
+        let (Event { at, lasts, what, luck }, Self { world, faults, operator }) = (event, &*self);
+        sleep(at).await;
+        tracing::info!("begins: {what:?}");
+        let both_ways = |one, other, link| [(one, other, link), (other, one, link)];
+        let connections = |router, peer| world.machine(Process::Router(router)).connections_to(world.machine(peer));
+        match what {
+            What::Restart(process, end, folder) => {
+                // A request that only waits in a router's memory or folder is lost with it.
+                let may_forget = matches!(process, Process::Router(_)) && (end, folder) != (End::Orderly, Folder::Same);
+                may_forget.then(|| operator.doubt());
+                faults.restart(process, (end, folder), lasts, Dice(luck)).await;
+                may_forget.then(|| operator.doubt());
+            }
+            What::Pause(process) => faults.pause(process, lasts).await,
+            What::Disk(router, state) => {
+                faults.spoil_disk(router, state, lasts).await;
+            }
+            What::Links(router, peer, there, back) => {
+                let router = Process::Router(router);
+                faults.spoil_links(&[(router, peer, there), (peer, router, back)], lasts).await;
+            }
+            What::NoServers(router, link) => {
+                let servers = (0..world.cluster.servers).map(Process::Server);
+                let links = servers.flat_map(|server| both_ways(Process::Router(router), server, link));
+                faults.spoil_links(&links.collect::<Vec<_>>(), lasts).await;
+            }
+            What::Isolate(process, link) => {
+                let others = world.processes().into_iter().filter(|other| *other != process);
+                let links: Vec<(_, _, Link)> = others.flat_map(|other| both_ways(process, other, link)).collect();
+                faults.spoil_links(&links, lasts).await;
+            }
+            What::Stick(router, peer, direction, mask) => {
+                for (number, connection) in connections(router, peer).into_iter().enumerate() {
+                    if mask >> (number % 8) & 1 == 1 {
+                        connection.stick(direction, lasts);
+                    }
+                }
+                sleep(lasts).await;
+            }
+            What::Cut(router, peer, direction, bytes) => {
+                let (until, mut doomed) = (elapsed() + lasts.min(Duration::from_secs(1)), Vec::new());
+                while elapsed() < until {
+                    for connection in connections(router, peer) {
+                        if !doomed.contains(&connection) {
+                            connection.cut_after(direction, Some(bytes));
+                            doomed.push(connection);
+                        }
+                    }
+                    sleep(Duration::from_millis(5)).await;
+                }
+                doomed.into_iter().for_each(|connection| connection.cut_after(direction, None));
+            }
+            What::List { router, without, way } => operator.request(router, world.list(without), way, lasts, Dice(luck)).await,
+            What::Abort(router) => operator.abort(router).await,
+            What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,
+            What::NewAddresses if faults.move_servers() => {
+                operator.request(0, world.list(None), Way::File, lasts, Dice(luck)).await;
+            }
+            What::NewAddresses => {}
+        }
+        tracing::info!("ends: {what:?}");
+    }
+
+    /// Waits until the cluster serves and rests by itself, with the servers that were wanted last.
+    async fn recover(&self) {
+        let world = &self.world;
+        let routers = || 0..world.cluster.routers;
+        // A supervisor restarts a router that could not start, for example on a full disk.
+        for router in routers().filter(|router| !world.routers[*router].machine.is_alive()) {
+            world.start(Process::Router(router), None);
+        }
+        let patience = REST_MAX + world.cluster.router_dead_after;
+        if self.operator.wanted().is_none() {
+            let is_accepted = async || {
+                sleep(CHECK_PAUSE).await;
+                self.operator.request(0, world.list(None), Way::ApiWithForce, Duration::ZERO, Dice(0)).await;
+                self.operator.wanted().is_none().then(|| "router 0 accepts no list of servers".to_owned())
+            };
+            eventually(world, Broken::NoRecovery, patience, is_accepted).await;
+        }
+        eventually(world, Broken::NoRecovery, RECOVERY_MAX, async || stores_and_finds(world).await).await;
+        let rests = async || routers().find_map(|router| unrest(world, router));
+        let has_wanted_servers = async || {
+            let wanted = self.operator.wanted()?;
+            let servers = routers().filter_map(|router| Some((router, world.running(router)?.servers())));
+            let mut others = servers.filter(|(_, servers)| *servers != wanted);
+            others.next().map(|(router, servers)| format!("router {router} uses {servers:?}, not {wanted:?}"))
+        };
+        let _ = eventually(world, Broken::NoRest, patience, rests).await
+            && eventually(world, Broken::WrongServers, patience, has_wanted_servers).await
+            && eventually(world, Broken::NoRest, patience, rests).await;
+    }
+}
