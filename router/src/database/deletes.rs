@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::unix::net::UnixStream as StdStream;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,8 +15,8 @@ use bytes::BytesMut;
 use invalidation::key_file::{KeyFile, Keys};
 use invalidation::{Ack, AckOutcome, Ledger};
 use servers::clock;
+use servers::stream::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tracing::warn;
 
@@ -37,13 +36,7 @@ const ENCODED_KEY_MAX_BYTES: usize = 186;
 
 /// A callback that opens a client connection to a worker. The error `NotConnected` means that the router no
 /// longer accepts requests.
-pub(crate) type Connect = Arc<dyn Fn() -> io::Result<StdStream> + Send + Sync>;
-
-fn connect(connect: &Connect) -> io::Result<UnixStream> {
-    let stream = connect()?;
-    stream.set_nonblocking(true)?;
-    UnixStream::from_std(stream)
-}
+pub(crate) type Connect = Arc<dyn Fn() -> io::Result<Box<dyn Stream>> + Send + Sync>;
 
 fn is_plain(key: &[u8]) -> bool {
     key.iter().all(|byte| *byte > b' ' && *byte != 0x7F)
@@ -140,7 +133,7 @@ impl<'d> Sender<'d> {
     /// Sends deletes until the router accepts no more requests.
     pub(super) async fn run(mut self, open: &Connect, mut orders: mpsc::Receiver<(Delete, Durability)>) {
         loop {
-            match connect(open) {
+            match open() {
                 Ok(stream) => {
                     if self.send(stream, &mut orders).await.is_ok() {
                         return;

@@ -38,7 +38,8 @@ impl CacheServer {
         let server = Self::default();
         let own = server.clone();
         machine.start(async move {
-            own.0.replace(Some(Process::start(random::u64(), now(), saved.as_ref())));
+            own.0
+                .replace(Some(Process::start(random::u64(), now(), saved.as_ref())));
             let running = Rc::new(Running {
                 server: own,
                 kind,
@@ -97,7 +98,10 @@ impl Running {
         }
         let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());
         let mut process = self.server.0.borrow_mut();
-        let served = process.as_mut().expect("it runs").serve(connection, now(), input, out);
+        let served = process
+            .as_mut()
+            .expect("it runs")
+            .serve(connection, now(), input, out);
         if is_stats {
             let stats = out.split_off(before);
             out.extend_from_slice(self.own_stats(&String::from_utf8_lossy(&stats)).as_bytes());
@@ -111,8 +115,12 @@ impl Running {
         for line in stats.split_inclusive('\n') {
             match line.split(' ').nth(1) {
                 Some("pid") => drop(write!(own, "STAT pid {}\r\n", self.pid)),
-                Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => own += line,
-                None | Some("uptime" | "time" | "version" | "curr_items" | "total_items" | "cmd_flush") => own += line,
+                Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => {
+                    own += line
+                }
+                None | Some("uptime" | "time" | "version" | "curr_items" | "total_items" | "cmd_flush") => {
+                    own += line
+                }
                 Some(_) => {}
             }
         }

@@ -41,22 +41,39 @@ struct Exchange<'a> {
 
 impl Client {
     pub(super) fn new(world: &Rc<World>, router: usize) -> Self {
-        Self { world: Rc::clone(world), router, stream: None }
+        Self {
+            world: Rc::clone(world),
+            router,
+            stream: None,
+        }
     }
 
     /// Sends a request and reads its reply. `None` if the router is away.
-    async fn ask<T>(&mut self, request: &str, read: impl AsyncFnOnce(Exchange<'_>) -> io::Result<T>) -> Option<T> {
+    async fn ask<T>(
+        &mut self,
+        request: &str,
+        read: impl AsyncFnOnce(Exchange<'_>) -> io::Result<T>,
+    ) -> Option<T> {
         let (world, router) = (&*self.world, self.router);
         let began = world.history.borrow_mut().now();
         let mut stream = self.stream.take()?;
         let exchange = async {
             stream.write_all(request.as_bytes()).await?;
-            read(Exchange { world, router, stream: &mut stream, began }).await
+            read(Exchange {
+                world,
+                router,
+                stream: &mut stream,
+                began,
+            })
+            .await
         };
         let answer = timeout(ANSWER_MAX, exchange).await;
         if answer.is_err() && world.routers[router].frozen_until.get() < began.time {
             let request = request.lines().next().unwrap_or_default();
-            world.fail(Broken::NoAnswer, format!("router {router} has not answered `{request}`"));
+            world.fail(
+                Broken::NoAnswer,
+                format!("router {router} has not answered `{request}`"),
+            );
         }
         let answer = answer.ok()?.ok()?;
         self.stream = Some(stream);
@@ -66,9 +83,15 @@ impl Client {
     /// Connects if needed. As behind a load balancer, only a router that has started gets new clients.
     pub(super) async fn is_connected(&mut self) -> bool {
         let router = &self.world.routers[self.router];
-        if self.stream.is_none() && router.frozen_until.get() <= elapsed() && self.world.running(self.router).is_some() {
+        if self.stream.is_none()
+            && router.frozen_until.get() <= elapsed()
+            && self.world.running(self.router).is_some()
+        {
             let stream = timeout(ANSWER_MAX, connect((router.machine.address(), PORT).into())).await;
-            self.stream = stream.ok().and_then(Result::ok).map(|stream| BufReader::with_capacity(1024, stream));
+            self.stream = stream
+                .ok()
+                .and_then(Result::ok)
+                .map(|stream| BufReader::with_capacity(1024, stream));
         }
         self.stream.is_some()
     }
@@ -85,11 +108,16 @@ impl Client {
                     return Ok(found);
                 };
                 if !keys.iter().any(|asked| asked == key) {
-                    exchange.world.fail(Broken::ForeignValue, format!("nobody asked for {key}"));
+                    exchange
+                        .world
+                        .fail(Broken::ForeignValue, format!("nobody asked for {key}"));
                 }
                 let value = exchange.value(length).await?;
                 exchange.judge(key, &value);
-                found.push((key.to_owned(), cas.first().and_then(|cas| cas.parse().ok()).unwrap_or(0)));
+                found.push((
+                    key.to_owned(),
+                    cas.first().and_then(|cas| cas.parse().ok()).unwrap_or(0),
+                ));
             }
         };
         self.ask(&format!("{command} {}\r\n", keys.join(" ")), read).await
@@ -124,7 +152,11 @@ impl Client {
             Write::Delete => ("delete", &["DELETED", "NOT_FOUND"]),
             Write::Invalidate => ("md", &["HD", "NF"]),
         };
-        let number = self.world.history.borrow_mut().begin_write(key, command, self.router);
+        let number = self
+            .world
+            .history
+            .borrow_mut()
+            .begin_write(key, command, self.router);
         let value = value(key, number);
         let length = value.len();
         let request = match write {
@@ -134,7 +166,9 @@ impl Client {
             Write::Delete => format!("delete {key}\r\n"),
             Write::Invalidate => format!("md {key} I\r\n"),
         };
-        let reply = self.ask(&request, async |mut exchange| exchange.line().await).await?;
+        let reply = self
+            .ask(&request, async |mut exchange| exchange.line().await)
+            .await?;
         let is_acknowledged = successes.contains(&reply.as_str());
         match is_acknowledged {
             true => self.world.history.borrow_mut().acknowledge(number),
@@ -148,7 +182,10 @@ impl Exchange<'_> {
     async fn line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         self.stream.read_line(&mut line).await?;
-        let length = line.strip_suffix("\r\n").ok_or(io::ErrorKind::UnexpectedEof)?.len();
+        let length = line
+            .strip_suffix("\r\n")
+            .ok_or(io::ErrorKind::UnexpectedEof)?
+            .len();
         line.truncate(length);
         Ok(line)
     }
@@ -162,7 +199,11 @@ impl Exchange<'_> {
     }
 
     fn judge(&self, key: &str, value: &[u8]) {
-        let judged = self.world.history.borrow_mut().read(key, value, self.router, self.began);
+        let judged = self
+            .world
+            .history
+            .borrow_mut()
+            .read(key, value, self.router, self.began);
         if let Err(how) = judged {
             self.world.fail(Broken::ForeignValue, how);
         }

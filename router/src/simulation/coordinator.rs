@@ -94,23 +94,28 @@ impl Client {
 impl Store for Client {
     async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         let prefix = prefix.to_owned();
-        self.call(REPLY_TIMEOUT, async move |store| store.read(&prefix).await).await
+        self.call(REPLY_TIMEOUT, async move |store| store.read(&prefix).await)
+            .await
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
-        self.call(REPLY_TIMEOUT, async move |store| store.swap(swap).await).await
+        self.call(REPLY_TIMEOUT, async move |store| store.swap(swap).await)
+            .await
     }
 
     async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError> {
         let (prefix, patience) = (prefix.to_owned(), WATCH_MAX + REPLY_TIMEOUT);
-        self.call(patience, async move |store| store.watch(&prefix, since).await).await
+        self.call(patience, async move |store| store.watch(&prefix, since).await)
+            .await
     }
 
     async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
-        self.call(REPLY_TIMEOUT, async move |store| store.open_session(ttl).await).await
+        self.call(REPLY_TIMEOUT, async move |store| store.open_session(ttl).await)
+            .await
     }
 
     async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
-        self.call(REPLY_TIMEOUT, async move |store| store.renew(session).await).await
+        self.call(REPLY_TIMEOUT, async move |store| store.renew(session).await)
+            .await
     }
 }

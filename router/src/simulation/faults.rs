@@ -39,7 +39,11 @@ impl Faults {
             world: Rc::clone(world),
             away: RefCell::default(),
             links: RefCell::default(),
-            older_folders: world.routers.iter().map(|router| router.machine.disk_image()).collect(),
+            older_folders: world
+                .routers
+                .iter()
+                .map(|router| router.machine.disk_image())
+                .collect(),
             bad_disks: RefCell::default(),
             unheard: RefCell::default(),
             apart_since: Cell::default(),
@@ -75,7 +79,13 @@ impl Faults {
         self.while_away(process, pause).await;
     }
 
-    pub(super) async fn restart(&self, process: Process, (end, folder): (End, Folder), lasts: Duration, mut dice: Dice) {
+    pub(super) async fn restart(
+        &self,
+        process: Process,
+        (end, folder): (End, Folder),
+        lasts: Duration,
+        mut dice: Dice,
+    ) {
         let restart = async {
             let (world, machine) = (&self.world, self.world.machine(process));
             let has_saved = self.end(process, end, lasts).await;
@@ -98,9 +108,13 @@ impl Faults {
                         Folder::Older => machine.set_disk_image(self.older_folders[router].clone()),
                     }
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
-                    let is_lost = folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
+                    let is_lost =
+                        folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
                     if is_lost && self.unheard.borrow().contains(&router) {
-                        world.situations.borrow_mut().note(Situation::StateLost, ended, elapsed());
+                        world
+                            .situations
+                            .borrow_mut()
+                            .note(Situation::StateLost, ended, elapsed());
                     }
                 }
                 Process::Coordinator => {}
@@ -123,7 +137,9 @@ impl Faults {
                     }
                 }
             }
-            (End::Orderly, Process::Server(server)) if world.cluster.server_kind == ServerKind::SavingNode => {
+            (End::Orderly, Process::Server(server))
+                if world.cluster.server_kind == ServerKind::SavingNode =>
+            {
                 let server = &world.servers[server];
                 let saved = server.process.borrow().save();
                 has_saved = saved.is_some();
@@ -164,7 +180,14 @@ impl Faults {
         };
         change(&|faults, link| faults.push(link));
         sleep(lasts).await;
-        change(&|faults, link| drop(faults.iter().position(|own| *own == link).map(|at| faults.remove(at))));
+        change(&|faults, link| {
+            drop(
+                faults
+                    .iter()
+                    .position(|own| *own == link)
+                    .map(|at| faults.remove(at)),
+            )
+        });
     }
 
     /// Gives each server a new machine. Returns false if one of them has another fault.
@@ -177,7 +200,10 @@ impl Faults {
             return false;
         }
         for (number, server) in self.world.servers.iter().enumerate() {
-            server.machine.replace(Machine::new(&format!("s{number}'"))).kill();
+            server
+                .machine
+                .replace(Machine::new(&format!("s{number}'")))
+                .kill();
             server.saved.borrow_mut().clear();
             self.world.start(Process::Server(number), None);
         }
@@ -186,26 +212,42 @@ impl Faults {
 
     fn reaches(&self, router: usize, peer: Process) -> bool {
         let (router, links) = (Process::Router(router), self.links.borrow());
-        let works = |link| !matches!(links.get(&link).and_then(|faults| faults.last()), Some(Link::Holds | Link::Refuses));
-        router == peer || works((router, peer)) && works((peer, router)) && !self.away.borrow().contains(&peer)
+        let works = |link| {
+            !matches!(
+                links.get(&link).and_then(|faults| faults.last()),
+                Some(Link::Holds | Link::Refuses)
+            )
+        };
+        router == peer
+            || works((router, peer)) && works((peer, router)) && !self.away.borrow().contains(&peer)
     }
 
     /// Looks at who reaches whom.
     fn take_stock(&self) {
         let cluster = &self.world.cluster;
         let is_heard = |router: usize| {
-            let keeper = cluster.keeper().filter(|keeper| *keeper != Process::Router(router));
+            let keeper = cluster
+                .keeper()
+                .filter(|keeper| *keeper != Process::Router(router));
             keeper.is_some_and(|keeper| self.reaches(router, keeper))
         };
-        self.unheard.borrow_mut().extend((0..cluster.routers).filter(|router| !is_heard(*router)));
+        self.unheard
+            .borrow_mut()
+            .extend((0..cluster.routers).filter(|router| !is_heard(*router)));
         let channels = || (0..cluster.servers).map(Process::Server).chain(cluster.keeper());
-        let has_server = |router| (0..cluster.servers).any(|server| self.reaches(router, Process::Server(server)));
-        let are_apart = |one, other| !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel));
+        let has_server =
+            |router| (0..cluster.servers).any(|server| self.reaches(router, Process::Server(server)));
+        let are_apart = |one, other| {
+            !channels().any(|channel| self.reaches(one, channel) && self.reaches(other, channel))
+        };
         let routers = || (0..cluster.routers).filter(|router| has_server(*router));
         if routers().any(|one| routers().any(|other| are_apart(one, other))) {
             self.apart_since.set(self.apart_since.get().or(Some(elapsed())));
         } else if let Some(since) = self.apart_since.take() {
-            self.world.situations.borrow_mut().note(Situation::NoCommonChannel, since, elapsed());
+            self.world
+                .situations
+                .borrow_mut()
+                .note(Situation::NoCommonChannel, since, elapsed());
         }
     }
 }

@@ -55,7 +55,10 @@ pub(super) fn value(key: &str, write: usize) -> String {
 impl History {
     pub(super) fn now(&mut self) -> Moment {
         self.order += 1;
-        Moment { order: self.order, time: elapsed() }
+        Moment {
+            order: self.order,
+            time: elapsed(),
+        }
     }
 
     /// Returns the number of the write.
@@ -81,22 +84,43 @@ impl History {
         let now = self.now();
         let write = &mut self.writes[number];
         (write.answered, write.is_acknowledged) = (Some(now), true);
-        self.acknowledged.entry(write.key.clone()).or_default().push(number);
+        self.acknowledged
+            .entry(write.key.clone())
+            .or_default()
+            .push(number);
     }
 
     /// Judges a hit. It is an error if nobody wrote this value for this key.
-    pub(super) fn read(&mut self, key: &str, found: &[u8], router: usize, began: Moment) -> Result<(), String> {
+    pub(super) fn read(
+        &mut self,
+        key: &str,
+        found: &[u8],
+        router: usize,
+        began: Moment,
+    ) -> Result<(), String> {
         let (now, found) = (self.now(), String::from_utf8_lossy(found));
-        let number = found.strip_prefix(key).and_then(|rest| rest.strip_prefix('=')?.parse::<usize>().ok());
-        let write = number.and_then(|number| self.writes.get_mut(number)).filter(|write| write.key == key);
+        let number = found
+            .strip_prefix(key)
+            .and_then(|rest| rest.strip_prefix('=')?.parse::<usize>().ok());
+        let write = number
+            .and_then(|number| self.writes.get_mut(number))
+            .filter(|write| write.key == key);
         let write = write.ok_or_else(|| format!("router {router} returned {found:?} for {key}"))?;
         let first_read = *write.first_read.get_or_insert(now);
-        let settled = write.answered.map_or(first_read, |answered| answered.min(first_read));
+        let settled = write
+            .answered
+            .map_or(first_read, |answered| answered.min(first_read));
         let value = write.clone();
         let acknowledged = self.acknowledged.get(key).into_iter().flatten();
         let mut acknowledged = acknowledged.map(|number| &self.writes[*number]);
-        if let Some(newer) = acknowledged.find(|newer| newer.began > settled && newer.answered < Some(began)) {
-            self.old_reads.push(OldRead { router, began, value, newer: newer.clone() });
+        if let Some(newer) = acknowledged.find(|newer| newer.began > settled && newer.answered < Some(began))
+        {
+            self.old_reads.push(OldRead {
+                router,
+                began,
+                value,
+                newer: newer.clone(),
+            });
         }
         self.hits += 1;
         Ok(())
@@ -105,8 +129,18 @@ impl History {
 
 impl fmt::Display for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { command, key, router, began, .. } = self;
-        write!(f, "`{command} {key}` at router {router}, sent at {:.3?}, ", began.time)?;
+        let Self {
+            command,
+            key,
+            router,
+            began,
+            ..
+        } = self;
+        write!(
+            f,
+            "`{command} {key}` at router {router}, sent at {:.3?}, ",
+            began.time
+        )?;
         match (self.answered, self.is_acknowledged) {
             (Some(answered), true) => write!(f, "acknowledged at {:.3?}", answered.time),
             (Some(answered), false) => write!(f, "refused at {:.3?}", answered.time),
@@ -117,8 +151,17 @@ impl fmt::Display for Write {
 
 impl fmt::Display for OldRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { router, began, value, newer } = self;
-        write!(f, "at {:.3?}, router {router} returned the value of {value}, in spite of {newer}", began.time)
+        let Self {
+            router,
+            began,
+            value,
+            newer,
+        } = self;
+        write!(
+            f,
+            "at {:.3?}, router {router} returned the value of {value}, in spite of {newer}",
+            began.time
+        )
     }
 }
 

@@ -28,14 +28,19 @@ impl Situations {
 
     /// A situation excuses only values that were written before it ended, and reads after it began.
     pub(super) fn excuse(&self, cluster: &Cluster, old: &OldRead) -> Option<Situation> {
-        let replaced = old.newer.answered.map_or(Duration::ZERO, |answered| answered.time);
+        let replaced = old
+            .newer
+            .answered
+            .map_or(Duration::ZERO, |answered| answered.time);
         if cluster.extra == Extra::NearCache
             && old.router != old.newer.router
             && old.began.time <= replaced + NEAR_CACHE_TTL
         {
             return Some(Situation::NearCacheOfAnotherRouter);
         }
-        let covers = |(_, from, until): &&(_, Duration, Duration)| old.value.began.time <= *until && old.began.time >= *from;
+        let covers = |(_, from, until): &&(_, Duration, Duration)| {
+            old.value.began.time <= *until && old.began.time >= *from
+        };
         self.0.iter().find(covers).map(|(situation, ..)| *situation)
     }
 }

@@ -71,7 +71,7 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
                 }
                 continue;
             }
-            23..26 if world.cluster.has_rows() && false /*TEMP*/ => {
+            23..26 if world.cluster.has_rows() => {
                 change_rows(&world, router, Some(row).filter(|_| !dice.one_in(8))).await;
                 continue;
             }
@@ -95,8 +95,19 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) {
         None => ("truncate", rows(), Change::Truncate { table }),
         Some(row) => {
             let columns = vec![("id".to_owned(), row.to_string().as_str().into())];
-            let old = Some(Row { columns, is_whole: true });
-            ("row change", vec![format!("row:{row}")], Change::Row { table, old, new: None })
+            let old = Some(Row {
+                columns,
+                is_whole: true,
+            });
+            (
+                "row change",
+                vec![format!("row:{row}")],
+                Change::Row {
+                    table,
+                    old,
+                    new: None,
+                },
+            )
         }
     };
     let begin = |key: &String| world.history.borrow_mut().begin_write(key, command, router);
@@ -107,10 +118,16 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) {
         let ordered = database.invalidate(&[change], &batch, Durability::Own).await;
         batch.seal();
         ordered.ok()?;
-        stage.wait_for(|stage| *stage >= Stage::Applied).await.ok().map(drop)
+        stage
+            .wait_for(|stage| *stage >= Stage::Applied)
+            .await
+            .ok()
+            .map(drop)
     });
     if timeout(Duration::from_secs(5), applied).await == Ok(Some(Some(()))) {
-        writes.into_iter().for_each(|write| world.history.borrow_mut().acknowledge(write));
+        writes
+            .into_iter()
+            .for_each(|write| world.history.borrow_mut().acknowledge(write));
     }
 }
 
@@ -130,7 +147,9 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         let Some(found) = client.get("get", &anchors).await else {
             continue;
         };
-        let is_found = anchors.iter().map(|anchor| (anchor, found.iter().any(|(key, _)| key == anchor)));
+        let is_found = anchors
+            .iter()
+            .map(|anchor| (anchor, found.iter().any(|(key, _)| key == anchor)));
         let is_stored = weather == Weather::Calm || client.write(Write::Set, &own_key).await == Some(true);
         for ((key, is_fine), since) in is_found.chain([(&own_key, is_stored)]).zip(&mut failing_since) {
             *since = since.or(Some(began)).filter(|_| !is_fine);
@@ -139,7 +158,10 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
             if weather == Weather::Calm {
                 world.fail(Broken::LostHit, format!("router {router} has missed {key}"));
             } else if began - *since > GAP_MAX {
-                world.fail(Broken::NoService, format!("{key} fails at router {router} since {since:.3?}"));
+                world.fail(
+                    Broken::NoService,
+                    format!("{key} fails at router {router} since {since:.3?}"),
+                );
             }
         }
     }

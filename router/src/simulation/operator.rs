@@ -38,8 +38,15 @@ struct LastWish {
 impl Operator {
     pub(super) fn new(world: &Rc<World>) -> Self {
         let file = world.routers[0].file.borrow().clone();
-        let last = LastWish { servers: Some(file.servers.clone()), ..LastWish::default() };
-        Self { world: Rc::clone(world), file: Rc::new(RefCell::new(file)), last: RefCell::new(last) }
+        let last = LastWish {
+            servers: Some(file.servers.clone()),
+            ..LastWish::default()
+        };
+        Self {
+            world: Rc::clone(world),
+            file: Rc::new(RefCell::new(file)),
+            last: RefCell::new(last),
+        }
     }
 
     pub(super) fn wanted(&self) -> Option<Vec<String>> {
@@ -59,7 +66,11 @@ impl Operator {
             let mut last = self.last.borrow_mut();
             let has_rival = elapsed() < last.quiet_from;
             let clocks = Duration::from_millis(self.world.cluster.clocks_differ_ms);
-            let margin = if self.world.cluster.routers > 1 { AT_ONCE + clocks } else { Duration::ZERO };
+            let margin = if self.world.cluster.routers > 1 {
+                AT_ONCE + clocks
+            } else {
+                Duration::ZERO
+            };
             last.quiet_from = last.quiet_from.max(elapsed() + spread + margin);
             (last.number, has_rival)
         };
@@ -68,7 +79,14 @@ impl Operator {
         }
     }
 
-    pub(super) async fn request(&self, router: usize, servers: Vec<String>, way: Way, spread: Duration, mut dice: Dice) {
+    pub(super) async fn request(
+        &self,
+        router: usize,
+        servers: Vec<String>,
+        way: Way,
+        spread: Duration,
+        mut dice: Dice,
+    ) {
         let post = || self.post(router, servers.clone(), way == Way::ApiWithForce);
         match way {
             Way::Api | Way::ApiWithForce => self.wish(&servers, Duration::ZERO, post()).await,
@@ -93,16 +111,23 @@ impl Operator {
     async fn post(&self, router: usize, servers: Vec<String>, force: bool) -> bool {
         let change = ListChange {
             pool: POOL.to_owned(),
-            list: ServerList { servers, weights: None },
+            list: ServerList {
+                servers,
+                weights: None,
+            },
             force,
             ..ListChange::default()
         };
-        let answer = self.world.ask(router, async move |running| running.control.change(change).await.is_ok());
+        let answer = self.world.ask(router, async move |running| {
+            running.control.change(change).await.is_ok()
+        });
         timeout(PATIENCE, answer).await == Ok(Some(true))
     }
 
     pub(super) async fn abort(&self, router: usize) {
-        let abort = self.world.ask(router, async |running| drop(running.control.abort().await));
+        let abort = self
+            .world
+            .ask(router, async |running| drop(running.control.abort().await));
         let no_list = async {
             let _ = timeout(PATIENCE, abort).await;
             false
@@ -146,6 +171,8 @@ async fn copy_file(world: &World, router: usize, file: File) -> bool {
         sleep(AT_ONCE).await;
     }
     let json = world.routers[router].file.borrow().json(&world.cluster);
-    let load = world.ask(router, async move |running| running.control.load(json.into(), None).await.is_ok());
+    let load = world.ask(router, async move |running| {
+        running.control.load(json.into(), None).await.is_ok()
+    });
     timeout(PATIENCE, load).await == Ok(Some(true))
 }

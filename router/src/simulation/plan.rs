@@ -151,7 +151,11 @@ pub(super) enum What {
     /// A router's connections break after this many bytes.
     Cut(usize, Process, Direction, usize),
     /// All servers but `without` are requested at a router.
-    List { router: usize, without: Option<usize>, way: Way },
+    List {
+        router: usize,
+        without: Option<usize>,
+        way: Way,
+    },
     Abort(usize),
     Routes(Edit),
     /// All servers end, and return empty at new addresses.
@@ -195,10 +199,19 @@ impl Plan {
             let usual_ms = dice.pick(&[50, 200, 500, 1000, 1000, 2000, 2000, 3000, 3000, 9000]);
             let lasts = Duration::from_millis(usual_ms / 2) + dice.millis_up_to(usual_ms);
             let luck = dice.roll();
-            events.extend(cluster.draw_event(&mut dice).map(|what| Event { at, lasts, what, luck }));
+            events.extend(cluster.draw_event(&mut dice).map(|what| Event {
+                at,
+                lasts,
+                what,
+                luck,
+            }));
         }
         events.sort_by_key(|event| event.at);
-        Self { seed, cluster, events }
+        Self {
+            seed,
+            cluster,
+            events,
+        }
     }
 }
 
@@ -207,7 +220,15 @@ impl Cluster {
     /// are for a single router. The manual says so.
     fn draw(dice: &mut Dice) -> Self {
         use {Coordinator as C, Extra as E, Weather as W};
-        let weather = [W::Calm, W::Calm, W::Bumpy, W::Bumpy, W::SickRouter(0), W::SickRouter(1), W::ReplicaAway];
+        let weather = [
+            W::Calm,
+            W::Calm,
+            W::Bumpy,
+            W::Bumpy,
+            W::SickRouter(0),
+            W::SickRouter(1),
+            W::ReplicaAway,
+        ];
         let weather = weather.get(dice.below(20)).copied().unwrap_or(W::Storm);
         let coordinator = match weather {
             W::SickRouter(_) => dice.pick(&[C::Separate, C::FirstRouter]),
@@ -225,8 +246,16 @@ impl Cluster {
             (_, _, W::SickRouter(_)) => dice.pick(&[2, 3]),
             _ => dice.pick(&[1, 2, 2, 2, 3]),
         };
-        let extra = match dice.pick(&[E::NearCache, E::Failover, E::Ejection, E::Rows, E::RowsAndRateLimit]) {
-            E::Failover | E::Ejection if routers > 1 || pool == Pool::Replicated || weather != W::Storm => E::Nothing,
+        let extra = match dice.pick(&[
+            E::NearCache,
+            E::Failover,
+            E::Ejection,
+            E::Rows,
+            E::RowsAndRateLimit,
+        ]) {
+            E::Failover | E::Ejection if routers > 1 || pool == Pool::Replicated || weather != W::Storm => {
+                E::Nothing
+            }
             E::NearCache | E::Rows | E::RowsAndRateLimit if dice.one_in(2) => E::Nothing,
             extra => extra,
         };
@@ -270,13 +299,20 @@ impl Cluster {
     }
 
     fn draw_event(&self, dice: &mut Dice) -> Option<What> {
-        let (router, server) = (dice.below(self.routers), Process::Server(dice.below(self.servers)));
+        let (router, server) = (
+            dice.below(self.routers),
+            Process::Server(dice.below(self.servers)),
+        );
         let steps = dice.below(30);
         let crash = dice.pick(&[End::Kill, End::KillAfter(steps)]);
         let outage = |dice: &mut Dice, process| match dice.below(4) {
             0 => What::Pause(process),
             1 => What::Isolate(process, dice.pick(&[Link::Holds, Link::Refuses])),
-            _ => What::Restart(process, dice.pick(&[End::Orderly, crash, End::PowerFailure]), Folder::Same),
+            _ => What::Restart(
+                process,
+                dice.pick(&[End::Orderly, crash, End::PowerFailure]),
+                Folder::Same,
+            ),
         };
         Some(match (self.weather, dice.below(20)) {
             (Weather::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
@@ -296,14 +332,18 @@ impl Cluster {
                 What::Restart(router, end, _) => What::Restart(router, end, Self::draw_folder(dice, 6)),
                 other => other,
             },
-            (Weather::Storm, 6..8) if self.coordinator == Coordinator::Separate => outage(dice, Process::Coordinator),
+            (Weather::Storm, 6..8) if self.coordinator == Coordinator::Separate => {
+                outage(dice, Process::Coordinator)
+            }
             (Weather::Storm, 6..8) => outage(dice, server),
             (Weather::Storm, 8) => {
                 let slow = DiskState::Slow(dice.millis_up_to(1500));
                 What::Disk(router, dice.pick(&[slow, DiskState::Full]))
             }
             (Weather::Storm, 9..15) => self.draw_network_fault(dice, router),
-            (Weather::Storm, _) if !self.has_changes() => return dice.one_in(3).then_some(What::Routes(Edit::Harmless)),
+            (Weather::Storm, _) if !self.has_changes() => {
+                return dice.one_in(3).then_some(What::Routes(Edit::Harmless));
+            }
             (Weather::Storm, 15) => match dice.below(6) {
                 0 | 1 => What::Abort(router),
                 2 => What::NewAddresses,
@@ -330,7 +370,9 @@ impl Cluster {
     }
 
     fn draw_network_fault(&self, dice: &mut Dice, router: usize) -> What {
-        let keeper = self.keeper().filter(|keeper| *keeper != Process::Router(router) && dice.one_in(3));
+        let keeper = self
+            .keeper()
+            .filter(|keeper| *keeper != Process::Router(router) && dice.one_in(3));
         let peer = keeper.unwrap_or(Process::Server(dice.below(self.servers)));
         let direction = dice.pick(&[Direction::ToServer, Direction::ToServer, Direction::ToClient]);
         let slow = Link::Slow(Duration::from_millis(dice.pick(&[5, 50, 300])));
@@ -341,7 +383,12 @@ impl Cluster {
             3 => What::Links(router, peer, Link::Refuses, Link::Refuses),
             4 => What::Links(router, peer, slow, slow),
             5 => What::NoServers(router, dice.pick(&[Link::Holds, Link::Refuses])),
-            6 | 7 => What::Stick(router, peer, direction, dice.pick(&[0b0101_0101, 0b1010_1010, u8::MAX])),
+            6 | 7 => What::Stick(
+                router,
+                peer,
+                direction,
+                dice.pick(&[0b0101_0101, 0b1010_1010, u8::MAX]),
+            ),
             _ => What::Cut(router, peer, direction, 1 + dice.below(300)),
         }
     }

@@ -1,8 +1,9 @@
 //! A simulated router. It has the parts that `startup` gives a real one, as tasks instead of threads.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::args::{self, Options};
 use crate::control::Control;
 use crate::shared::Shared;
 use crate::startup::assemble::{Assembled, Checked};
-use crate::startup::{StartError, background, ledger};
+use crate::startup::{StartError, ledger};
 use crate::worker::listener::Listeners;
 use crate::worker::{self, Worker, WorkerHandle};
 
@@ -66,7 +67,9 @@ impl File {
                 route
             }
             Extra::Rows => json!({"type": "ModifyKeyRoute", "target": route, "ensure_key_prefix": "app:"}),
-            Extra::RowsAndRateLimit => json!({"type": "RateLimitRoute", "target": route, "rates": {"deletes_rate": 1}}),
+            Extra::RowsAndRateLimit => {
+                json!({"type": "RateLimitRoute", "target": route, "rates": {"deletes_rate": 1}})
+            }
         };
         pools[POOL]["connect_timeout"] = (1000 + self.edits).into();
         json!({"pools": pools, "route": route})
@@ -89,7 +92,10 @@ impl Running {
     /// The names of the pool's servers.
     pub(super) fn servers(&self) -> Vec<String> {
         let config = self.shared.config.load();
-        let mut servers: Vec<_> = config.servers().map(|server| format!("{}={}", server.name, server.address)).collect();
+        let mut servers: Vec<_> = config
+            .servers()
+            .map(|(_, server)| format!("{}={}", server.name, server.address))
+            .collect();
         servers.sort();
         servers
     }
@@ -97,9 +103,17 @@ impl Running {
     /// What the router still has to do, if anything.
     pub(super) fn unrest(&self) -> Option<String> {
         let progress = self.shared.change.progress.borrow().clone();
-        let pending: u64 = self.shared.pending().iter().map(|server| server.pending).sum();
+        let pending: u64 = self
+            .shared
+            .pending()
+            .iter()
+            .map(|server| server.depth + u64::from(server.everything))
+            .sum();
         if progress.phase != Phase::Steady || progress.is_waiting || !progress.delays.is_empty() {
-            Some(format!("a change waits in phase {:?}: {:?}", progress.phase, progress.delays))
+            Some(format!(
+                "a change waits in phase {:?}: {:?}",
+                progress.phase, progress.delays
+            ))
         } else if pending > 0 {
             Some(format!("{pending} deletes are pending"))
         } else {
@@ -143,8 +157,13 @@ impl RouterProcess {
             true => keep_records(&start.calls, &disk),
             false => start.calls.client(keeper),
         });
-        let Assembled { shared, common, driver, membership, file } =
-            checked.assemble(&options, Arc::clone(&ledger), disk, store, machine.name())?;
+        let Assembled {
+            shared,
+            common,
+            driver,
+            membership,
+            file,
+        } = checked.assemble(&options, Arc::clone(&ledger), disk, store, machine.name())?;
 
         let (ledger_ended, has_ledger_ended) = watch::channel(false);
         let ledger_task = host::spawn(Arc::clone(&ledger).run(membership, has_ledger_ended));
@@ -152,7 +171,11 @@ impl RouterProcess {
 
         let (mut tasks, mut workers) = (Vec::new(), Vec::new());
         for number in 0..start.cluster.workers {
-            let (config, shared, common) = (shared.config.load_full(), Arc::clone(&shared), Arc::clone(&common));
+            let (config, shared, common) = (
+                shared.config.load_full(),
+                Arc::clone(&shared),
+                Arc::clone(&common),
+            );
             let made = Worker::new(number, Listeners::default(), config, shared, common);
             let (worker, handle) = made.map_err(StartError::Thread)?;
             tasks.push(tokio::task::spawn_local(worker));
@@ -163,16 +186,27 @@ impl RouterProcess {
         let (ended, has_ended) = watch::channel(false);
         let (control, driver) = Control::new(Arc::clone(&shared), driver, workers.clone(), file, has_ended);
         let driver = host::spawn(driver);
-        let is_draining = Rc::new(Cell::new(false));
-        //DATABASE
+        let (is_draining, worker) = (Arc::new(AtomicBool::new(false)), workers[0].clone());
+        let is_refusing = Arc::clone(&is_draining);
+        let connect = move || match is_refusing.load(Ordering::Relaxed) {
+            true => Err(std::io::ErrorKind::NotConnected.into()),
+            false => worker.connect(),
+        };
+        host::spawn(Arc::clone(&shared).run_database(Arc::new(connect)));
         control.started().await;
-        let running = Rc::new(Running { shared, control, terminate: Notify::new() });
+        let running = Rc::new(Running {
+            shared,
+            control,
+            terminate: Notify::new(),
+        });
         self.0.replace(Some(Ok(Rc::clone(&running))));
 
         running.terminate.notified().await;
         self.0.replace(None);
-        is_draining.set(true);
-        workers.iter().for_each(|worker| worker.send(worker::Control::Drain));
+        is_draining.store(true, Ordering::Relaxed);
+        workers
+            .iter()
+            .for_each(|worker| worker.send(worker::Control::Drain));
         let drained = async {
             for task in tasks {
                 let _ = task.await;
@@ -180,7 +214,9 @@ impl RouterProcess {
         };
         let _ = timeout(options.drain_timeout, drained).await;
         accepting.abort();
-        workers.iter().for_each(|worker| worker.send(worker::Control::Stop));
+        workers
+            .iter()
+            .for_each(|worker| worker.send(worker::Control::Stop));
         for (ended, task) in [(ended, driver), (ledger_ended, ledger_task)] {
             ended.send_replace(true);
             let _ = timeout(options.drain_timeout, task).await;
@@ -199,13 +235,21 @@ pub(super) fn keep_records(calls: &Calls, disk: &Disk) -> Arc<dyn Store> {
 async fn accept(listener: Listener, workers: Vec<WorkerHandle>) {
     loop {
         let client = listener.accept().await;
-        workers[random::below(workers.len())].send(worker::Control::Simulated(client));
+        workers[random::below(workers.len())].accept_simulated(client);
     }
 }
 
 fn options(start: &Start, machine: Machine) -> Options {
     static DEFAULTS: LazyLock<Options> = LazyLock::new(|| {
-        Options::read(["router", "--config", "{}", "--state", STATE, "--disable-reload-configs"]).unwrap()
+        Options::read([
+            "router",
+            "--config",
+            "{}",
+            "--state",
+            STATE,
+            "--disable-reload-configs",
+        ])
+        .unwrap()
     });
     let cluster = &start.cluster;
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/src/simulation/rows.toml");

@@ -43,11 +43,22 @@ impl Runner {
     /// Runs a plan, and prints the routers' logs and all traffic.
     pub(super) fn trace(&self, plan: &Plan) -> Verdict {
         let clock: fn(&mut Writer<'_>) -> std::fmt::Result = |line| match simulation::is_running() {
-            true => write!(line, "{:9.3} {}", elapsed().as_secs_f64(), Machine::current().name()),
+            true => write!(
+                line,
+                "{:9.3} {}",
+                elapsed().as_secs_f64(),
+                Machine::current().name()
+            ),
             false => Ok(()),
         };
-        let logs = tracing_subscriber::fmt().with_timer(clock).with_ansi(false).with_target(false);
-        let logs = logs.with_max_level(tracing::Level::DEBUG).with_test_writer().finish();
+        let logs = tracing_subscriber::fmt()
+            .with_timer(clock)
+            .with_ansi(false)
+            .with_target(false);
+        let logs = logs
+            .with_max_level(tracing::Level::DEBUG)
+            .with_test_writer()
+            .finish();
         tracing::subscriber::with_default(logs, || self.run_with(plan, true))
     }
 
@@ -61,7 +72,9 @@ impl Runner {
         };
         let run = AssertUnwindSafe(|| simulation::run(setup, story::tell(plan.clone())));
         let mut verdict = panic::catch_unwind(run).unwrap_or_default();
-        verdict.broken.extend(PANIC.take().map(|panic| (Broken::Panic, panic)));
+        verdict
+            .broken
+            .extend(PANIC.take().map(|panic| (Broken::Panic, panic)));
         verdict
     }
 

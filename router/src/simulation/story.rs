@@ -50,9 +50,15 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
     let mut longest_gap = Duration::ZERO;
     if start(&world).await {
         let (faults, operator) = (Faults::new(&world), Operator::new(&world));
-        let story = Rc::new(Story { world: Rc::clone(&world), faults, operator });
+        let story = Rc::new(Story {
+            world: Rc::clone(&world),
+            faults,
+            operator,
+        });
         let routers = plan.cluster.routers;
-        let probes: Vec<_> = (0..routers).map(|router| spawn_local(load::probe(Rc::clone(&world), router))).collect();
+        let probes: Vec<_> = (0..routers)
+            .map(|router| spawn_local(load::probe(Rc::clone(&world), router)))
+            .collect();
         for client in 0..routers.max(2) + 1 {
             spawn_local(load::work(Rc::clone(&world), client % routers, Dice(dice.roll())));
         }
@@ -75,11 +81,23 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             None => drop(broken.entry(Broken::OldValue).or_insert_with(|| old.to_string())),
         }
     }
-    Verdict { broken, excused, longest_gap, hits: history.hits, lasted: elapsed(), fingerprint: fingerprint() }
+    Verdict {
+        broken,
+        excused,
+        longest_gap,
+        hits: history.hits,
+        lasted: elapsed(),
+        fingerprint: fingerprint(),
+    }
 }
 
 /// Repeats `check` until it has no complaint. After `patience`, the last complaint breaks the promise.
-async fn eventually(world: &World, promise: Broken, patience: Duration, check: impl AsyncFn() -> Option<String>) -> bool {
+async fn eventually(
+    world: &World,
+    promise: Broken,
+    patience: Duration,
+    check: impl AsyncFn() -> Option<String>,
+) -> bool {
     let until = elapsed() + patience;
     while let Some(complaint) = check().await {
         if elapsed() > until {
@@ -98,7 +116,11 @@ async fn start(world: &Rc<World>) -> bool {
     }
     let serves = async || {
         let unrest = (0..world.cluster.routers).find_map(|router| unrest(world, router));
-        if unrest.is_some() { unrest } else { stores_and_finds(world).await }
+        if unrest.is_some() {
+            unrest
+        } else {
+            stores_and_finds(world).await
+        }
     };
     let mut has_started = eventually(world, Broken::NoStart, START_MAX, serves).await;
     let mut client = Client::new(world, 0);
@@ -132,14 +154,23 @@ fn take_snapshots(world: &World) {
 async fn stores_and_finds(world: &Rc<World>) -> Option<String> {
     let routers = world.cluster.routers;
     for router in 0..routers {
-        let keys: Vec<String> = (0..8).map(|key| format!("new:{}:{key}", elapsed().as_millis())).collect();
-        let (mut writer, mut reader) = (Client::new(world, router), Client::new(world, (router + 1) % routers));
+        let keys: Vec<String> = (0..8)
+            .map(|key| format!("new:{}:{key}", elapsed().as_millis()))
+            .collect();
+        let (mut writer, mut reader) = (
+            Client::new(world, router),
+            Client::new(world, (router + 1) % routers),
+        );
         for key in &keys {
             if writer.write(Write::Set, key).await != Some(true) {
                 return Some(format!("router {router} does not store {key}"));
             }
         }
-        if reader.get("get", &keys).await.is_none_or(|found| found.len() < keys.len()) {
+        if reader
+            .get("get", &keys)
+            .await
+            .is_none_or(|found| found.len() < keys.len())
+        {
             return Some(format!("router {} does not find new keys", reader.router));
         }
     }
@@ -147,7 +178,10 @@ async fn stores_and_finds(world: &Rc<World>) -> Option<String> {
 }
 
 fn unrest(world: &World, router: usize) -> Option<String> {
-    let unrest = match (world.running(router), &*world.routers[router].process.borrow().0.borrow()) {
+    let unrest = match (
+        world.running(router),
+        &*world.routers[router].process.borrow().0.borrow(),
+    ) {
         (Some(running), _) => running.unrest()?,
         (None, Some(Err(error))) => format!("it did not start: {error}"),
         (None, _) => "it does not run".to_owned(),
@@ -165,22 +199,42 @@ async fn read_everything(world: &Rc<World>) {
         }
         let found = client.get("get", &anchors).await.map_or(0, |found| found.len());
         if found < anchors.len() && !matches!(world.cluster.weather, Weather::Storm | Weather::ReplicaAway) {
-            world.fail(Broken::LostItem, format!("router {router} finds {found} of {} anchors", anchors.len()));
+            world.fail(
+                Broken::LostItem,
+                format!("router {router} finds {found} of {} anchors", anchors.len()),
+            );
         }
     }
 }
 
 impl Story {
     async fn happen(self: Rc<Self>, event: Event) {
-        let (Event { at, lasts, what, luck }, Self { world, faults, operator }) = (event, &*self);
+        let (
+            Event {
+                at,
+                lasts,
+                what,
+                luck,
+            },
+            Self {
+                world,
+                faults,
+                operator,
+            },
+        ) = (event, &*self);
         sleep(at).await;
         tracing::info!("begins: {what:?}");
         let both_ways = |one, other, link| [(one, other, link), (other, one, link)];
-        let connections = |router, peer| world.machine(Process::Router(router)).connections_to(world.machine(peer));
+        let connections = |router, peer| {
+            world
+                .machine(Process::Router(router))
+                .connections_to(world.machine(peer))
+        };
         match what {
             What::Restart(process, end, folder) => {
                 // A request that only waits in a router's memory or folder is lost with it.
-                let may_forget = matches!(process, Process::Router(_)) && (end, folder) != (End::Orderly, Folder::Same);
+                let may_forget =
+                    matches!(process, Process::Router(_)) && (end, folder) != (End::Orderly, Folder::Same);
                 may_forget.then(|| operator.doubt());
                 faults.restart(process, (end, folder), lasts, Dice(luck)).await;
                 may_forget.then(|| operator.doubt());
@@ -191,7 +245,9 @@ impl Story {
             }
             What::Links(router, peer, there, back) => {
                 let router = Process::Router(router);
-                faults.spoil_links(&[(router, peer, there), (peer, router, back)], lasts).await;
+                faults
+                    .spoil_links(&[(router, peer, there), (peer, router, back)], lasts)
+                    .await;
             }
             What::NoServers(router, link) => {
                 let servers = (0..world.cluster.servers).map(Process::Server);
@@ -200,7 +256,8 @@ impl Story {
             }
             What::Isolate(process, link) => {
                 let others = world.processes().into_iter().filter(|other| *other != process);
-                let links: Vec<(_, _, Link)> = others.flat_map(|other| both_ways(process, other, link)).collect();
+                let links: Vec<(_, _, Link)> =
+                    others.flat_map(|other| both_ways(process, other, link)).collect();
                 faults.spoil_links(&links, lasts).await;
             }
             What::Stick(router, peer, direction, mask) => {
@@ -222,13 +279,21 @@ impl Story {
                     }
                     sleep(Duration::from_millis(5)).await;
                 }
-                doomed.into_iter().for_each(|connection| connection.cut_after(direction, None));
+                doomed
+                    .into_iter()
+                    .for_each(|connection| connection.cut_after(direction, None));
             }
-            What::List { router, without, way } => operator.request(router, world.list(without), way, lasts, Dice(luck)).await,
+            What::List { router, without, way } => {
+                operator
+                    .request(router, world.list(without), way, lasts, Dice(luck))
+                    .await
+            }
             What::Abort(router) => operator.abort(router).await,
             What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,
             What::NewAddresses if faults.move_servers() => {
-                operator.request(0, world.list(None), Way::File, lasts, Dice(luck)).await;
+                operator
+                    .request(0, world.list(None), Way::File, lasts, Dice(luck))
+                    .await;
             }
             What::NewAddresses => {}
         }
@@ -247,18 +312,28 @@ impl Story {
         if self.operator.wanted().is_none() {
             let is_accepted = async || {
                 sleep(CHECK_PAUSE).await;
-                self.operator.request(0, world.list(None), Way::ApiWithForce, Duration::ZERO, Dice(0)).await;
-                self.operator.wanted().is_none().then(|| "router 0 accepts no list of servers".to_owned())
+                self.operator
+                    .request(0, world.list(None), Way::ApiWithForce, Duration::ZERO, Dice(0))
+                    .await;
+                self.operator
+                    .wanted()
+                    .is_none()
+                    .then(|| "router 0 accepts no list of servers".to_owned())
             };
             eventually(world, Broken::NoRecovery, patience, is_accepted).await;
         }
-        eventually(world, Broken::NoRecovery, RECOVERY_MAX, async || stores_and_finds(world).await).await;
+        eventually(world, Broken::NoRecovery, RECOVERY_MAX, async || {
+            stores_and_finds(world).await
+        })
+        .await;
         let rests = async || routers().find_map(|router| unrest(world, router));
         let has_wanted_servers = async || {
             let wanted = self.operator.wanted()?;
             let servers = routers().filter_map(|router| Some((router, world.running(router)?.servers())));
             let mut others = servers.filter(|(_, servers)| *servers != wanted);
-            others.next().map(|(router, servers)| format!("router {router} uses {servers:?}, not {wanted:?}"))
+            others
+                .next()
+                .map(|(router, servers)| format!("router {router} uses {servers:?}, not {wanted:?}"))
         };
         let _ = eventually(world, Broken::NoRest, patience, rests).await
             && eventually(world, Broken::WrongServers, patience, has_wanted_servers).await

@@ -17,7 +17,10 @@ fn seeds() -> Range<u64> {
     let Ok(seeds) = env::var("SEEDS") else {
         return USUAL_SEEDS;
     };
-    let number = |text: &str| text.parse::<u64>().expect("SEEDS is a number, or a range such as 0..1000");
+    let number = |text: &str| {
+        text.parse::<u64>()
+            .expect("SEEDS is a number, or a range such as 0..1000")
+    };
     match seeds.split_once("..") {
         Some((first, end)) => number(first)..number(end),
         None => number(&seeds)..number(&seeds) + 1,
@@ -26,14 +29,19 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn seeds_keep_the_promises() {
-    let runner = Runner { without: env::var("WITHOUT").ok() };
+    let runner = Runner {
+        without: env::var("WITHOUT").ok(),
+    };
     let (mut failed, mut excused, mut gaps) = (Vec::new(), BTreeMap::<_, u64>::new(), Vec::new());
     let (mut hits, mut lasted) = (0, Duration::ZERO);
     for seed in seeds() {
         let plan = Plan::of(seed);
         let verdict = runner.run(&plan);
         (hits, lasted) = (hits + verdict.hits, lasted + verdict.lasted);
-        verdict.excused.iter().for_each(|situation| *excused.entry(*situation).or_default() += 1);
+        verdict
+            .excused
+            .iter()
+            .for_each(|situation| *excused.entry(*situation).or_default() += 1);
         gaps.extend(matches!(plan.cluster.weather, Weather::SickRouter(_)).then_some(verdict.longest_gap));
         let Some(promise) = verdict.broken.keys().next().copied() else {
             continue;
@@ -41,17 +49,34 @@ fn seeds_keep_the_promises() {
         failed.push((seed, promise));
         if failed.len() <= SHOWN_MAX {
             let short = runner.shrink(plan.clone(), promise);
-            let verdict = if env::var_os("TRACE").is_some() { runner.trace(&short) } else { runner.run(&short) };
-            println!("{short}  these are {} of its {} events", short.events.len(), plan.events.len());
-            verdict.broken.iter().for_each(|(promise, how)| println!("  {promise:?}: {how}"));
+            let verdict = if env::var_os("TRACE").is_some() {
+                runner.trace(&short)
+            } else {
+                runner.run(&short)
+            };
+            println!(
+                "{short}  these are {} of its {} events",
+                short.events.len(),
+                plan.events.len()
+            );
+            verdict
+                .broken
+                .iter()
+                .for_each(|(promise, how)| println!("  {promise:?}: {how}"));
         }
         if runner.without.is_some() {
             break;
         }
     }
     gaps.sort();
-    println!("seeds {:?}: {hits} hits in {lasted:.0?} of virtual time, excused: {excused:?}", seeds());
-    println!("gap at healthy routers, 95th percentile: {:?}", gaps.get(gaps.len() * 95 / 100));
+    println!(
+        "seeds {:?}: {hits} hits in {lasted:.0?} of virtual time, excused: {excused:?}",
+        seeds()
+    );
+    println!(
+        "gap at healthy routers, 95th percentile: {:?}",
+        gaps.get(gaps.len() * 95 / 100)
+    );
     assert!(failed.is_empty(), "{} seeds failed: {failed:?}", failed.len());
 }
 

@@ -76,7 +76,11 @@ impl World {
             saved: RefCell::default(),
         });
         let servers: Vec<Server> = servers.collect();
-        let file = File { servers: list(&servers, None), pool: cluster.pool, edits: 0 };
+        let file = File {
+            servers: list(&servers, None),
+            pool: cluster.pool,
+            edits: 0,
+        };
         let routers = (0..cluster.routers).map(|number| Router {
             machine: machine(format!("r{number}")),
             file: RefCell::new(file.clone()),
@@ -99,7 +103,10 @@ impl World {
     pub(super) fn processes(&self) -> Vec<Process> {
         let coordinator = (self.cluster.coordinator == Coordinator::Separate).then_some(Process::Coordinator);
         let servers = (0..self.cluster.servers).map(Process::Server);
-        servers.chain(coordinator).chain((0..self.cluster.routers).map(Process::Router)).collect()
+        servers
+            .chain(coordinator)
+            .chain((0..self.cluster.routers).map(Process::Router))
+            .collect()
     }
 
     pub(super) fn machine(&self, process: Process) -> Machine {
@@ -167,9 +174,16 @@ impl World {
 }
 
 fn list(servers: &[Server], without: Option<usize>) -> Vec<String> {
-    let servers = servers.iter().enumerate().filter(|(number, _)| Some(*number) != without);
+    let servers = servers
+        .iter()
+        .enumerate()
+        .filter(|(number, _)| Some(*number) != without);
     let named = |(number, server): (usize, &Server)| {
-        format!("s{number}={}:{}", server.machine.get().address(), cache_server::PORT)
+        format!(
+            "s{number}={}:{}",
+            server.machine.get().address(),
+            cache_server::PORT
+        )
     };
     servers.map(named).collect()
 }

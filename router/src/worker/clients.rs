@@ -2,14 +2,12 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::atomic::Ordering;
 use std::task::Context;
 
 use bytes::{Buf, BytesMut};
 use protocol::RequestDecoder;
 use servers::clock::Micros;
-use tokio::net::UnixStream;
 use tracing::debug;
 
 use super::SCRATCH_BYTES;
@@ -43,11 +41,8 @@ impl Core {
     }
 
     /// Registers the router's own internal connection. It needs no login and bypasses the connection limit.
-    pub(super) fn accept_own(&mut self, stream: StdUnixStream) {
-        let Ok(stream) = UnixStream::from_std(stream) else {
-            return;
-        };
-        let id = self.admit(Socket::Unix(stream), None);
+    pub(super) fn accept_own(&mut self, socket: Socket) {
+        let id = self.admit(socket, None);
         if let Some(client) = self.sessions.clients.get_mut(id) {
             client.speaks = ClientProtocol::Text(RequestDecoder::new(self.settings.limits));
             client.from = FROM_ROUTER;

@@ -30,7 +30,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use servers::clock::{self, Micros};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use servers::stream::Stream;
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
@@ -74,9 +75,9 @@ pub(crate) enum Control {
     Route(Op, Vec<u8>, oneshot::Sender<Vec<String>>),
     /// Serve this socket as a client. The router sends its own requests over it.
     Client(StdUnixStream),
-    /// Serve this client of the simulation.
+    /// Accept this client of the simulation with this function.
     #[cfg(test)]
-    Simulated(host::simulation::Stream),
+    Simulated(host::simulation::Stream, fn(&mut Core, Socket)),
     /// Stop accepting clients, and exit once the existing ones have their replies.
     Drain,
     /// Exit immediately.
@@ -124,12 +125,24 @@ impl WorkerHandle {
         self.waker.wake_by_ref();
     }
 
+    #[cfg(test)]
+    pub(crate) fn accept_simulated(&self, client: host::simulation::Stream) {
+        self.send(Control::Simulated(client, |core, socket| {
+            core.accept_client(socket, None)
+        }));
+    }
+
     /// Opens an internal client connection to the worker. It closes immediately if the worker is draining.
-    pub(crate) fn connect(&self) -> io::Result<StdUnixStream> {
-        let (ours, theirs) = StdUnixStream::pair()?;
-        theirs.set_nonblocking(true)?;
-        self.send(Control::Client(theirs));
-        Ok(ours)
+    pub(crate) fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        #[cfg(test)]
+        if host::simulation::is_running() {
+            let (ours, theirs) = host::simulation::Stream::pair();
+            self.send(Control::Simulated(theirs, Core::accept_own));
+            return Ok(Box::new(ours));
+        }
+        let (ours, theirs) = UnixStream::pair()?;
+        self.send(Control::Client(theirs.into_std()?));
+        Ok(Box::new(ours))
     }
 }
 
@@ -283,14 +296,18 @@ impl Worker {
                 Control::OldRequestsEnded(tell) => {
                     let _ = tell.send(self.core.retired_routes_are_idle());
                 }
-                Control::Client(stream) if !self.draining => self.core.accept_own(stream),
+                Control::Client(stream) if !self.draining => {
+                    if let Ok(stream) = UnixStream::from_std(stream) {
+                        self.core.accept_own(Socket::Unix(stream));
+                    }
+                }
                 Control::Client(_) => {}
                 #[cfg(test)]
-                Control::Simulated(stream) if !self.draining => {
-                    self.core.accept_client(Socket::Simulated(stream), None)
+                Control::Simulated(stream, accept) if !self.draining => {
+                    accept(&mut self.core, Socket::Simulated(stream))
                 }
                 #[cfg(test)]
-                Control::Simulated(_) => {}
+                Control::Simulated(..) => {}
                 Control::Drain => {
                     // Accept the backlog first, because closing the listener would drop those connections.
                     self.accept();

@@ -89,6 +89,18 @@ impl Listener {
 }
 
 impl Stream {
+    /// Both ends of a connection within the current process.
+    pub fn pair() -> (Self, Self) {
+        with(|world| {
+            let end = End(world.network.connections.len(), 0);
+            world
+                .network
+                .connections
+                .push([world.current; 2].map(Socket::new));
+            (Self(end), Self(end.other()))
+        })
+    }
+
     /// Resets the connection, and drops the bytes that have not left the machine.
     pub fn abort(&self) {
         with(|world| world.close(self.0, true));
