@@ -146,6 +146,7 @@ impl Account {
     /// Whether the server may have an old value of `key`, now or later.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
         self.is_marked
+            || host::without("narrow doubt") && self.forbids_any()
             || self.backlog.has(key)
             || self.doubts.values().any(|doubt| doubt.writes.have(key))
             || self.wide.values().any(|entry| entry.keys.has(key))

@@ -228,7 +228,7 @@ impl Books {
     }
 
     pub(crate) fn save_doubts(&mut self) {
-        self.journal.has_doubts = self.journal.is_saved;
+        self.journal.has_doubts = self.journal.is_saved && !host::without("doubts are saved");
         self.wakers.writer.notify_one();
     }
 

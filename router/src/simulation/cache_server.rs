@@ -115,6 +115,9 @@ impl Running {
         for line in stats.split_inclusive('\n') {
             match line.split(' ').nth(1) {
                 Some("pid") => drop(write!(own, "STAT pid {}\r\n", self.pid)),
+                Some("version") if self.kind == ServerKind::Memcached => {
+                    own += "STAT version 1.6.38\r\nSTAT libevent 2.1.12-stable\r\n";
+                }
                 Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => {
                     own += line
                 }

@@ -181,12 +181,9 @@ impl Faults {
         change(&|faults, link| faults.push(link));
         sleep(lasts).await;
         change(&|faults, link| {
-            drop(
-                faults
-                    .iter()
-                    .position(|own| *own == link)
-                    .map(|at| faults.remove(at)),
-            )
+            if let Some(at) = faults.iter().position(|own| *own == link) {
+                faults.remove(at);
+            }
         });
     }
 

@@ -142,10 +142,12 @@ impl Operator {
             (Edit::OtherKindOfPool, Pool::Sharded) => self.file.borrow_mut().pool = Pool::Replicated,
             (Edit::OtherKindOfPool, Pool::Replicated) => self.file.borrow_mut().pool = Pool::Sharded,
         }
-        if edit == Edit::OtherKindOfPool {
-            self.doubt();
-        }
-        self.roll_out(spread, dice).await;
+        // An edited file also brings back its own list of servers.
+        let no_list = async {
+            self.roll_out(spread, dice).await;
+            false
+        };
+        self.wish(&[], spread, no_list).await;
     }
 
     /// Gives each router the newest file, at some time within `spread`. Returns whether all have taken it.

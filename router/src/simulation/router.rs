@@ -264,7 +264,6 @@ fn options(start: &Start, machine: Machine) -> Options {
         server_timeout: cluster.server_timeout,
         lost_router_after: cluster.router_dead_after,
         spool_sync: cluster.sync,
-        spool: std::env::var_os("NOSTATE").is_none().then(|| STATE.into()), //TEMP
         invalidation_rules: cluster.has_rows().then(|| rules.into()),
         ..DEFAULTS.clone()
     }

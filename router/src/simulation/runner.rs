@@ -22,7 +22,7 @@ fn record_panics() {
         let usual = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             if simulation::is_running() {
-                PANIC.with_borrow_mut(|first| drop(first.get_or_insert_with(|| panic.to_string())));
+                PANIC.with_borrow_mut(|first| *first = first.take().or(Some(panic.to_string())));
             }
             usual(panic);
         }));

@@ -46,12 +46,17 @@ pub(super) fn close_with_quit(
     notice_a_dead_peer(&socket);
     named.end(Ending::Abandoned);
     let closing = Closing::new(counters);
-    runtime.spawn(async move {
+    let closes = async move {
         let _closing = closing;
         let mut socket = socket;
         let ending = closed(&mut socket, &last).await;
         named.end(ending);
-    });
+    };
+    #[cfg(test)]
+    if host::simulation::is_running() {
+        return drop(host::spawn(closes));
+    }
+    runtime.spawn(closes);
 }
 
 /// Enables keepalives, so that the connection fails if the peer host is dead or has restarted.

@@ -266,6 +266,9 @@ impl Exchange {
 
     /// Applies the lines of the item on a server.
     pub(crate) fn hear_lines(&mut self, books: &mut Books, lines: &Lines, now: Instant) {
+        if host::without("notices on the servers") {
+            return;
+        }
         self.hear(
             books,
             lines.iter().map(|(process, line)| (process, &line.statement)),
