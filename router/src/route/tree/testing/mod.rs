@@ -62,6 +62,7 @@ impl Recording {
             max_inflight: 10,
             tls: servers::tls::Tls::default(),
         };
+        let ledger = invalidation::Ledger::for_tests();
         let mut connect = |destination: &Arc<Server>, lane: usize| {
             if let Some((id, _)) = destinations.iter().find(|(_, known)| known == destination) {
                 return *id;
@@ -72,7 +73,7 @@ impl Recording {
                     Arc::clone(destination),
                     lane,
                     Arc::new(ServerCounters::default()),
-                    Arc::default(),
+                    &ledger,
                     waker,
                     &limits,
                 )
@@ -89,7 +90,7 @@ impl Recording {
         let worker = Rc::clone(&calls.worker);
         let mut builder = Builder {
             connect: &mut connect,
-            invalidations: invalidation::Ledger::for_tests(),
+            invalidations: Arc::clone(&ledger),
             worker: Rc::clone(&worker),
             named: ahash::AHashMap::new(),
         };
