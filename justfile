@@ -14,6 +14,16 @@ ci:
 test *filter:
     tests/run {{ filter }}
 
+# Simulate clusters from seeds, for example `just simulate 0..10000`
+[group('checks')]
+simulate seeds='':
+    SEEDS={{ seeds }} cargo test --release -p router --lib seeds_keep_the_promises -- --nocapture
+
+# Find the first seed that fails without each rule
+[group('checks')]
+simulate-without seeds:
+    SEEDS={{ seeds }} cargo test --release -p router --lib notices_each_missing_rule -- --ignored --nocapture
+
 # Lint Python, shell, JavaScript and the workflows
 [group('checks')]
 lint:

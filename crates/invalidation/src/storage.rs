@@ -262,7 +262,12 @@ impl Storage {
         // A doubt that has ended stays in the file until the pending deletes of its keys are saved.
         if let (Some(doubts), None) = (&batch.doubts, &written.error) {
             let json = serde_json::to_vec(doubts).expect("all keys of its maps are text");
-            let saved = files.replace(&self.spool.folder.join(DOUBTS_FILE), &json, self.survives);
+            // Without the sync, a power failure could leave an empty file, and all servers would be emptied.
+            let saved = files.replace(
+                &self.spool.folder.join(DOUBTS_FILE),
+                &json,
+                Survives::PowerFailure,
+            );
             written.error = saved.err().map(|error| error.to_string());
         }
         written.lacks_doubts = batch.doubts.is_some() && written.error.is_some();

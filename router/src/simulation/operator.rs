@@ -8,7 +8,7 @@ use host::simulation::{Dice, elapsed};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::plan::{Edit, Pool, Way};
+use super::plan::{Edit, Event, Plan, Pool, Way, What};
 use super::router::{File, POOL};
 use super::world::World;
 use crate::control::ListChange;
@@ -24,6 +24,8 @@ pub(super) struct Operator {
     /// The newest version of the configuration file.
     file: Rc<RefCell<File>>,
     last: RefCell<LastWish>,
+    /// Several routers have or get a replicated pool. Its list is not in the record, so it changes by file.
+    needs_files: bool,
 }
 
 #[derive(Default)]
@@ -36,7 +38,9 @@ struct LastWish {
 }
 
 impl Operator {
-    pub(super) fn new(world: &Rc<World>) -> Self {
+    pub(super) fn new(world: &Rc<World>, plan: &Plan) -> Self {
+        let replicates = |event: &Event| event.what == What::Routes(Edit::OtherKindOfPool);
+        let is_replicated = plan.cluster.pool == Pool::Replicated || plan.events.iter().any(replicates);
         let file = world.routers[0].file.borrow().clone();
         let last = LastWish {
             servers: Some(file.servers.clone()),
@@ -46,6 +50,7 @@ impl Operator {
             world: Rc::clone(world),
             file: Rc::new(RefCell::new(file)),
             last: RefCell::new(last),
+            needs_files: is_replicated && plan.cluster.routers > 1,
         }
     }
 
@@ -88,7 +93,7 @@ impl Operator {
         mut dice: Dice,
     ) {
         let post = || self.post(router, servers.clone(), way == Way::ApiWithForce);
-        match way {
+        match if self.needs_files { Way::File } else { way } {
             Way::Api | Way::ApiWithForce => self.wish(&servers, Duration::ZERO, post()).await,
             Way::ApiTwice => {
                 let gap_ms = dice.pick(&[0, 20, 300]);
@@ -106,6 +111,23 @@ impl Operator {
                 self.wish(&servers, spread, self.roll_out(spread, dice)).await;
             }
         }
+    }
+
+    /// Asks for all servers, after the faults. `is_at_rest` is whether the routers have finished their changes.
+    pub(super) async fn restore(&self, is_at_rest: bool) -> bool {
+        let (servers, now) = (self.world.list(None), Duration::ZERO);
+        if self.needs_files && self.file.borrow().servers != servers {
+            self.file.borrow_mut().servers.clone_from(&servers);
+            self.roll_out(now, Dice(0)).await;
+            return false;
+        }
+        let has_no_record = self.needs_files && self.file.borrow().pool == Pool::Replicated;
+        let request = async {
+            has_no_record || (is_at_rest || !self.needs_files) && self.post(0, servers.clone(), true).await
+        };
+        self.last.borrow_mut().quiet_from = now;
+        self.wish(&servers, now, request).await;
+        self.wanted().is_some()
     }
 
     async fn post(&self, router: usize, servers: Vec<String>, force: bool) -> bool {

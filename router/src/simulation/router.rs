@@ -97,6 +97,7 @@ impl Running {
             .map(|(_, server)| format!("{}={}", server.name, server.address))
             .collect();
         servers.sort();
+        servers.dedup();
         servers
     }
 

@@ -49,7 +49,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
     let world = World::new(plan.cluster, &mut dice);
     let mut longest_gap = Duration::ZERO;
     if start(&world).await {
-        let (faults, operator) = (Faults::new(&world), Operator::new(&world));
+        let (faults, operator) = (Faults::new(&world), Operator::new(&world, &plan));
         let story = Rc::new(Story {
             world: Rc::clone(&world),
             faults,
@@ -310,15 +310,12 @@ impl Story {
         }
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
+            // Requests at different routers are ordered by their clocks.
+            sleep(Duration::from_millis(world.cluster.clocks_differ_ms)).await;
             let is_accepted = async || {
-                sleep(CHECK_PAUSE).await;
-                self.operator
-                    .request(0, world.list(None), Way::ApiWithForce, Duration::ZERO, Dice(0))
-                    .await;
-                self.operator
-                    .wanted()
-                    .is_none()
-                    .then(|| "router 0 accepts no list of servers".to_owned())
+                let unrest = routers().find_map(|router| unrest(world, router));
+                let is_accepted = self.operator.restore(unrest.is_none()).await;
+                (!is_accepted).then(|| unrest.unwrap_or_else(|| "router 0 accepts no list".to_owned()))
             };
             eventually(world, Broken::NoRecovery, patience, is_accepted).await;
         }

@@ -13,7 +13,7 @@ use super::story::Verdict;
 const USUAL_SEEDS: Range<u64> = 0..100;
 
 fn seeds() -> Range<u64> {
-    let Ok(seeds) = env::var("SEEDS") else {
+    let Some(seeds) = env::var("SEEDS").ok().filter(|seeds| !seeds.is_empty()) else {
         return USUAL_SEEDS;
     };
     let number = |text: &str| {

@@ -103,7 +103,7 @@ impl Spool {
         }
         let id = format!("{drawn:016x}");
         files
-            .replace(&path, id.as_bytes(), Survives::ProcessCrash)
+            .replace(&path, id.as_bytes(), Survives::PowerFailure)
             .map_err(at(&path))?;
         Ok(id)
     }

@@ -369,6 +369,24 @@ impl ReplicatedPoolRoute {
         kept.into_iter().find(Reply::failed).map_or(Ok(()), Err)
     }
 
+    /// Queues further pending deletes of a request. If the earlier ones were not `kept`, the request fails anyway,
+    /// and does not wait a second time.
+    async fn enqueue_more(
+        &self,
+        kept: Result<(), Reply>,
+        request: &OwnedRequest,
+        missed: &[&ReplicaServer],
+        cx: &TaskContext,
+    ) -> Result<(), Reply> {
+        if kept.is_ok() {
+            return self.enqueue(request, missed, cx).await;
+        }
+        for member in missed {
+            drop(cx.enqueue(&member.replica, &request.key));
+        }
+        kept
+    }
+
     /// Deletes on the leader first. Otherwise a concurrent copy from the leader could restore the item on the
     /// other servers.
     async fn delete(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
@@ -387,7 +405,7 @@ impl ReplicatedPoolRoute {
         }
         // If the delete failed on the leader, queue a pending delete now, so that the item is no longer
         // copied from there.
-        let mut kept = match led.failed() {
+        let kept = match led.failed() {
             true => self.enqueue(request, &[leader], cx).await,
             false => Ok(()),
         };
@@ -402,7 +420,7 @@ impl ReplicatedPoolRoute {
             .zip(&replies)
             .filter_map(|(member, reply)| reply.failed().then_some(*member))
             .collect();
-        kept = kept.and(self.enqueue(request, &missed, cx).await);
+        let kept = self.enqueue_more(kept, request, &missed, cx).await;
         let (failed, said): (Vec<Reply>, Vec<Reply>) =
             std::iter::once(led).chain(replies).partition(Reply::failed);
         // Report "deleted" if any server had the item. A conditional delete returns the leader's reply.
@@ -588,7 +606,9 @@ impl ReplicatedPoolRoute {
             .zip(claims)
             .map(|(member, claim)| Box::pin(member.store(claim, request, value.as_ref(), cx)));
         let stored = join_all(stores.collect()).await;
-        let kept = kept.and(self.enqueue(request, &failed(&others, stored), cx).await);
+        let kept = self
+            .enqueue_more(kept, request, &failed(&others, stored), cx)
+            .await;
         self.answer(said, kept)
     }
 
