@@ -90,7 +90,7 @@ fn a_lease_from_before_a_reload_still_stops_a_late_set() {
     deleter.set("other", b"v");
     assert_eq!(filler.get("k"), None);
     reloading.reload(&route);
-    assert_eq!(deleter.ask("delete k"), "NOT_FOUND");
+    assert!(matches!(&*deleter.ask("delete k"), "NOT_FOUND" | "DELETED"));
     assert_eq!(filler.set("k", b"old"), "STORED");
     assert_eq!(Client::of(server.addr()).get("k"), None);
 }

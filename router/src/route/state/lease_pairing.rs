@@ -174,13 +174,13 @@ mod tests {
         );
         let store = format!("ms k 1 C{MARK} T60~x~");
         assert_eq!(
-            tree.play(&store, &[("b", &["HD~"])]),
-            "b: ms k 1 C7 T60~x~\n=> HD~",
+            tree.play(&store, &[("a", &["NOT_FOUND~"]), ("b", &["HD~"])]),
+            "b: ms k 1 C7 T60~x~\na: delete k~\n=> HD~",
             "where it was won, by the number it has there"
         );
         assert_eq!(
-            tree.play(&store, &[("a", &["NF~"])]),
-            format!("a: {store}\n=> NF~"),
+            tree.play(&store, &[("a", &["NF~"]), ("b", &["DELETED~"])]),
+            format!("a: {store}\nb: delete k~\n=> NF~"),
             "once"
         );
     }

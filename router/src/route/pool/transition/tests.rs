@@ -130,9 +130,8 @@ fn an_old_owner_that_missed_a_write_is_not_asked_for_that_key() {
         "a: delete k~\na is owed k\nb: set k 0 0 1~x~\n=> STORED~"
     );
     assert_eq!(
-        tree.play("get k~", &[("a", &["pending"]), ("b", &["EN~", OURS, "HD~"])])
-            .replace("a: mg k t f c v~\n", ""),
-        "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\n=> END~\nb: md k C92~"
+        tree.play("get k~", &[("a", &["pending"]), ("b", &["EN~", OURS, "HD~"])]),
+        "b: mg k t f c v~\nb: ms k 0 ME F1213355080 T5 c~~\na: down\n=> END~\nb: md k C92~"
     );
 }
 
@@ -237,7 +236,7 @@ fn in_settle_a_claim_that_is_left_is_no_value() {
         "set k 0 0 1~x~",
         &["timeout"],
         &["STORED~"],
-        "a: delete k~\nb: set k 0 0 1~x~\n=> STORED~",
+        "a: delete k~\na is owed k\nb: set k 0 0 1~x~\n=> STORED~",
     );
 }
 

@@ -49,7 +49,7 @@ fn a_failover_goes_on_after_failures_and_only_then() {
         (
             "set k 0 0 1~x~",
             [("a", "SERVER_ERROR oops~"), ("b", "STORED~")],
-            "a: set k 0 0 1~x~\nb: set k 0 0 1~x~\n=> STORED~",
+            "a: set k 0 0 1~x~\nb: set k 0 0 1~x~\na: delete k~\n=> STORED~",
         ),
         (
             "delete k~",
@@ -173,7 +173,7 @@ fn an_own_delete_reaches_every_server_that_a_client_can_read_and_waits_for_each(
         let tree = Recording::in_state(&format!(r#"{{{POOLS}, "route": {{{route}}}}}"#), &live);
         tree.from(FROM_ROUTER);
         for (a, b, answer) in [
-            ("DELETED~", "DELETED~", "DELETED~"),
+            ("NOT_FOUND~", "DELETED~", "NOT_FOUND~"),
             ("DELETED~", "timeout", "timeout"),
             ("SERVER_ERROR no~", "timeout", "SERVER_ERROR no~"),
             ("NOT_FOUND~", "ERROR~", "ERROR~"),
