@@ -273,6 +273,9 @@ impl Exchange {
 
     /// Applies the other routers' announcements and heartbeats from the shared item on a cache server.
     pub(crate) fn hear_lines(&mut self, books: &mut Books, lines: &Lines, now: Instant) {
+        if host::without("notices on the servers") {
+            return;
+        }
         self.hear(
             books,
             lines.iter().map(|(process, line)| (process, &line.statement)),

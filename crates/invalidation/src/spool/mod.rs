@@ -104,7 +104,7 @@ impl Spool {
         }
         let id = format!("{drawn:016x}");
         files
-            .replace(&path, id.as_bytes(), Survives::ProcessCrash)
+            .replace(&path, id.as_bytes(), Survives::PowerFailure)
             .map_err(at(&path))?;
         Ok(id)
     }
