@@ -65,6 +65,24 @@ impl Clock {
         }
     }
 
+    /// The wall clock, which may have been corrected since this clock started.
+    pub(crate) fn wall(&self) -> UnixSeconds {
+        match self.0 {
+            Kind::System { .. } => Self::system().now(),
+            Kind::Manual(_) => self.now(),
+        }
+    }
+
+    /// The id of the machine's boot and the seconds since then, if the system tells them.
+    pub(crate) fn boot(&self) -> Option<(String, u64)> {
+        if matches!(self.0, Kind::Manual(_)) {
+            return None;
+        }
+        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
+        Some((id.trim().to_owned(), uptime.split('.').next()?.parse().ok()?))
+    }
+
     /// The current Unix time with millisecond precision.
     pub(crate) fn since_epoch(&self) -> Duration {
         match &self.0 {

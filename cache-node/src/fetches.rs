@@ -1,100 +1,105 @@
-//! Reads requested items from flash. Executing a request records which items are on flash. They are read back
-//! into memory while the client waits, and then the request is executed again.
+//! The flash reads of one connection. A request that meets an item on flash notes it here and stops. When the
+//! record has been read, the request is executed again and finds it here.
 
 use std::cell::RefCell;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use flash::{Flash, Pending, Place, Read};
+use flash::{Pending, Place, Read, Record};
 
-use crate::store::{Lookup, Seconds, Store};
+use crate::drives::Drives;
+use crate::store::Lookup;
 
-/// The flash reads that one connection is waiting for.
+/// A round takes no further record once it has this many bytes. That is as much as is answered in one write, so a
+/// client that does not read its replies holds no records.
+const ROUND_BYTES: usize = 256 << 10;
+
+/// What a connection has read from flash, and what it wants next.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
-    wanted: RefCell<Vec<Wanted>>,
-    /// Key hashes of the last round of flash reads. If such a key is still not in memory, it is a miss.
-    tried: Vec<u64>,
+    wanted: RefCell<Round>,
+    /// The round that is being read, or was read last.
+    read: Vec<Fetch>,
+}
+
+#[derive(Debug, Default)]
+struct Round {
+    fetches: Vec<Fetch>,
+    bytes: usize,
 }
 
 #[derive(Debug)]
-struct Wanted {
+struct Fetch {
     key: Box<[u8]>,
     hash: u64,
     place: Place,
     pending: Option<Pending>,
+    record: Option<Record>,
+}
+
+/// What is known about a record on flash.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Fetched<'f> {
+    Record(&'f Record),
+    /// The read failed, was refused or was late, or the record has another key.
+    Unreadable,
+    /// The request must wait for the next round.
+    NotYet,
 }
 
 impl Fetches {
-    /// Queues a flash read for an item. Returns `false` if the read was already tried.
-    pub(crate) fn want(&self, key: Lookup<'_>, place: Place) -> bool {
-        if self.tried.contains(&key.hash) {
-            return false;
+    /// Returns the key's record at `place` if it was read. Otherwise adds it to the next round, if that has room.
+    pub(crate) fn get(&self, key: Lookup<'_>, place: Place) -> Fetched<'_> {
+        let is_it = |fetch: &Fetch| fetch.hash == key.hash && fetch.place == place && *fetch.key == *key.key;
+        if let Some(fetch) = self.read.iter().find(|fetch| is_it(fetch)) {
+            return fetch.record.as_ref().map_or(Fetched::Unreadable, Fetched::Record);
         }
-        self.wanted.borrow_mut().push(Wanted {
-            key: key.key.into(),
-            hash: key.hash,
-            place,
-            pending: None,
-        });
-        true
+        let mut wanted = self.wanted.borrow_mut();
+        if wanted.bytes < ROUND_BYTES && !wanted.fetches.iter().any(is_it) {
+            wanted.bytes += place.len_bytes();
+            wanted.fetches.push(Fetch {
+                key: key.key.into(),
+                hash: key.hash,
+                place,
+                pending: None,
+                record: None,
+            });
+        }
+        Fetched::NotYet
     }
 
     /// Whether the last request must wait for items to be read from flash.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.wanted.borrow().is_empty()
+        self.wanted.borrow().bytes > 0
     }
 
-    /// Starts the queued reads. Data that is already in memory is restored immediately.
-    pub(crate) fn begin(&mut self, store: &Store, at: Seconds, flash: &Flash) {
-        self.tried.clear();
-        self.wanted.get_mut().retain_mut(|wanted| {
-            self.tried.push(wanted.hash);
-            match flash.read(&wanted.key, wanted.place) {
-                Read::Done(record) => {
-                    wanted.take_in(store, at, record.as_ref());
-                    false
+    /// Starts the wanted reads. Ready when all have ended.
+    pub(crate) fn poll(&mut self, drives: &Drives, task: &mut Context<'_>) -> Poll<()> {
+        if self.is_waiting() {
+            self.read = self.wanted.take().fetches;
+            for fetch in &mut self.read {
+                match drives.of(&fetch.key).read(&fetch.key, fetch.place) {
+                    Read::Done(record) => fetch.record = record,
+                    Read::Waiting(pending) => fetch.pending = Some(pending),
+                    Read::Refused => {}
                 }
-                Read::Waiting(pending) => {
-                    wanted.pending = Some(pending);
-                    true
-                }
-                // The read queue is full. Prefer a miss to a long wait.
-                Read::Refused => false,
             }
-        });
-    }
-
-    /// Ready when all reads have completed.
-    pub(crate) fn poll(&mut self, store: &Store, at: Seconds, task: &mut Context<'_>) -> Poll<()> {
-        let wanted = self.wanted.get_mut();
-        wanted.retain_mut(|wanted| {
-            let Some(pending) = &mut wanted.pending else {
-                return false;
-            };
-            let Poll::Ready(record) = Pin::new(pending).poll(task) else {
-                return true;
-            };
-            wanted.take_in(store, at, record.as_ref());
-            false
-        });
-        if wanted.is_empty() {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
         }
+        // The last read tends to end last. Waiting for it first saves a wake-up for each of the others.
+        for fetch in self.read.iter_mut().rev() {
+            if let Some(pending) = &mut fetch.pending {
+                fetch.record = ready!(Pin::new(pending).poll(task));
+                fetch.pending = None;
+            }
+        }
+        Poll::Ready(())
     }
 
-    /// Clears the list of tried keys once the waiting requests have been served.
+    /// Frees the records, once the requests that waited for them have been executed.
+    #[inline]
     pub(crate) fn forget(&mut self) {
-        self.tried.clear();
-    }
-}
-
-impl Wanted {
-    fn take_in(&self, store: &Store, at: Seconds, record: Option<&flash::Record>) {
-        if let Some(record) = record {
-            store.restore(store.lookup(&self.key), self.place, record, at);
+        if !self.read.is_empty() {
+            self.read = Vec::new();
         }
     }
 }

@@ -1,99 +1,104 @@
-//! Manages a node's flash tier: opens it at startup, fits it into the memory limit, and saves it at shutdown.
+//! Manages a node's flash tier: its settings, its share of the memory limit, its budget of writes, and the copy of
+//! the items in memory at a stop.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use flash::{Flash, Settings};
-use tracing::{error, info, warn};
+use flash::Settings;
+use tracing::{info, warn};
 
-use crate::clock::Stopwatch;
-use crate::config::{Config, FlashFile};
-use crate::store::{Seconds, Store, StoreCounters};
+use crate::config::Config;
+use crate::drives::Drives;
+use crate::store::{Seconds, Store};
 
-/// Number of threads that read from the flash drive. Eight are enough to keep an SSD busy.
+/// Number of threads that read from each drive. Eight are enough to keep an SSD busy.
 const READERS: usize = 8;
-/// Maximum number of queued flash reads. Further reads are misses.
+/// Maximum number of queued reads of each drive. Further reads are misses.
 const READS_WAITING_MAX: usize = 1024;
-/// The flash write buffer gets the memory limit divided by this number, clamped to `WRITE_BUFFER_BYTES`.
+/// The write buffers get the memory limit divided by this number, and each is clamped to `WRITE_BUFFER_BYTES`.
 const WRITE_BUFFER_SHARE: u64 = 16;
 const WRITE_BUFFER_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 /// The flash index may use the memory limit divided by this.
 const INDEX_SHARE: u64 = 2;
-/// Items needed to trust the mean item size, and the size assumed until then.
-const ITEMS_KNOWN: u64 = 1000;
-const USUAL_ITEM_BYTES: u64 = 1024;
-/// Bytes of index memory per item on flash.
-const INDEX_ITEM_BYTES: u64 = 11;
+/// The index needs one part in this many more than it counts: for the allocator, and to grow until the store shrinks.
+const INDEX_SLACK: u64 = 4;
 /// How long writes to flash are paused after a write error.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
-/// Time limit for copying items from memory to flash at shutdown. Process supervisors kill a stopping service
-/// after 10 to 90 seconds.
-const LAST_WRITES: Duration = Duration::from_secs(8);
+/// Time limit for copying items from memory to flash at a stop. Saving the index takes the rest of 8 seconds.
+/// Process supervisors kill a stopping service after 10 to 90 seconds.
+const LAST_WRITES: Duration = Duration::from_secs(7);
+const DAY_SECONDS: u64 = 86_400;
+/// The unused budget of this many seconds is kept for bursts.
+const BUDGET_SAVED_SECONDS: u64 = 3_600;
 
-pub(crate) fn settings(file: &FlashFile, config: &Config) -> Settings {
-    let memory = config.memory_limit_bytes;
+/// The settings of each flash file.
+pub(crate) fn settings(config: &Config) -> Vec<Settings> {
+    let (memory, files) = (config.memory_limit_bytes, config.flash_files());
+    let total_bytes = files.iter().map(|file| file.size_bytes).sum();
     let (low, high) = WRITE_BUFFER_BYTES;
-    let write_buffer = (memory / WRITE_BUFFER_SHARE).clamp(low, high);
-    Settings {
-        file: file.path.clone(),
-        size_bytes: file.size_bytes,
-        readers: READERS,
-        reads_waiting_max: READS_WAITING_MAX,
-        write_buffer_bytes: usize::try_from(write_buffer).unwrap_or(usize::MAX),
-        index_bytes_max: memory / INDEX_SHARE,
-        pause_after_error: PAUSE_AFTER_ERROR,
-    }
-}
-
-/// Opens the flash tier. Without a usable drive the node serves from memory only.
-pub(crate) fn open(config: &Config) -> Option<Arc<Flash>> {
-    let file = config.flash.as_ref()?;
-    let watch = Stopwatch::start();
-    match Flash::open(settings(file, config)) {
-        Ok(flash) => {
-            let items = flash.figures().items;
-            let seconds = watch.elapsed().as_secs_f64();
-            info!(file = %file.path.display(), items, seconds, "opened the flash tier");
-            Some(Arc::new(flash))
+    let of_file = |file: crate::config::FlashFile| {
+        let share = |bytes| share(bytes, file.size_bytes, total_bytes);
+        let write_buffer = share(memory / WRITE_BUFFER_SHARE).clamp(low, high);
+        Settings {
+            size_bytes: file.size_bytes,
+            readers: READERS,
+            reads_waiting_max: READS_WAITING_MAX,
+            write_buffer_bytes: usize::try_from(write_buffer).unwrap_or(usize::MAX),
+            index_bytes_max: share(memory / INDEX_SHARE),
+            pause_after_error: PAUSE_AFTER_ERROR,
+            file: file.path,
         }
-        Err(error) => {
-            error!(%error, "no flash tier: the node keeps items in memory only");
-            None
-        }
+    };
+    files.into_iter().map(of_file).collect()
+}
+
+fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+    u64::try_from(u128::from(bytes) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(u64::MAX)
+}
+
+/// Gives the drives the budget of writes for `seconds`, if the node has one.
+pub(crate) fn allow_writes(drives: &Drives, config: &Config, seconds: u64) {
+    let Some(per_day) = config.flash_writes_per_day_bytes else {
+        return;
+    };
+    let total_bytes = drives.figures().size_bytes;
+    for drive in drives.iter() {
+        let per_day = share(per_day, drive.figures().size_bytes, total_bytes);
+        let [more, saved_max] =
+            [seconds, BUDGET_SAVED_SECONDS].map(|seconds| share(per_day, seconds, DAY_SECONDS));
+        drive.allow_writes(more, saved_max);
     }
 }
 
-/// The part of a memory limit of `bytes` that the flash tier leaves for the store. The store never releases
-/// memory, so memory for the flash index is reserved in advance.
-pub(crate) fn store_limit(flash: &Flash, store: &StoreCounters, bytes: u64) -> u64 {
-    let figures = flash.figures();
-    let mean = |bytes: u64, items: u64| (items >= ITEMS_KNOWN).then(|| bytes / items);
-    let item_bytes = mean(figures.used_bytes, figures.items)
-        .or_else(|| mean(store.item_bytes, store.items))
-        .unwrap_or(USUAL_ITEM_BYTES);
-    let index = figures.size_bytes / item_bytes.max(1) * INDEX_ITEM_BYTES;
-    let needed = figures
-        .memory_bytes
-        .max(index.min(bytes / INDEX_SHARE) + WRITE_BUFFER_BYTES.0);
-    bytes.saturating_sub(needed).max(bytes / 4)
+/// The part of a memory limit of `bytes` that the flash tier leaves for the store.
+pub(crate) fn store_limit(drives: &Drives, bytes: u64) -> u64 {
+    let index = drives.figures().index_bytes;
+    // The buffers count with a fixed size. They are full only for moments, and evicting for them would fill them more.
+    let (low, high) = WRITE_BUFFER_BYTES;
+    let count = drives.iter().count() as u64;
+    let buffers = (bytes / WRITE_BUFFER_SHARE).clamp(low * count, high * count);
+    bytes
+        .saturating_sub(index + index / INDEX_SLACK + buffers)
+        .max(bytes / 4)
 }
 
-/// Copies the items in memory to flash at shutdown. The store must no longer be in use.
-pub(crate) fn take_all(store: &Store, now: Seconds) {
-    if !store.write_to_flash(now, LAST_WRITES) {
-        warn!("not all items in memory could be written to flash in time");
+/// Copies the items in memory to flash at a stop. The store must no longer be in use.
+pub(crate) fn take_all(store: &Store, drives: &Drives, now: Seconds) {
+    drives
+        .iter()
+        .for_each(|drive| drive.allow_writes(u64::MAX, u64::MAX));
+    let copied = store.write_to_flash(now, LAST_WRITES);
+    let (saved, left) = (copied.items, store.counters().items.saturating_sub(copied.items));
+    if copied.is_late {
+        warn!(
+            saved,
+            left, "not all items in memory could be written to flash in time; those read least are lost"
+        );
+    } else if left > 0 {
+        warn!(
+            saved,
+            left, "not all items in memory were written to flash: they have expired, or it did not take them"
+        );
+    } else {
+        info!(saved, "wrote the items in memory to flash");
     }
-}
-
-/// Saves the flash index for the next start, and returns whether that worked.
-pub(crate) fn close(flash: &Flash, mark: u64) -> bool {
-    let closed = flash.close(mark);
-    match &closed {
-        Ok(()) => info!(
-            items = flash.figures().items,
-            "saved the flash tier for the next start"
-        ),
-        Err(error) => warn!(%error, "the index of the flash tier was not saved: it will start empty"),
-    }
-    closed.is_ok()
 }

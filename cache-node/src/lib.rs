@@ -7,6 +7,7 @@ pub mod clock;
 mod counters;
 mod cpu;
 mod discovery;
+mod drives;
 mod prefixes;
 mod sync;
 pub mod ttl;

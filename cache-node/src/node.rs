@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use flash::Flash;
+use flash::{Flash, Locked, OpenError};
 use gossip::Membership;
 use login::Users;
 use parking_lot::Mutex;
@@ -18,8 +18,9 @@ use crate::clock::Clock;
 use crate::config::{Config, Gossip};
 use crate::counters::{Counters, Totals};
 use crate::discovery::Discovery;
+use crate::drives::Drives;
 use crate::flash_tier;
-use crate::folders::{self, FolderError, Identity, Opened};
+use crate::folders::{self, FolderError, Identity, Moment, Opened};
 use crate::latency::Latency;
 use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
@@ -33,7 +34,7 @@ pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) store: Store,
     /// The flash tier, which takes items evicted from memory.
-    pub(crate) flash: Option<Arc<Flash>>,
+    pub(crate) flash: Option<Arc<Drives>>,
     /// The `--persist` folder, where the store survives a restart.
     pub(crate) folder: Option<PersistDir>,
     /// The contents id and the generation.
@@ -168,7 +169,21 @@ pub(crate) fn cluster_key(gossip: &Gossip) -> Result<Vec<u8>, TokenError> {
 
 impl Node {
     pub(crate) fn new(config: Config, secrets: Secrets, clock: Clock) -> Result<Self, NodeError> {
+        Self::with_drives(config, secrets, clock, Locked::start)
+    }
+
+    /// Like `new`. `start` starts each flash file, so that tests can make a drive fail.
+    pub(crate) fn with_drives(
+        config: Config,
+        secrets: Secrets,
+        clock: Clock,
+        start: impl Fn(Locked) -> Result<Flash, OpenError>,
+    ) -> Result<Self, NodeError> {
         let now = clock.now();
+        let moment = Moment {
+            wall: now.0,
+            boot: clock.boot(),
+        };
         let Secrets {
             tls,
             users,
@@ -189,7 +204,7 @@ impl Node {
             flash,
             persist,
             identity,
-        } = folders::open::<NodeError>(&config, &store_config, now)?;
+        } = folders::open::<NodeError>(&config, &store_config, &moment, start)?;
         store.report_evictions_to(&(Arc::clone(&watchers) as Arc<dyn EvictionListener>));
         let workers = (0..config.threads).map(|_| WorkerState::default()).collect();
         let node = Self {
@@ -222,6 +237,9 @@ impl Node {
             baseline: Mutex::default(),
             config,
         };
+        if let Some(drives) = &node.flash {
+            flash_tier::allow_writes(drives, &node.config, 0);
+        }
         node.share_memory();
         Ok(node)
     }
@@ -229,17 +247,27 @@ impl Node {
     /// Saves the store to the `--persist` folder or to flash, if configured. The store must no longer be in
     /// use.
     pub(crate) fn save(&self) -> Result<(), NodeError> {
+        self.save_at(Moment {
+            wall: self.clock.wall().0,
+            boot: self.clock.boot(),
+        })
+    }
+
+    /// Like `save`, with the machine's clocks at `moment`.
+    pub(crate) fn save_at(&self, moment: Moment) -> Result<(), NodeError> {
         let items = (&self.store, self.flash.as_deref(), self.folder.as_ref());
-        let times = (self.clock.now(), Clock::system().now());
+        let times = (self.clock.now(), moment);
         folders::save(&self.config, items, self.identity, times)
     }
 
-    /// Items in memory and on flash. Routers drop the pending deletes of a restarted node that reports 0.
-    ///
-    /// An item that was read from flash keeps its copy there, and counts twice until one copy is gone.
+    /// Items in memory and on flash. One that is in both places counts once.
     pub(crate) fn items(&self) -> u64 {
-        // Flash is counted first, so that an item that returns to memory meanwhile is not missed.
-        let on_flash = self.flash.as_ref().map_or(0, |flash| flash.figures().items);
+        let flash = self
+            .flash
+            .as_ref()
+            .map(|flash| flash.figures())
+            .unwrap_or_default();
+        let on_flash = flash.items.saturating_sub(flash.copies);
         on_flash + self.store.counters().items
     }
 
@@ -253,10 +281,10 @@ impl Node {
     }
 
     /// Sets the store's limit to the node's memory limit minus the memory that the flash tier needs.
-    pub(crate) fn share_memory(&self) {
+    fn share_memory(&self) {
         if let Some(flash) = &self.flash {
             let bytes = self.memory_limit_bytes.load(Ordering::Relaxed);
-            let limit = flash_tier::store_limit(flash, &self.store.counters(), bytes);
+            let limit = flash_tier::store_limit(flash, bytes);
             // Skip small changes: they are not worth the cost.
             if self.store.memory_limit().abs_diff(limit) > limit / 128 {
                 self.store.set_memory_limit(limit);
@@ -298,9 +326,16 @@ impl Node {
         UnixSeconds(self.now.load(Ordering::Relaxed))
     }
 
-    /// Updates the cached time. The control loop calls this several times per second.
+    /// Updates the cached time, and passes it on to the flash tier. The control loop calls this ten times per second.
     pub(crate) fn refresh_clock(&self) {
-        self.now.store(self.clock.now().0, Ordering::Relaxed);
+        let now = self.clock.now();
+        let before = self.now.swap(now.0, Ordering::Relaxed);
+        if let Some(drives) = &self.flash {
+            let time = self.store.flash_time(self.store.seconds(now));
+            drives.iter().for_each(|drive| drive.tick(time));
+            flash_tier::allow_writes(drives, &self.config, now.0.saturating_sub(before));
+            self.share_memory();
+        }
     }
 
     /// The peer address of the client with this number, if it is still connected.

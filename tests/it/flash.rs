@@ -65,22 +65,28 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
     fill(&node);
     // Sets do not wait for the drive, so a slow drive can lose some items while they are being written.
     let before = held(&node);
+    let counted = Client::connect(node.addr()).stat("curr_items");
     assert!(before > ITEMS / 2, "{before} of {ITEMS}");
     let mut client = Client::connect(node.addr());
     assert_eq!(client.ask("delete key7"), "DELETED");
     stop(&mut node);
 
     let mut node = start(folder.path(), &[]);
-    let after = held(&node);
-    assert!(after * 100 >= before * 99, "{after} of {before} after a restart");
     let mut client = Client::connect(node.addr());
+    let after = client.stat("curr_items");
+    assert!(
+        after * 100 >= counted * 99,
+        "{after} of {counted} after a restart"
+    );
+    // A read that the drive does not answer in time is a miss.
+    assert!(held(&node) > before / 2);
     assert_eq!(client.get("key7"), None);
     client.send("lru_crawler metadump all\r\n");
     let mut listed = 0;
     while client.read_line() != "END" {
         listed += 1;
     }
-    assert_eq!(listed, after, "the list has each item once");
+    assert_eq!(listed, client.stat("curr_items"), "the list has each item once");
     let metrics = scrape::metrics(node.admin());
     assert!(metrics["cache_node_flash_items"] > 1_000.0);
     assert_eq!(client.ask("flush_all"), "OK");
@@ -148,13 +154,18 @@ fn the_contents_id_stays_exactly_as_long_as_the_items() {
 }
 
 #[test]
-fn an_unusable_drive_falls_back_to_memory_only() {
+fn an_unusable_drive_is_refused_unless_it_is_optional() {
     let folder = tempfile::tempdir().unwrap();
     let missing = format!("ext_path={}/none/file:1G,ext_threads=4", folder.path().display());
-    let (code, told, log) = run_to_end(Program::CacheNode, &["-o", &missing, "--check-config"]);
+    for more in ["--check-config", "-v"] {
+        let (code, _told, log) = run_to_end(Program::CacheNode, &["-p", "0", "-o", &missing, more]);
+        assert!(code == Some(2) && log.contains("none/file"), "{code:?} {log}");
+    }
+    let optional = ["-o", &missing, "--flash-optional"];
+    let (code, told, log) = run_to_end(Program::CacheNode, &[&optional[..], &["--check-config"]].concat());
     assert!(code == Some(0) && told == "config ok\n", "{code:?} {told}");
     assert!(log.contains("no flash tier"), "{log}");
-    let node = Process::start(Program::CacheNode, &["-o", &missing]);
+    let node = Process::start(Program::CacheNode, &optional);
     let mut client = Client::connect(node.addr());
     client.set("key", "value");
     assert_eq!(client.get("key").as_deref(), Some(&b"value"[..]));

@@ -1,5 +1,6 @@
 //! Parses the flash tier's options: `--flash FOLDER:SIZE` and memcached's `-o ext_path=FILE:SIZE`.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use service::amount;
@@ -8,6 +9,11 @@ use super::{ConfigError, bad};
 
 /// The name of the flash file inside the `--flash` folder.
 const FILE: &str = "items.flash";
+
+/// Each drive has eleven threads.
+const DRIVES_MAX: usize = 32;
+/// The sizes that one path may have. More than 2 TiB are divided into several files.
+const SIZES_BYTES: RangeInclusive<u64> = *flash::SIZES_BYTES.start()..=64 << 40;
 
 /// The location and size of the file in which the flash tier stores items.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +25,46 @@ pub struct FlashFile {
 }
 
 impl FlashFile {
+    /// The files that hold this size: the file itself, and above 2 TiB further ones with the suffixes `.1`, `.2`, …
+    pub(super) fn pieces(&self) -> impl Iterator<Item = Self> {
+        let count = self.size_bytes.div_ceil(*flash::SIZES_BYTES.end()).max(1);
+        (0..count).map(move |number| Self {
+            path: match number {
+                0 => self.path.clone(),
+                later => self.path.with_added_extension(later.to_string()),
+            },
+            size_bytes: self.size_bytes / count,
+        })
+    }
+
+    /// Parses all values of `--flash`, or else those of `-o ext_path`.
+    pub(super) fn all(folders: &[String], files: &[String]) -> Result<Vec<Self>, ConfigError> {
+        let mut all: Vec<Self> = match folders {
+            [] => files
+                .iter()
+                .map(|text| Self::of_memcached(text))
+                .collect::<Result<_, _>>()?,
+            folders => folders
+                .iter()
+                .map(|text| Self::in_folder(text))
+                .collect::<Result<_, _>>()?,
+        };
+        // The file of settings and the command line may both name a drive.
+        all.dedup();
+        if all.len() > DRIVES_MAX {
+            return Err(bad(
+                "flash",
+                format!("expected at most {DRIVES_MAX} drives, not {}", all.len()),
+            ));
+        }
+        for (number, file) in all.iter().enumerate() {
+            if all[..number].iter().any(|earlier| earlier.path == file.path) {
+                return Err(bad("flash", format!("{} is named twice", file.path.display())));
+            }
+        }
+        Ok(all)
+    }
+
     /// Parses the `FOLDER:SIZE` value of `--flash`.
     pub(super) fn in_folder(text: &str) -> Result<Self, ConfigError> {
         let (folder, size) = text.rsplit_once(':').ok_or_else(|| {
@@ -42,8 +88,8 @@ impl FlashFile {
 
     fn new(what: &str, path: PathBuf, size: &str) -> Result<Self, ConfigError> {
         let size_bytes = amount::bytes(size).map_err(|why| bad(what, why))?;
-        if !flash::SIZES_BYTES.contains(&size_bytes) {
-            let (low, high) = flash::SIZES_BYTES.into_inner();
+        if !SIZES_BYTES.contains(&size_bytes) {
+            let (low, high) = SIZES_BYTES.into_inner();
             let [low, high] = [low, high].map(amount::bytes_text);
             return Err(bad(
                 what,
@@ -72,11 +118,21 @@ mod tests {
     }
 
     #[test]
+    fn a_large_drive_gets_several_files() {
+        let pieces: Vec<_> = FlashFile::in_folder("/ssd:3t").unwrap().pieces().collect();
+        let piece = |path: &str| FlashFile {
+            path: path.into(),
+            size_bytes: 3 << 39,
+        };
+        assert_eq!(pieces, [piece("/ssd/items.flash"), piece("/ssd/items.flash.1")]);
+    }
+
+    #[test]
     fn a_wrong_value_is_explained() {
         for (text, why) in [
             ("/var/cache", "expected FOLDER:SIZE"),
             ("/var/cache:500", "has no unit"),
-            ("/var/cache:1m", "expected a size from 16MiB to 2TiB"),
+            ("/var/cache:1m", "expected a size from 16MiB to 64TiB"),
         ] {
             let error = FlashFile::in_folder(text).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");

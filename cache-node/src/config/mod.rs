@@ -56,6 +56,12 @@ pub struct Config {
     pub persist: Option<PathBuf>,
     /// The flash file for items that do not fit in memory (`--flash`, `-o ext_path`). Default none.
     pub flash: Option<FlashFile>,
+    /// The flash files on further drives, if the option is given several times.
+    pub more_flash: Vec<FlashFile>,
+    /// Whether the node starts without its flash tier if it cannot open it (`--flash-optional`). Default false.
+    pub flash_optional: bool,
+    /// Limit of the bytes written to flash per day (`--flash-writes-per-day`). Default none.
+    pub flash_writes_per_day_bytes: Option<u64>,
     /// Whether a full store evicts items. `-M` makes it refuse new items instead. Default true.
     pub evict: bool,
     /// Limit of open client connections (`-c`). Default 1024, as in memcached.
@@ -198,6 +204,9 @@ impl Default for Config {
             gossip: None,
             persist: None,
             flash: None,
+            more_flash: Vec::new(),
+            flash_optional: false,
+            flash_writes_per_day_bytes: None,
             evict: true,
             connections_max: 1024,
             over_limit: OverLimit::Refuse,
@@ -230,6 +239,15 @@ impl Default for Config {
 }
 
 impl Config {
+    /// All files of the flash tier.
+    pub(crate) fn flash_files(&self) -> Vec<FlashFile> {
+        self.flash
+            .iter()
+            .chain(&self.more_flash)
+            .flat_map(FlashFile::pieces)
+            .collect()
+    }
+
     /// A node inside another program: one thread, any free port of the loopback, nothing else.
     pub fn embedded() -> Self {
         Self {

@@ -13,6 +13,9 @@ use super::tls::RawTls;
 use super::{Config, ConfigError, Gossip, LogFormat, MEMORY_MAX, OverLimit, Protocol, UnixSocket, bad};
 use crate::ttl::JitterMode;
 
+/// With this budget of a day, the budget of an hour fits several of the largest records.
+const FLASH_WRITES_MIN: u64 = 1 << 30;
+
 /// The headings of `--help`.
 pub(super) mod heading {
     pub(in super::super) const NETWORK: &str = "Clients and network";
@@ -95,11 +98,19 @@ pub(super) struct Settings {
     /// Keep more items on an SSD [default: none]
     ///
     /// Items that do not fit into memory go to this folder, up to this size. The index takes about 10 bytes of -m for each item there. With memcached's
-    /// -o ext_path=FILE:SIZE you name the file itself.
+    /// -o ext_path=FILE:SIZE you name the file itself. Give the option once for each drive.
     ///
     /// Example: --flash /var/cache/hearth:100g
     #[arg(long, value_name = "DIR:SIZE", help_heading = heading::MEMORY, hide_short_help = true)]
-    flash: Option<String>,
+    flash: Option<Vec<String>>,
+    /// Limit of the writes to flash [default: none]
+    ///
+    /// This protects the drives from wear. At the limit, items are evicted as without flash. The unused budget of one
+    /// hour is kept for bursts.
+    ///
+    /// Example: --flash-writes-per-day 2t
+    #[arg(long, value_name = "SIZE", help_heading = heading::MEMORY, hide_short_help = true)]
+    flash_writes_per_day: Option<String>,
     /// Limit of client connections [default: 1024]
     ///
     /// The node closes further clients with an error. -o no_maxconns_fast lets them wait instead.
@@ -277,7 +288,9 @@ pub(super) struct Settings {
     #[arg(skip)]
     pub(super) watch_buffer: Option<String>,
     #[arg(skip)]
-    pub(super) ext_path: Option<String>,
+    pub(super) ext_path: Option<Vec<String>>,
+    #[arg(skip)]
+    pub(super) flash_optional: Option<bool>,
     #[arg(skip)]
     pub(super) crawler: Option<bool>,
     #[arg(skip)]
@@ -319,16 +332,31 @@ impl Settings {
         self.check_sockets(&mut config)?;
         self.check_memory(&mut config)?;
         config.gossip = self.check_gossip(&config)?;
-        config.flash = match (&self.flash, &self.ext_path) {
-            (Some(text), _) => Some(FlashFile::in_folder(text)?),
-            (None, Some(text)) => Some(FlashFile::of_memcached(text)?),
-            (None, None) => None,
-        };
+        self.check_flash(&mut config)?;
         self.check_connections(&mut config)?;
         self.check_ttl_jitter(&mut config)?;
         self.check_commands(&mut config)?;
         self.check_log(&mut config)?;
         Ok(config)
+    }
+
+    /// Validates the options of the flash tier.
+    fn check_flash(&self, config: &mut Config) -> Result<(), ConfigError> {
+        let [folders, files] =
+            [&self.flash, &self.ext_path].map(|given| given.as_deref().unwrap_or_default());
+        let mut all = FlashFile::all(folders, files)?.into_iter();
+        config.flash = all.next();
+        config.more_flash = all.collect();
+        config.flash_optional = self.flash_optional.unwrap_or(false) && config.flash.is_some();
+        if let Some(text) = &self.flash_writes_per_day {
+            let what = "flash-writes-per-day";
+            let bytes = amount::bytes(text).map_err(|why| bad(what, why))?;
+            if bytes < FLASH_WRITES_MIN {
+                return Err(bad(what, format!("expected at least 1GiB, not `{text}`")));
+            }
+            config.flash_writes_per_day_bytes = Some(bytes);
+        }
+        Ok(())
     }
 
     /// Validates the protocol (`-B`) and SASL (`-S`) options. The login settings must already be in `config`.

@@ -31,11 +31,13 @@ pub(super) fn check(config: &Config) -> Result<(), StartError> {
     if let Some(path) = &config.persist {
         persist::probe(path).map_err(NodeError::Persist)?;
     }
-    if let Some(flash) = &config.flash
-        && let Err(error) = may_write_in(&flash.path)
-    {
-        // Only logged: a real start also continues without flash.
-        error!(%error, "no flash tier: the node would keep items in memory only");
+    for file in config.flash_files() {
+        match may_write_in(&file.path) {
+            Err(error) if config.flash_optional => {
+                error!(%error, "no flash tier: the node would keep items in memory only")
+            }
+            checked => checked?,
+        }
     }
     Ok(())
 }

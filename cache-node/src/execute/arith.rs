@@ -41,7 +41,7 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
     let lookup = cx.store().lookup(request.key);
     let mut text = [b' '; DIGITS_MAX];
     let room = &mut text;
-    let done = cx.store().update(lookup, cx.at, read, b"", move |item| {
+    let done = cx.update(lookup, read, b"", move |item| {
         let Some(item) = item else {
             let Some((number, expires)) = initial else {
                 return (Change::Keep, (Outcome::of_read(None), 0));

@@ -2,8 +2,9 @@
 
 use protocol::Exptime;
 
-use super::{Context, Found, Outcome, Status, assigned};
-use crate::store::{CasPatch, Change, NewItem, Patch, Read, Seconds};
+use super::{Context, Failure, Found, Outcome, Status, assigned};
+use crate::fetches::Fetched;
+use crate::store::{CasPatch, Change, Item, Lookup, NewItem, Patch, Read, Seconds, Updated};
 
 /// A delete request. Classic commands leave the meta-only fields at their defaults.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,6 +21,8 @@ pub(crate) struct Delete<'a> {
     pub(crate) exptime: Option<Exptime>,
     pub(crate) flags: Option<u32>,
     pub(crate) assign: Option<u64>,
+    /// Whether the client gets no reply. An item on flash is then deleted without reading it.
+    pub(crate) is_silent: bool,
 }
 
 impl Delete<'_> {
@@ -32,14 +35,9 @@ impl Delete<'_> {
 pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
     let expires = request.exptime.map(|exptime| cx.expires(exptime));
     let lookup = cx.store().lookup(request.key);
-    let done = cx.store().update(lookup, cx.at, Read::Peek, b"", |item| {
+    let decide = |item: Option<Item<'_>>| {
         let Some(item) = item else {
-            // An item on flash can be deleted without reading it.
-            let mut outcome = Outcome::of_read(None);
-            if request.is_plain() && cx.store().find_on_flash(request.key).is_some() {
-                outcome.status = Status::Done;
-            }
-            return (Change::Delete, outcome);
+            return (Change::Keep, Outcome::of_read(None));
         };
         let mut outcome = Outcome::of_read(Some(Found::of(&item)));
         if request.compare.is_some_and(|unique| unique != item.cas()) {
@@ -47,7 +45,12 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
             return (Change::Keep, outcome);
         }
         (change(request, expires, item.cas()), outcome)
-    });
+    };
+    let done = if request.is_plain() {
+        remove(cx, lookup, request.is_silent)
+    } else {
+        cx.update(lookup, Read::Peek, b"", decide)
+    };
     let outcome = match done {
         Ok(done) => done.result,
         Err(error) => return cx.failed(error),
@@ -58,6 +61,34 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
         _refused => cx.counters.delete_misses.add(1),
     }
     outcome
+}
+
+/// Deletes an item, and does not take it back into memory if it is on flash. Only its record tells whether it has
+/// expired, and whether the entry of the index belongs to this key at all.
+fn remove(cx: &Context<'_>, lookup: Lookup<'_>, is_silent: bool) -> Result<Updated<Outcome>, Failure> {
+    let store = cx.store();
+    let done = store.update(lookup, cx.at, Read::Peek, b"", |item| {
+        let fetches = cx.fetches.filter(|_fetches| item.is_none());
+        let on_flash = fetches.and_then(|fetches| Some((fetches, store.find_on_flash(lookup.key)?)));
+        let found = match on_flash {
+            None => item.as_ref().map(Found::of),
+            Some(_unread) if is_silent => Some(Found {
+                len: 0,
+                expires: None,
+            }),
+            Some((fetches, place)) => match fetches.get(lookup, place) {
+                Fetched::NotYet => return (Change::Keep, None),
+                Fetched::Unreadable => None,
+                Fetched::Record(record) => store.view_of(record, cx.at).as_ref().map(Found::of),
+            },
+        };
+        (Change::Delete, Some(Outcome::of_read(found)))
+    });
+    let Updated { result, cas } = done.map_err(Failure::Store)?;
+    Ok(Updated {
+        result: result.ok_or(Failure::OnFlash)?,
+        cas,
+    })
 }
 
 fn change(request: &Delete<'_>, expires: Option<Option<Seconds>>, old_cas: u64) -> Change<'static> {

@@ -10,11 +10,15 @@ use crate::store::{CasPatch, Change, Item, Lookup, NewItem, Patch, Read};
 #[inline]
 pub(crate) fn get(cx: &Context<'_>, key: &[u8], read: Read, visit: impl FnOnce(&Item<'_>)) -> Outcome {
     let lookup = cx.store().lookup(key);
-    let found = cx.store().get(lookup, cx.at, read, |item| {
+    let found = cx.read(lookup, read, |item| {
         let item = item?;
         visit(&item);
         Some(Found::of(&item))
     });
+    let found = match found {
+        Ok(found) => found,
+        Err(failure) => return cx.failed(failure),
+    };
     cx.sample(lookup, Touch::Get);
     count_gets(cx, 1, u64::from(found.is_some()));
     Outcome::of_read(found)
@@ -38,7 +42,7 @@ pub(crate) fn touch(
 ) -> Outcome {
     let expires = cx.expires(exptime);
     let lookup = cx.store().lookup(key);
-    let done = cx.store().update(lookup, cx.at, read, b"", |item| {
+    let done = cx.update(lookup, read, b"", |item| {
         let Some(item) = item else {
             return (Change::Keep, None);
         };
@@ -51,7 +55,7 @@ pub(crate) fn touch(
         };
         (Change::Patch(patch), Some(Found::of(&item)))
     });
-    cx.counters.cmd_touch.add(1);
+    cx.counters.cmd_touch.add(u64::from(!cx.must_wait()));
     match done {
         Ok(done) => {
             let counter = if done.result.is_some() {
@@ -96,7 +100,7 @@ pub(crate) fn lease(
     let first_look = if may_change {
         None
     } else {
-        let look = cx.store().get(lookup, cx.at, request.read, |item| {
+        let look = cx.read(lookup, request.read, |item| {
             let Some(item) = item else {
                 return FirstLookup::Done(None);
             };
@@ -109,14 +113,19 @@ pub(crate) fn lease(
             visit(&item, false);
             FirstLookup::Done(Some(Found::of(&item)))
         });
-        Some(look)
+        match look {
+            Ok(look) => Some(look),
+            Err(failure) => return cx.failed(failure),
+        }
     };
     let outcome = match first_look {
         Some(FirstLookup::Done(found)) => Outcome::of_read(found),
         // Granting a lease modifies the item, so look it up again for update.
         look => lease_with_update(cx, request, lookup, look.as_ref(), visit),
     };
-    cx.sample(lookup, Touch::Get);
+    if outcome.status != Status::OnFlash {
+        cx.sample(lookup, Touch::Get);
+    }
     match outcome.status {
         Status::Done if request.touch.is_some() => {
             cx.counters.cmd_touch.add(1);
@@ -156,7 +165,7 @@ fn lease_with_update(
             Expiry::Never | Expiry::Immediately => None,
         });
     let leaves_trace = matches!(request.read, Read::Plain | Read::WithCas);
-    let done = cx.store().update(lookup, cx.at, request.read, b"", |item| {
+    let done = cx.update(lookup, request.read, b"", |item| {
         let Some(mut item) = item else {
             let Some(expires) = vivify else {
                 return (Change::Keep, Outcome::of_read(None));

@@ -6,6 +6,7 @@ mod arith;
 mod delete;
 mod get;
 mod put;
+mod tiers;
 
 use protocol::{Expiry, Exptime, UnixSeconds};
 use rand::Rng;
@@ -15,6 +16,7 @@ pub(crate) use arith::{Arith, arith};
 pub(crate) use delete::{Delete, delete, forget};
 pub(crate) use get::{Lease, count_gets, get, lease, touch};
 pub(crate) use put::{Put, put};
+use tiers::Failure;
 
 use crate::counters::Counters;
 use crate::fetches::Fetches;
@@ -75,6 +77,8 @@ pub(crate) enum Status {
     TooLarge,
     /// The store has no memory left for the item.
     OutOfMemory,
+    /// The item is on flash. Nothing has happened: the request must wait, and be executed again.
+    OnFlash,
 }
 
 impl Found {
@@ -109,18 +113,10 @@ impl Context<'_> {
         &self.node.store
     }
 
-    /// Returns `true` and queues a flash read if the item is only on flash. The request must then wait, and
-    /// be executed again.
+    /// Whether the last command has met an item on flash, and must be executed again when that has been read.
     #[inline]
-    pub(crate) fn must_fetch(&self, key: &[u8]) -> bool {
-        self.fetches.is_some_and(|fetches| self.notes_fetch(fetches, key))
-    }
-
-    #[cold]
-    fn notes_fetch(&self, fetches: &Fetches, key: &[u8]) -> bool {
-        let lookup = self.store().lookup(key);
-        let place = self.store().place_on_flash(lookup, self.at);
-        place.is_some_and(|place| fetches.want(lookup, place))
+    pub(crate) fn must_wait(&self) -> bool {
+        self.fetches.is_some_and(Fetches::is_waiting)
     }
 
     /// Records the request for the hit rate forecast, if its key is sampled.
@@ -170,12 +166,18 @@ impl Context<'_> {
 
     /// Counts a failed store operation and converts its error to an outcome.
     #[cold]
-    fn failed(&self, error: StoreError) -> Outcome {
-        let (status, counter) = match error {
-            StoreError::TooLarge => (Status::TooLarge, &self.counters.store_too_large),
-            StoreError::OutOfMemory => (Status::OutOfMemory, &self.counters.store_no_memory),
+    fn failed(&self, failure: Failure) -> Outcome {
+        let status = match failure {
+            Failure::Store(StoreError::TooLarge) => {
+                self.counters.store_too_large.add(1);
+                Status::TooLarge
+            }
+            Failure::Store(StoreError::OutOfMemory) => {
+                self.counters.store_no_memory.add(1);
+                Status::OutOfMemory
+            }
+            Failure::OnFlash => Status::OnFlash,
         };
-        counter.add(1);
         Outcome {
             status,
             found: None,

@@ -3,7 +3,7 @@
 use protocol::Exptime;
 use protocol::meta::SetMode;
 
-use super::{Context, Found, Outcome, Status, assigned, forget};
+use super::{Context, Failure, Found, Outcome, Status, assigned, forget};
 use crate::reuse::Touch;
 use crate::store::{Change, End, Item, NewItem, NewValue, Read, Seconds, StoreError};
 
@@ -68,20 +68,23 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
     let done = match request.mode {
         // Fast path: a plain set has no condition to check.
         SetMode::Set if request.compare.is_none() => {
-            cx.store().update(lookup, cx.at, read, request.data, |item| {
+            let done = cx.store().update(lookup, cx.at, read, request.data, |item| {
                 let change = Change::Put(whole(request, expires));
                 (change, (Status::Done, item.as_ref().map(Found::of)))
+            });
+            done.map_err(Failure::Store)
+        }
+        SetMode::Append | SetMode::Prepend => {
+            let end = if request.mode == SetMode::Append {
+                End::Back
+            } else {
+                End::Front
+            };
+            cx.update_with(lookup, decide, |decide| {
+                cx.store().extend(lookup, cx.at, read, request.data, end, decide)
             })
         }
-        SetMode::Append => cx
-            .store()
-            .extend(lookup, cx.at, read, request.data, End::Back, decide),
-        SetMode::Prepend => cx
-            .store()
-            .extend(lookup, cx.at, read, request.data, End::Front, decide),
-        SetMode::Set | SetMode::Add | SetMode::Replace => {
-            cx.store().update(lookup, cx.at, read, request.data, decide)
-        }
+        SetMode::Set | SetMode::Add | SetMode::Replace => cx.update(lookup, read, request.data, decide),
     };
     let outcome = match done {
         Ok(done) => Outcome {
@@ -91,7 +94,7 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
         },
         // If only the combined value exceeds the size limit, keep the item unchanged (memcached,
         // do_store_item).
-        Err(StoreError::TooLarge)
+        Err(Failure::Store(StoreError::TooLarge))
             if request.extends() && request.len_bytes() <= cx.node.config.item_size_max_bytes =>
         {
             Outcome {

@@ -3,6 +3,8 @@
 //! The **contents id** is new whenever the node starts without its former items. The **generation** grows at each
 //! start and each orderly stop. Routers read both in `stats`, to tell the same contents from a snapshot.
 
+mod absence;
+mod away;
 mod stamp;
 mod trust;
 
@@ -10,17 +12,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use flash::Flash;
+use flash::{Flash, Locked, OpenError};
 use protocol::UnixSeconds;
-use tracing::warn;
+use tracing::{error, info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::Config;
+use crate::drives::Drives;
 use crate::flash_tier;
 use crate::persist::{self, PersistDir, PersistError, Saved as SavedItems};
 use crate::store::{Store, StoreConfig};
+pub(crate) use away::Moment;
 use stamp::{Folder, Saved, Stamp, Stop, Unreadable};
-use trust::{Files, Found, Trust};
+use trust::{Doubt, Files, Found, Trust};
 
 /// Which items a node holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +39,9 @@ pub(crate) struct Identity {
 /// Why a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
+    /// A flash file cannot be opened.
+    #[error("cannot open the flash tier: {0}; to start without it, add --flash-optional")]
+    Flash(#[from] OpenError),
     /// The node cannot record that it uses the folder.
     #[error("{path}: cannot write the contents id: {source}")]
     Stamp {
@@ -48,7 +55,7 @@ pub enum FolderError {
 /// A node's items when it starts.
 pub(crate) struct Opened {
     pub(crate) store: Store,
-    pub(crate) flash: Option<Arc<Flash>>,
+    pub(crate) flash: Option<Arc<Drives>>,
     pub(crate) persist: Option<PersistDir>,
     pub(crate) identity: Identity,
 }
@@ -105,69 +112,157 @@ impl Folder {
     }
 }
 
-fn folders_of(config: &Config) -> (Option<Folder>, Option<Folder>) {
-    let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_empty| path.clone());
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_empty| path.to_owned())
+}
+
+/// The folder of `--persist` and the flash files, in this order.
+fn folders_of(config: &Config) -> (Option<Folder>, Vec<Folder>) {
+    let files = config.flash_files().into_iter();
     (
-        config.persist.as_ref().map(absolute).map(Folder::Persist),
-        config
-            .flash
-            .as_ref()
-            .map(|file| Folder::Flash(absolute(&file.path))),
+        config.persist.as_deref().map(absolute).map(Folder::Persist),
+        files.map(|file| Folder::Flash(absolute(&file.path))).collect(),
     )
 }
 
-/// Opens the node's folders, and takes over the saved items that are still valid.
+/// The sizes of the flash files. They decide which file has a key.
+fn layout_of(config: &Config) -> Vec<u64> {
+    config
+        .flash_files()
+        .iter()
+        .map(|file| file.size_bytes >> 20)
+        .collect()
+}
+
+/// Locks all flash files. With `--flash-optional`, returns none if one of them cannot be used.
+fn lock_drives(config: &Config) -> Result<Vec<Locked>, OpenError> {
+    match flash_tier::settings(config)
+        .into_iter()
+        .map(Locked::new)
+        .collect()
+    {
+        Err(error) if config.flash_optional => {
+            error!(%error, "no flash tier: the node keeps items in memory only");
+            for file in folders_of(config)
+                .1
+                .iter()
+                .filter(|file| !absence::note(file.path()))
+            {
+                let file = file.path().display();
+                warn!(%file, "cannot note that this file is outdated: keep the node's options until it has opened it again");
+            }
+            Ok(Vec::new())
+        }
+        locked => locked,
+    }
+}
+
+/// Decides which of the saved items in `found` may be served at `moment`.
+fn judge(config: &Config, persist: Option<&PersistDir>, found: &[Found], moment: &Moment) -> Trust {
+    // A reboot empties a tmpfs. That hides nothing, if the node cannot have served without its drives.
+    let was_rebooted =
+        persist.is_some_and(PersistDir::is_in_memory) && found[0] == Found::Blank && !config.flash_optional;
+    let trust = Trust::decide(found, |stop, member| {
+        let folder = &stop.folders[member];
+        let is_new_boot =
+            stop.moment.boot.as_ref().map(|boot| &boot.0) != moment.boot.as_ref().map(|boot| &boot.0);
+        (was_rebooted && is_new_boot && matches!(folder, Folder::Persist(_)))
+            || trust::is_untouched(&folder.look(), stop, member)
+    });
+    match &trust {
+        Trust::Stop { stop, .. } if moment.since(&stop.moment).is_none() => Trust::Doubt(Doubt::Clock),
+        Trust::Stop { .. } | Trust::Unstamped if config.flash_optional && persist.is_none() => {
+            Trust::Doubt(Doubt::Optional)
+        }
+        _other => trust,
+    }
+}
+
+/// Opens the node's folders, and takes over the saved items that are still valid. `start` starts a flash file.
 pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     config: &Config,
     store_config: &StoreConfig,
-    now: UnixSeconds,
+    moment: &Moment,
+    start: impl Fn(Locked) -> Result<Flash, OpenError>,
 ) -> Result<Opened, E> {
+    // Everything is locked before anything is used up, so that a refused start loses nothing.
     let mut persist = config.persist.as_deref().map(PersistDir::lock).transpose()?;
-    let (in_memory, on_flash) = folders_of(config);
-    let found = [&in_memory, &on_flash].map(|folder| folder.as_ref().map_or(Found::Blank, Folder::look));
-    let trust = Trust::decide(&found, |stop, member| {
-        trust::is_untouched(&stop.folders[member].look(), stop, member)
-    });
+    let locked = lock_drives(config).map_err(FolderError::Flash)?;
+    let (in_memory, mut on_flash) = folders_of(config);
+    on_flash.truncate(locked.len());
+    let found: Vec<Found> = in_memory.iter().chain(&on_flash).map(Folder::look).collect();
+    let trust = judge(config, persist.as_ref(), &found, moment);
     if let Trust::Doubt(why) = &trust {
-        warn!(%why, "the saved items may have been changed or deleted since: starting empty");
+        warn!(%why, "the saved items may be outdated: starting empty");
     }
-    let [keeps_memory, keeps_flash] = found.each_ref().map(|found| trust.covers(found));
-    let saved = if keeps_memory {
-        SavedItems::Valid
-    } else {
-        SavedItems::Outdated
-    };
+    let now = UnixSeconds(moment.wall);
+    let stop = trust.stop();
+    let away = stop.and_then(|stop| moment.since(&stop.moment)).unwrap_or(0);
     let mut store = match &mut persist {
-        Some(persist) => persist.load(saved, store_config, now)?,
+        Some(persist) if trust.covers(&found[0]) => {
+            let set_back_seconds = stop.map_or(0, |stop| (stop.moment.wall + away).saturating_sub(now.0));
+            persist.load(SavedItems::Valid { set_back_seconds }, store_config, now)?
+        }
+        Some(persist) if trust == Trust::Doubt(Doubt::Clock) => {
+            persist.load(SavedItems::FromTheFuture, store_config, now)?
+        }
+        Some(persist) => persist.load(SavedItems::Outdated, store_config, now)?,
         None => Store::new(store_config.clone(), now),
     };
-    let flash = flash_tier::open(config);
-    if let Some(flash) = &flash {
-        if !keeps_flash {
-            flash.remove_all();
-        }
-        store.use_flash(flash);
-    }
-    let is_loaded = persist
+    let has_memory = persist
         .as_ref()
-        .is_some_and(|persist| persist.restored.saved_at.is_some())
-        || flash
-            .as_ref()
-            .is_some_and(|flash| keeps_flash && flash.mark().is_some());
+        .is_some_and(|persist| persist.restored.saved_at.is_some());
+    let mut has_flash = false;
+    let mut drives = Vec::new();
+    let found_on_flash = &found[usize::from(persist.is_some())..];
+    for (number, locked) in locked.into_iter().enumerate() {
+        let (drive, file, found) = (
+            start(locked).map_err(FolderError::Flash)?,
+            on_flash[number].path(),
+            &found_on_flash[number],
+        );
+        let is_in_place = stop.map_or(on_flash.len() == 1, |stop| {
+            stop.layout == layout_of(config) && trust::is_untouched(found, stop, number)
+        });
+        if trust.covers(found) && is_in_place && !absence::is_noted(file) {
+            has_flash |= drive.mark().is_some();
+        } else if drive.figures().items > 0 {
+            warn!(file = %file.display(), "the items in this file are outdated, or the drives have changed: it starts empty");
+            drive.remove_all();
+        }
+        absence::forget(file);
+        if !has_memory {
+            drive.note_empty_memory();
+        }
+        info!(file = %file.display(), items = drive.figures().items, "opened the flash tier");
+        drives.push(drive);
+    }
+    let flash = Drives::new(drives).map(Arc::new);
+    if let Some(drives) = &flash {
+        let flash_now = stop
+            .filter(|_stop| has_flash)
+            .map_or(now.0, |stop| u64::from(stop.flash_time) + away);
+        store.use_flash(drives, flash_now.cast_signed() - now.0.cast_signed());
+    }
+    if let Some(stop) = stop.filter(|_stop| !has_memory) {
+        // The saved memory would have had these.
+        store.continue_after_cas(stop.cas_max);
+        if let Some(seconds) = stop.flush_in_seconds {
+            let at = UnixSeconds(now.0 + u64::from(seconds).saturating_sub(away));
+            store.flush(store.seconds(at), store.seconds(now));
+        }
+    }
     let (id, generation) = match trust {
-        Trust::Stop { id, generation, .. } if is_loaded => (id, generation.saturating_add(1)),
+        Trust::Stop { id, generation, .. } if has_memory || has_flash => (id, generation.saturating_add(1)),
         _other => (rand::random_range(1..=u64::MAX), 1),
     };
-    let on_flash_items = flash.as_ref().map_or(0, |flash| flash.figures().items);
+    let is_restored = store.counters().items + flash.as_ref().map_or(0, |flash| flash.figures().items) > 0;
     let identity = Identity {
         id,
         generation,
-        is_restored: store.counters().items + on_flash_items > 0,
+        is_restored,
     };
-    for folder in in_memory
-        .iter()
-        .chain(on_flash.iter().filter(|_file| flash.is_some()))
-    {
+    for folder in in_memory.iter().chain(&on_flash) {
         folder.stamp(identity, None)?;
     }
     Ok(Opened {
@@ -178,39 +273,50 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     })
 }
 
-/// Saves the items for the next start. The store must no longer be in use.
+/// Saves the items for the next start. The store must no longer be in use. `now` is the node's clock at `moment`.
 pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
     config: &Config,
-    items: (&Store, Option<&Flash>, Option<&PersistDir>),
+    (store, flash, persist): (&Store, Option<&Drives>, Option<&PersistDir>),
     identity: Identity,
-    (now, wall): (UnixSeconds, UnixSeconds),
+    (now, moment): (UnixSeconds, Moment),
 ) -> Result<(), E> {
-    let (store, flash, persist) = items;
     let (in_memory, on_flash) = folders_of(config);
-    // The highest bit tells the number from a time.
-    let nonce = rand::random::<u64>() | 1 << 63;
-    let mut folders = Vec::new();
-    if let Some(flash) = flash {
-        // With `--persist`, the items in memory are saved there and not on flash.
-        if persist.is_none() && store.awaits_flush() {
-            // A delayed `flush_all` is pending, and the next process would not know about it.
-            flash.remove_all();
-        } else if persist.is_none() {
-            flash_tier::take_all(store, store.seconds(now));
+    let (at, wall) = (store.seconds(now), UnixSeconds(moment.wall));
+    let mut stop = Stop {
+        // The highest bit tells the number from a time.
+        nonce: rand::random::<u64>() | 1 << 63,
+        folders: Vec::new(),
+        layout: layout_of(config),
+        moment,
+        flash_time: store.flash_time(at),
+        flush_in_seconds: store.pending_flush(at).map(|flush| flush.0 - at.0),
+        cas_max: store.cas_max(),
+    };
+    if let Some(drives) = flash {
+        // With `--persist`, the items in memory are saved there. Without it, `--flash-optional` trusts no saved item.
+        if persist.is_none() && !config.flash_optional {
+            flash_tier::take_all(store, drives, at);
         }
-        if flash_tier::close(flash, nonce) {
-            folders.extend(on_flash);
+        for (drive, folder) in drives.iter().zip(on_flash) {
+            let file = folder.path().display();
+            match drive.close(stop.nonce) {
+                Ok(()) => {
+                    info!(%file, items = drive.figures().items, "saved the flash tier for the next start")
+                }
+                Err(error) => {
+                    warn!(%file, %error, "the index of the flash tier was not saved: it will start empty");
+                    continue;
+                }
+            }
+            stop.folders.push(folder);
         }
     }
     let result = persist.map(|persist| persist.save(store, now, wall)).transpose();
-    if result.is_ok() {
-        folders.extend(in_memory);
-    }
+    stop.folders.extend(in_memory.filter(|_folder| result.is_ok()));
     let identity = Identity {
         generation: identity.generation.saturating_add(1),
         ..identity
     };
-    let stop = Stop { nonce, folders };
     for (member, folder) in stop.folders.iter().enumerate() {
         if let Files::Saved { fingerprint, .. } | Files::NeedStamp { fingerprint } = folder.files() {
             let stop = stop.clone();

@@ -10,6 +10,8 @@ use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::away::Moment;
+
 const FORMAT: u32 = 1;
 /// Longer files are not read. This fits the paths of all drives.
 const BYTES_MAX: u64 = 1 << 20;
@@ -57,7 +59,16 @@ pub(super) struct Saved {
 pub(super) struct Stop {
     /// A random number. Two copies of a folder can reach the same generation, but not the same stop.
     pub(super) nonce: u64,
+    /// The flash files in their order, then the folder of `--persist`.
     pub(super) folders: Vec<Folder>,
+    /// The sizes of the flash files in MiB.
+    pub(super) layout: Vec<u64>,
+    pub(super) moment: Moment,
+    /// The same moment on the clock by which the records on flash expire.
+    pub(super) flash_time: u32,
+    /// The rest of the delay of a `flush_all`.
+    pub(super) flush_in_seconds: Option<u32>,
+    pub(super) cas_max: u64,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -96,11 +96,17 @@ pub(super) enum Doubt {
     Mixed,
     #[error("they were saved together with {}, which has changed or is missing", .0.path().display())]
     Missing(Folder),
+    #[error("they were saved in the future by the clock of this machine; check the clock")]
+    Clock,
+    #[error(
+        "with --flash-optional the node may have served without them, and only --persist would show that"
+    )]
+    Optional,
 }
 
 impl Trust {
-    /// `found` has the node's folders. `vouches` is asked about each other folder of the last stop, with its number.
-    pub(super) fn decide(found: &[Found], vouches: impl Fn(&Stop, usize) -> bool) -> Self {
+    /// `found` has the node's folders. `is_unused` is asked about each other folder of the last stop, by its number.
+    pub(super) fn decide(found: &[Found], is_unused: impl Fn(&Stop, usize) -> bool) -> Self {
         let stamped = found.iter().filter_map(|found| match found {
             Found::Stamped {
                 id,
@@ -118,7 +124,7 @@ impl Trust {
         }
         for (member, folder) in stop.folders.iter().enumerate() {
             let is_here = found.iter().any(|found| found.member_of(stop) == Some(member));
-            if !is_here && !vouches(stop, member) {
+            if !is_here && !is_unused(stop, member) {
                 return Self::Doubt(Doubt::Missing(folder.clone()));
             }
         }
@@ -137,6 +143,13 @@ impl Trust {
         }
     }
 
+    pub(super) fn stop(&self) -> Option<&Stop> {
+        match self {
+            Self::Stop { stop, .. } => Some(stop),
+            _other => None,
+        }
+    }
+
     /// Whether the saved items of this folder may be served.
     pub(super) fn covers(&self, found: &Found) -> bool {
         match self {
@@ -147,7 +160,7 @@ impl Trust {
     }
 }
 
-/// Whether a folder that the node does not use any more still is as `stop` left it.
+/// Whether this is folder number `member` of `stop`, and still as the stop left it.
 pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
     found.member_of(stop) == Some(member)
 }

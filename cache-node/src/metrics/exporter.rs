@@ -25,7 +25,7 @@ pub(super) fn write(page: &mut Exposition, s: &Sample<'_>) {
         gauge "memcached_uptime_seconds" = s.node.uptime(), "Seconds since the node started.";
         gauge "memcached_current_bytes" = s.store.item_bytes, "Size of all items in the store.";
         gauge "memcached_limit_bytes" = s.node.memory_limit_bytes.load(Ordering::Relaxed), "Memory limit of the store (-m).";
-        gauge "memcached_current_items" = s.node.items(), "Items in memory plus items on flash. An item that is in both places counts twice.";
+        gauge "memcached_current_items" = s.node.items(), "Items in memory plus items on flash. An item that is in both places counts once.";
         gauge "memcached_current_connections" = s.node.connections.load(Ordering::Relaxed), "Open client connections.";
         gauge "memcached_max_connections" = s.node.config.connections_max, "Limit of open client connections (-c).";
         gauge "memcached_time_seconds" = s.node.now().0, "Unix time of the node's clock.";

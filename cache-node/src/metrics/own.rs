@@ -43,7 +43,7 @@ fn store(page: &mut Exposition, s: &Sample<'_>) {
         counter "cache_node_items_stored_total" = s.store.items_stored, "Items stored.";
         counter "cache_node_items_relocated_total" = s.store.moved, "Items moved within the store to free memory.";
         counter "cache_node_ghost_hits_total" = s.store.ghost_hits, "Items that clients stored again soon after their eviction. Many of them mean that more memory would raise the hit rate.";
-        gauge "cache_node_items" = s.node.items(), "Items in memory plus items on flash. An item that is in both places counts twice.";
+        gauge "cache_node_items" = s.node.items(), "Items in memory plus items on flash. An item that is in both places counts once.";
         gauge "cache_node_items_bytes" = s.store.item_bytes, "Size of all items in the store.";
         gauge "cache_node_memory_bytes" by "part" = [
             ("segments", s.store.segment_bytes),
@@ -71,18 +71,22 @@ fn flash(page: &mut Exposition, s: &Sample<'_>) {
         counter "cache_node_flash_written_bytes_total" = flash.written_bytes, "Bytes written to flash.";
         counter "cache_node_flash_items_total" by "result" = [
             ("stored", flash.stored),
-            ("refused", flash.refused),
-        ], "Items that left memory, by result: stored on flash, or refused because the drive was too slow or broken.";
+            ("refused", flash.refused.saturating_sub(flash.over_budget)),
+            ("over_budget", flash.over_budget),
+        ], "Items that left memory, by result: stored on flash, refused because the drive was too slow or broken, or over_budget (--flash-writes-per-day).";
         counter "cache_node_flash_items_dropped_total" = flash.dropped, "Items on flash that were overwritten by newer ones.";
         counter "cache_node_flash_reads_total" by "result" = [
             ("memory", flash.reads_cached),
             ("drive", flash.reads.saturating_sub(flash.reads_cached + flash.reads_refused)),
             ("refused", flash.reads_refused),
-        ], "Reads of items on flash: found in the memory of the system, read from the drive, or refused because too many reads waited.";
+        ], "Reads of items on flash: found in the memory of the system, read from the drive, or refused because too many reads waited or the drive had stalled.";
         counter "cache_node_flash_errors_total" by "operation" = [
             ("read", flash.read_errors),
             ("write", flash.write_errors),
-        ], "Reads and writes that the drive refused.";
+            ("verify", flash.damaged),
+        ], "Reads and writes that the drive refused, and records that it returned with wrong bytes (verify).";
+        counter "cache_node_flash_reads_late_total" = flash.reads_late, "Reads that the drive did not answer within their deadline. They were misses.";
+        counter "cache_node_flash_items_rescued_total" = flash.rescued, "Items that were written again to free the dead space around them.";
     }
 }
 

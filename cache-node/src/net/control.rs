@@ -201,13 +201,20 @@ async fn background(node: &Node, retry_accept: &Notify, recorder: Option<&Record
             }
             _ = sweeps.tick() => {
                 end_silent_clients(node);
-                node.share_memory();
                 if let Some(recorder) = recorder {
                     recorder.tick(node);
                 }
                 retry_accept.notify_waiters();
             }
         }
+    }
+}
+
+/// Refreshes the node's time. Never returns.
+async fn keep_time(node: &Node) {
+    loop {
+        sleep(TICK).await;
+        node.refresh_clock();
     }
 }
 
@@ -267,6 +274,8 @@ async fn drain(node: &Node, started: Started, hurry: impl Future<Output = ()>) {
     let finished = tokio::select! {
         finished = timeout(patience, &mut done) => finished.is_ok(),
         () = hurry => false,
+        // Reads from flash still need their deadlines.
+        () = keep_time(node) => false,
     };
     if !finished {
         warn!(

@@ -165,7 +165,10 @@ impl Refusal {
 /// What the caller knows about the saved store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Saved {
-    Valid,
+    /// The wall clock was set back by this much since the store was saved.
+    Valid { set_back_seconds: u64 },
+    /// The clocks do not tell how long ago the store was saved.
+    FromTheFuture,
     /// A node may have served since the store was saved.
     Outdated,
 }
@@ -302,11 +305,20 @@ impl PersistDir {
         now: UnixSeconds,
     ) -> Result<Store, PersistError> {
         let restored = self.read_superblock().and_then(|found| {
-            let Some(superblock) = found else {
+            let Some(mut superblock) = found else {
                 return Ok(None);
             };
-            if saved == Saved::Outdated {
-                return Err(Refusal::Outdated);
+            match saved {
+                Saved::Outdated => return Err(Refusal::Outdated),
+                Saved::FromTheFuture => {
+                    let seconds = superblock.saved_at.0.saturating_sub(now.0);
+                    return Err(Refusal::FromTheFuture { seconds });
+                }
+                Saved::Valid { set_back_seconds } => {
+                    for time in [&mut superblock.saved_at, &mut superblock.head.epoch] {
+                        time.0 = time.0.saturating_sub(set_back_seconds);
+                    }
+                }
             }
             let attempt = self.begin_opening()?;
             self.restore(&superblock, attempt, config, now)
@@ -341,6 +353,11 @@ impl PersistDir {
         };
         self.warn_if_small(config, &store);
         Ok(store)
+    }
+
+    /// Whether the folder is on tmpfs.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.in_memory
     }
 
     pub(crate) fn path(&self) -> &Path {

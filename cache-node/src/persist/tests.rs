@@ -20,7 +20,10 @@ fn later(seconds: u64) -> UnixSeconds {
 
 fn open(path: &Path, config: &StoreConfig, now: UnixSeconds) -> Result<(Store, PersistDir), PersistError> {
     let mut folder = PersistDir::lock(path)?;
-    Ok((folder.load(Saved::Valid, config, now)?, folder))
+    Ok((
+        folder.load(Saved::Valid { set_back_seconds: 0 }, config, now)?,
+        folder,
+    ))
 }
 
 fn config() -> StoreConfig {

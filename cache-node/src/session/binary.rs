@@ -78,15 +78,19 @@ impl BinarySession {
     ) -> Option<Next> {
         let (tag, refused) = match *step {
             Step::Request { request, consumed } => {
-                if cx.fetches.is_some() && self.login.is_none() && must_fetch(cx, &request) {
+                log_request(cx.client, &request);
+                let before = out.len();
+                let may_ask = self.login.is_none() || request.tag.is_for_strangers();
+                let ended = may_ask.then(|| self.answer(cx, &request, out));
+                if cx.must_wait() {
+                    out.truncate(before);
                     self.decoder = RequestDecoder::new(self.limits);
                     return Some(Next::Fetch);
                 }
                 run.at += consumed;
                 run.requests += 1;
-                log_request(cx.client, &request);
-                if self.login.is_none() || request.tag.is_for_strangers() {
-                    return self.answer(cx, &request, out);
+                if let Some(ended) = ended {
+                    return ended;
                 }
                 (request.tag, Reply::AuthFailure)
             }
@@ -245,18 +249,6 @@ impl BinarySession {
     }
 }
 
-/// Whether a request depends on an item that is on flash.
-#[cold]
-fn must_fetch(cx: &Context<'_>, request: &Request<'_>) -> bool {
-    let needs_item = match request.command {
-        Command::Store(store) => store.mode != SetMode::Set || request.cas.is_some(),
-        Command::Delete { .. } => request.cas.is_some(),
-        _other => true,
-    };
-    let key = request.command.key().filter(|_key| needs_item);
-    key.is_some_and(|key| cx.must_fetch(key.as_bytes()))
-}
-
 /// Serves GET and its variants, copying the value directly from the store.
 #[inline]
 fn read(cx: &Context<'_>, tag: Tag, key: Key<'_>, touch: Option<Exptime>, out: &mut BytesMut) {
@@ -316,7 +308,8 @@ fn reply_to(status: Status, not_stored: Reply) -> Reply {
         Status::NotStored => not_stored,
         Status::NonNumeric => Reply::NonNumeric,
         Status::TooLarge => Reply::TooLarge,
-        Status::OutOfMemory => Reply::OutOfMemory,
+        // The reply to a request that must wait is discarded.
+        Status::OutOfMemory | Status::OnFlash => Reply::OutOfMemory,
     }
 }
 

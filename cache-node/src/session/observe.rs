@@ -44,7 +44,7 @@ impl From<&Put<'_>> for Action {
 /// Reports a request's outcome, if watchers or `stats detail` are active.
 #[inline]
 pub(super) fn report(cx: &Context<'_>, key: &[u8], action: impl FnOnce() -> Action, outcome: &Outcome) {
-    if cx.node.is_observed() {
+    if cx.node.is_observed() && outcome.status != Status::OnFlash {
         report_observed(cx, key, action(), outcome);
     }
 }
@@ -75,7 +75,7 @@ fn report_observed(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outco
                     Status::NotFound => "not_found",
                     Status::TooLarge => "too_large",
                     Status::OutOfMemory => "no_memory",
-                    Status::NotStored | Status::NonNumeric => "not_stored",
+                    Status::NotStored | Status::NonNumeric | Status::OnFlash => "not_stored",
                 },
                 command,
                 ttl: u32::try_from(exptime.0.max(0)).unwrap_or(u32::MAX),

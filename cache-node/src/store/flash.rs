@@ -1,21 +1,36 @@
-//! The store's interface to the flash tier: finds items on flash and restores them into memory.
+//! The store's interface to the flash tier: finds items on flash, restores them into memory, and saves all at a stop.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use flash::{Flash, Place, Record};
+use flash::{Place, Record};
+use protocol::UnixSeconds;
 
 use super::api::{Change, Lookup, Read, Seconds};
-use super::shard::Tier;
+use super::shard::{Item, LOCKED_COPY_BYTES_MAX, Tier, Worth};
 use super::{ScanCursor, Store};
 use crate::clock::Stopwatch;
+use crate::drives::Drives;
+
+/// One read in this many takes a long value back into memory. Most long values are not read again soon, and each
+/// pushes out many others.
+const LONG_VALUE_READS: u32 = 4;
+
+/// What an orderly stop has copied from memory to flash.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Copied {
+    pub(crate) items: u64,
+    /// Whether the time ran out.
+    pub(crate) is_late: bool,
+}
 
 impl Store {
-    /// Attaches a flash tier, to which evicted items are written from now on.
-    pub(crate) fn use_flash(&mut self, flash: &Arc<Flash>) {
+    /// Attaches a flash tier, to which evicted items are written from now on. `ahead` is how many seconds the
+    /// times on flash are ahead of the node's clock.
+    pub(crate) fn use_flash(&mut self, drives: &Arc<Drives>, ahead: i64) {
         let tier = Tier {
-            flash: Arc::clone(flash),
-            epoch: self.epoch,
+            drives: Arc::clone(drives),
+            epoch: UnixSeconds(self.epoch.0.saturating_add_signed(ahead)),
         };
         for shard in &mut self.shards {
             shard.0.get_mut().set_tier(tier.clone());
@@ -23,56 +38,142 @@ impl Store {
         self.tier = Some(tier);
     }
 
-    /// The item's location on flash, if it is not in memory.
-    pub(crate) fn place_on_flash(&self, key: Lookup<'_>, now: Seconds) -> Option<Place> {
-        self.tier.as_ref()?;
-        self.shard(key.hash).lock().place_on_flash(key, now.0)
+    /// Converts store time to the time on flash.
+    pub(crate) fn flash_time(&self, at: Seconds) -> u32 {
+        self.tier.as_ref().map_or(0, |tier| tier.time(at))
     }
 
-    /// The item's location on flash, for a key that is known not to be in memory.
+    /// Converts a time on flash to store time.
+    pub(crate) fn of_flash_time(&self, at: u32) -> Seconds {
+        self.tier.as_ref().map_or(Seconds(0), |tier| tier.seconds(at))
+    }
+
+    /// Like [`get`](Self::get), but returns the place and `visit` itself if the item is only on flash.
+    pub(crate) fn get_or_find<R, V: FnOnce(Option<Item<'_>>) -> R>(
+        &self,
+        key: Lookup<'_>,
+        now: Seconds,
+        read: Read,
+        visit: V,
+    ) -> Result<R, (Place, V)> {
+        let lock = self.shard(key.hash);
+        let mut shard = lock.lock();
+        let Some(found) = shard.find_alive(key, now.0, true) else {
+            let place = self.find_on_flash(key.key);
+            drop(shard);
+            return match place {
+                Some(place) => Err((place, visit)),
+                None => Ok(visit(None)),
+            };
+        };
+        shard.note(&found, now.0, read);
+        if shard.is_long(&found).is_some() {
+            return Ok(Self::get_long(lock, shard, &found, now, visit));
+        }
+        Ok(visit(Some(shard.view(&found, now.0))))
+    }
+
+    /// The item's location on flash. The caller holds the lock of the key's shard, and has not found it in memory.
     pub(crate) fn find_on_flash(&self, key: &[u8]) -> Option<Place> {
-        self.tier.as_ref()?.flash.find(key)
+        self.tier.as_ref()?.drives.of(key).find(key)
+    }
+
+    /// The item in a record that was read from flash, unless it has expired.
+    pub(crate) fn view_of<'r>(&self, record: &'r Record, now: Seconds) -> Option<Item<'r>> {
+        self.tier.as_ref()?.view(record, now)
+    }
+
+    /// Notes that a client was answered from this record. The item usually returns to memory.
+    pub(crate) fn note_read(&self, key: Lookup<'_>, place: Place, record: &Record, now: Seconds, read: Read) {
+        let is_access = matches!(read, Read::Plain | Read::WithCas);
+        let is_short = record.value().len() <= LOCKED_COPY_BYTES_MAX;
+        let has_expired = self.view_of(record, now).is_none();
+        if has_expired || (is_access && (is_short || rand::random_ratio(1, LONG_VALUE_READS))) {
+            self.restore(key, place, record, now, read);
+        }
     }
 
     /// Takes an item that was read from flash back into memory, unless the key has changed meanwhile.
-    pub(crate) fn restore(&self, key: Lookup<'_>, place: Place, record: &Record, now: Seconds) {
+    pub(crate) fn restore(&self, key: Lookup<'_>, place: Place, record: &Record, now: Seconds, read: Read) {
         let Some(tier) = &self.tier else { return };
         let mut item = tier.item(record, now);
+        let incoming = item.as_mut().map_or(&[][..], |item| {
+            item.fetched |= matches!(read, Read::Plain | Read::WithCas);
+            record.value()
+        });
         // If memory is full, the restore fails and the item stays on flash only.
-        let _restored = self.update(key, now, Read::Peek, record.value(), |seen| {
-            let is_current = seen.is_none() && tier.flash.find(key.key) == Some(place);
-            let change = match item.take() {
+        let _restored = self.update(key, now, Read::Peek, incoming, |seen| {
+            let is_current = seen.is_none() && self.find_on_flash(key.key) == Some(place);
+            let change = match item {
                 _changed if !is_current => Change::Keep,
-                Some(item) => Change::Restore(item),
+                Some(item) => {
+                    tier.drives.note_return(record);
+                    Change::Restore(item)
+                }
                 None => Change::Delete,
             };
             (change, ())
         });
     }
 
-    /// Whether a delayed flush is pending.
-    pub(crate) fn awaits_flush(&self) -> bool {
-        self.shards.iter().any(|shard| shard.0.lock().awaits_flush())
+    /// The time of the delayed flush that is still pending at `now`.
+    pub(crate) fn pending_flush(&self, now: Seconds) -> Option<Seconds> {
+        let pending = self
+            .shards
+            .iter()
+            .filter_map(|shard| shard.0.lock().pending_flush(now.0));
+        pending.min().map(Seconds)
     }
 
-    /// Copies all items in memory to flash, as fast as the drive accepts them. Returns `false` if that takes
-    /// longer than about `patience`.
-    pub(crate) fn write_to_flash(&self, now: Seconds, patience: Duration) -> bool {
-        let watch = Stopwatch::start();
-        let Some(tier) = &self.tier else { return true };
-        let mut next = Some(ScanCursor::default());
-        while let Some(cursor) = next {
-            if tier
-                .flash
-                .is_still_behind(patience.saturating_sub(watch.elapsed()))
-            {
-                return false;
+    /// A cas unique that no item of this store has exceeded, apart from those that clients chose.
+    pub(crate) fn cas_max(&self) -> u64 {
+        self.shards
+            .iter()
+            .map(|shard| shard.0.lock().cas_max())
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Makes all later cas uniques larger than `cas`.
+    pub(crate) fn continue_after_cas(&self, cas: u64) {
+        self.shards
+            .iter()
+            .for_each(|shard| shard.0.lock().continue_after_cas(cas));
+    }
+
+    /// Copies the items in memory to flash, those that are read most first. It ends after `patience`, or when
+    /// further items would replace the first. The store must no longer be in use.
+    pub(crate) fn write_to_flash(&self, now: Seconds, patience: Duration) -> Copied {
+        let (watch, mut copied) = (Stopwatch::start(), Copied::default());
+        let Some(tier) = &self.tier else { return copied };
+        let (flash, memory) = (tier.drives.figures(), self.counters());
+        let needed_bytes = memory.item_bytes + memory.items * RECORD_BYTES;
+        // The oldest records are about to be replaced, and some are the copies of items in memory.
+        let renews = flash.used_bytes + needed_bytes + SPARE_BYTES > flash.size_bytes;
+        let mut room_bytes = (flash.size_bytes - flash.size_bytes / 16).saturating_sub(SPARE_BYTES);
+        for worth in [Worth::High, Worth::Some, Worth::Unknown] {
+            let mut next = Some(ScanCursor::default());
+            while let Some(cursor) = next.filter(|_cursor| !copied.is_late) {
+                next = self.scan(cursor, now, &mut |key, item| {
+                    if item.worth() != worth || copied.is_late {
+                        return;
+                    }
+                    let drive = tier.drives.of(key);
+                    let bytes = (key.len() + item.value.len()) as u64 + RECORD_BYTES;
+                    if !renews && drive.find(key).is_some() {
+                        copied.items += 1;
+                    } else if bytes <= room_bytes {
+                        copied.is_late = drive.is_still_behind(patience.saturating_sub(watch.elapsed()));
+                        if !copied.is_late && tier.write(key, &item) {
+                            room_bytes -= bytes;
+                            copied.items += 1;
+                        }
+                    }
+                });
+                copied.is_late |= watch.elapsed() >= patience;
             }
-            next = self.scan(cursor, now, &mut |key, item| {
-                tier.write(key, &item);
-            });
         }
-        true
+        copied
     }
 
     /// Evicts all items from memory to flash. Only for tests.
@@ -83,3 +184,8 @@ impl Store {
         }
     }
 }
+
+/// The bytes of a record beside its key and value, with the mean padding.
+const RECORD_BYTES: u64 = 44 + 32;
+/// The part of the tier that segments need which are not full.
+const SPARE_BYTES: u64 = 3 << 20;

@@ -77,7 +77,13 @@ impl Part {
     }
 
     /// Sets the location for a hash and returns the previous one.
-    pub(crate) fn insert(&mut self, hash: u64, place: Place, tail: u64, head: u64) -> Removed {
+    pub(crate) fn insert(
+        &mut self,
+        hash: u64,
+        place: Place,
+        tail: u64,
+        is_live: impl Fn(Place) -> bool,
+    ) -> Removed {
         let table = self.table_of(hash);
         let tag = Self::tag_of(hash);
         let entry = tag << PLACE_BITS | place.pack();
@@ -88,7 +94,7 @@ impl Part {
             }
             Err(mut at) => {
                 if self.tables[table].len() == self.tables[table].capacity() {
-                    self.drop_old(table, tail, head);
+                    self.drop_old(table, tail, is_live);
                     let table = &mut self.tables[table];
                     if table.len() == table.capacity() {
                         let more = (table.len() / 8).max(4);
@@ -113,12 +119,12 @@ impl Part {
 
     /// Sweeps a few tables for entries of overwritten records. Every table is swept four times per wrap of a
     /// log of `size` units. `passed` is the log's total progress in units.
-    pub(crate) fn sweep(&mut self, tail: u64, head: u64, passed: u64, size: u64) {
+    pub(crate) fn sweep(&mut self, tail: u64, is_live: impl Fn(Place) -> bool, passed: u64, size: u64) {
         let written = u128::from(passed.saturating_sub(self.sweep_began));
         let due = written * 4 * self.tables.len() as u128 / u128::from(size.max(1));
         let due = usize::try_from(due).unwrap_or(usize::MAX).min(self.tables.len());
         while self.sweep < due {
-            self.drop_old(self.sweep, tail, head);
+            self.drop_old(self.sweep, tail, &is_live);
             self.sweep += 1;
         }
         if self.sweep == self.tables.len() {
@@ -128,9 +134,9 @@ impl Part {
 
     /// Removes the entries of overwritten records from one table, and shrinks the table if it has much spare
     /// capacity.
-    fn drop_old(&mut self, table: usize, tail: u64, head: u64) {
+    fn drop_old(&mut self, table: usize, tail: u64, is_live: impl Fn(Place) -> bool) {
         let table = &mut self.tables[table];
-        table.retain(|entry| Place::unpack(entry & PLACE_MASK, tail).position < head);
+        table.retain(|entry| is_live(Place::unpack(entry & PLACE_MASK, tail)));
         let before = table.capacity();
         if table.len() + table.len() / 4 + 8 < before {
             table.shrink_to(table.len() + table.len() / 8);
@@ -139,11 +145,21 @@ impl Part {
     }
 
     /// Removes the entries of overwritten records, and returns all tables for saving.
-    pub(crate) fn tables(&mut self, tail: u64, head: u64) -> impl Iterator<Item = &[u64]> {
+    pub(crate) fn tables(
+        &mut self,
+        tail: u64,
+        is_live: impl Fn(Place) -> bool,
+    ) -> impl Iterator<Item = &[u64]> {
         for table in 0..self.tables.len() {
-            self.drop_old(table, tail, head);
+            self.drop_old(table, tail, &is_live);
         }
         self.tables.iter().map(Vec::as_slice)
+    }
+
+    /// The places of all entries.
+    pub(crate) fn places(&self, tail: u64) -> impl Iterator<Item = Place> {
+        let entries = self.tables.iter().flatten();
+        entries.map(move |entry| Place::unpack(entry & PLACE_MASK, tail))
     }
 
     /// Restores one table from saved entries.
@@ -162,6 +178,10 @@ mod tests {
 
     use super::*;
 
+    fn before(head: u64) -> impl Fn(Place) -> bool {
+        move |place| place.position < head
+    }
+
     #[test]
     fn the_index_agrees_with_a_map_while_the_log_goes_round() {
         let mut rng = SmallRng::seed_from_u64(7);
@@ -179,8 +199,8 @@ mod tests {
                     units: 3,
                 };
                 head += 3;
-                part.insert(hash, place, tail, head);
-                part.sweep(tail, head, head, size);
+                part.insert(hash, place, tail, before(head));
+                part.sweep(tail, before(head), head, size);
                 known.insert(hash, place.position);
             } else {
                 part.remove(hash, tail);
@@ -194,7 +214,7 @@ mod tests {
             );
         }
         let live = known.values().filter(|at| **at >= head - size).count();
-        let entries: usize = part.tables(head - size, head).map(<[u64]>::len).sum();
+        let entries: usize = part.tables(head - size, before(head)).map(<[u64]>::len).sum();
         assert_eq!(entries, live);
     }
 
@@ -211,8 +231,8 @@ mod tests {
                 units: item,
             };
             head += item;
-            part.insert(rng.random(), place, tail, head);
-            part.sweep(tail, head, head, size);
+            part.insert(rng.random(), place, tail, before(head));
+            part.sweep(tail, before(head), head, size);
         }
         let live = size / item;
         let each = part.memory_bytes() as u64 / live;

@@ -1,7 +1,7 @@
 //! A second tier for a cache: items that no longer fit into memory, on a drive.
 //!
 //! ```text
-//! store() ─▶ open segment ─▶ full segments ─▶ writer thread ─▶ file (a ring of segments)
+//! store() ─▶ open segment ─▶ full segments ─▶ writer thread ─▶ file (a slot for each segment)
 //!              └── index: hash ─▶ place ──┐
 //! find() ─▶ place ─▶ read() ─▶ memory, the system's cache, or a reader thread ─▶ verified record
 //! ```
@@ -17,9 +17,11 @@ mod place;
 
 mod index;
 mod record;
+mod segments;
 
 mod log;
 
+mod cleaner;
 mod readers;
 mod saved;
 mod writer;
@@ -29,27 +31,34 @@ mod open;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use tokio::sync::oneshot;
+use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use device::Device;
 use index::Part;
-use log::{Log, SEGMENT_BYTES, SEGMENT_UNITS};
-pub use open::{OpenError, SIZES_BYTES, saved_mark};
+use log::Log;
+pub use open::{Locked, OpenError, SIZES_BYTES, saved_mark};
 pub use place::Place;
-use place::{UNIT_BYTES, units_max};
+use place::UNIT_BYTES;
+pub use readers::Pending;
 use readers::{Job, Readers};
+use record::Charge;
 pub use record::{Attributes, Record};
+use segments::SEGMENT_UNITS;
+pub use segments::Whereabouts;
 
+/// The tier counts as full when it has no more free slots than this, and no dead space to free.
+const FREE_SLOTS_FULL: usize = 2;
+/// Longer records are left to the reader threads even if the page cache has them.
+const INLINE_READ_BYTES_MAX: usize = 128 << 10;
 /// The number of independently locked parts of the flash index.
 const PARTS: usize = 64;
 
@@ -65,7 +74,7 @@ pub struct Settings {
     pub readers: usize,
     /// Maximum number of reads queued for the reader threads. Further reads are treated as misses.
     pub reads_waiting_max: usize,
-    /// Size of the write buffer, in bytes. Items that do not fit are dropped.
+    /// Size of the write buffer, in bytes. Items that do not fit are dropped. Records that were read get as much.
     pub write_buffer_bytes: usize,
     /// Memory limit of the flash index in bytes. At this limit, the oldest items are dropped.
     pub index_bytes_max: u64,
@@ -80,9 +89,9 @@ pub struct Figures {
     pub items: u64,
     /// The size of the flash file in bytes.
     pub size_bytes: u64,
-    /// Bytes of the file in use, including records that were replaced or removed.
+    /// Bytes of the file in segments that still have a live record.
     pub used_bytes: u64,
-    /// Bytes of memory used by the flash index and the write buffers.
+    /// Bytes of memory used by the flash index and the buffers for writes and reads.
     pub memory_bytes: u64,
     /// Number of items written to the flash tier.
     pub stored: u64,
@@ -107,6 +116,24 @@ pub struct Figures {
     pub write_errors: u64,
     /// Number of reads from the drive that failed.
     pub read_errors: u64,
+    /// Number of records that the drive returned with wrong bytes.
+    pub damaged: u64,
+    /// Number of reads that missed their deadline.
+    pub reads_late: u64,
+    /// How many of the `items` are in the caller's memory too.
+    pub copies: u64,
+    /// Bytes of live records, by the lengths in the index, which are up to a quarter too long.
+    pub live_bytes: u64,
+    /// The part of `memory_bytes` that the index uses.
+    pub index_bytes: u64,
+    /// Number of live records that were written again to free the dead space around them.
+    pub rescued: u64,
+    /// Number of segments that were given up with live records.
+    pub segments_evicted: u64,
+    /// Number of segments that became free without a loss.
+    pub segments_reclaimed: u64,
+    /// How many of the `refused` items exceeded the limit of [`Flash::allow_writes`].
+    pub over_budget: u64,
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +147,10 @@ struct Counters {
     read_bytes: AtomicU64,
     write_errors: AtomicU64,
     read_errors: AtomicU64,
+    damaged: AtomicU64,
+    reads_late: AtomicU64,
+    rescued: AtomicU64,
+    over_budget: AtomicU64,
 }
 
 fn add(counter: &AtomicU64, more: u64) {
@@ -129,9 +160,7 @@ fn add(counter: &AtomicU64, more: u64) {
 /// A flash tier. It can be shared between threads.
 pub struct Flash {
     shared: Arc<Shared>,
-    readers: Arc<Readers>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    settings: Settings,
     /// The marker that the previous process saved with the index.
     mark: Option<u64>,
 }
@@ -139,9 +168,14 @@ pub struct Flash {
 struct Shared {
     parts: Vec<Mutex<Part>>,
     log: Mutex<Log>,
-    /// Lock-free copies of the log's tail and head. Positions between them are readable.
-    tail: AtomicU64,
-    head: AtomicU64,
+    readers: Readers,
+    settings: Settings,
+    /// The log's id.
+    id: u32,
+    /// The caller's time, by which records expire.
+    now: AtomicU32,
+    /// How many more bytes the log may take.
+    allowed_bytes: AtomicU64,
     /// Bytes of memory that the flash index uses.
     index_bytes: AtomicU64,
     /// Wakes the writer thread when a segment is full or the log is closed.
@@ -150,8 +184,8 @@ struct Shared {
     written: Condvar,
     /// Whether the writer thread should end once everything is written.
     is_closing: AtomicBool,
-    /// Whether writes are paused after a write error. New items are refused until the pause ends.
-    is_refusing: AtomicBool,
+    /// Wakes the cleaner.
+    dirty: Condvar,
     /// The seed for hashing keys into the flash index.
     seed: u64,
     device: Arc<dyn Device>,
@@ -165,30 +199,8 @@ pub enum Read {
     Done(Option<Record>),
     /// A reader thread will read the record. Dropping this cancels the read.
     Waiting(Pending),
-    /// The read queue is full.
+    /// The read queue is full, or the drive has stalled.
     Refused,
-}
-
-/// A future for a record that a reader thread is reading from the drive.
-#[derive(Debug)]
-pub struct Pending(oneshot::Receiver<Option<Record>>);
-
-impl Future for Pending {
-    type Output = Option<Record>;
-
-    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0)
-            .poll(task)
-            .map(|answer| answer.ok().flatten())
-    }
-}
-
-impl Pending {
-    /// Blocks this thread until the flash read completes, and returns the record.
-    #[must_use]
-    pub fn wait(self) -> Option<Record> {
-        self.0.blocking_recv().ok().flatten()
-    }
 }
 
 impl Flash {
@@ -201,143 +213,135 @@ impl Flash {
         value_len: usize,
         write: impl FnOnce(&mut dyn FnMut(&[u8])),
     ) -> bool {
-        let Shared { counters, .. } = &*self.shared;
-        let hash = self.shared.hash(key);
-        let mut part = self.shared.part(hash);
-        let mut log = self.shared.log.lock();
-        if self.shared.index_bytes.load(Ordering::Relaxed) > self.settings.index_bytes_max {
-            // Drop twice the size of the new record, so that the index shrinks.
-            log.give_up(2 * record::units_for(key.len(), value_len));
+        let shared = &*self.shared;
+        let hash = shared.hash(key);
+        let mut part = shared.part(hash);
+        let mut log = shared.log.lock();
+        if shared.index_bytes.load(Ordering::Relaxed) > shared.settings.index_bytes_max {
+            // Drop twice the mean size of a record, so that the index shrinks.
+            let mean = (log.head() - log.tail()) / log.segments.totals.items.max(1);
+            log.give_up(2 * mean.max(1));
         }
-        let appended = if self.shared.is_refusing.load(Ordering::Relaxed)
-            || record::units_for(key.len(), value_len) > units_max()
-        {
-            None
-        } else {
-            let waiting = log.waiting();
-            let appended = log.append(key, attributes, value_len, write);
-            if log.waiting() > waiting {
-                self.shared.sealed.notify_one();
-            }
-            appended
-        };
-        let (tail, head) = self.shared.publish(&log);
-        let memory = part.memory_bytes();
+        let appended = shared.append(&mut log, key, attributes, value_len, write);
+        let (tail, memory) = (log.tail(), part.memory_bytes());
         let before = match appended {
-            Some(place) => {
-                log.count(place, true);
-                part.insert(hash, place, tail, head)
-            }
+            Some(place) => part.insert(hash, place, tail, |place| log.holds(place)),
             None => part.remove(hash, tail),
         };
-        if let Some(before) = before {
-            log.count(before, false);
+        if let Some(before) = before.filter(|before| log.holds(*before)) {
+            log.segments.remove(before);
         }
-        let passed = log.passed();
-        drop(log);
-        part.sweep(tail, head, passed, self.settings.size_bytes / UNIT_BYTES as u64);
-        self.shared.note_memory(memory, part.memory_bytes());
-        add(
-            if appended.is_some() {
-                &counters.stored
-            } else {
-                &counters.refused
-            },
-            1,
-        );
+        let span = (log.head() - tail).clamp(SEGMENT_UNITS, shared.settings.size_bytes / UNIT_BYTES as u64);
+        part.sweep(tail, |place| log.holds(place), log.passed(), span);
+        shared.note_memory(memory, part.memory_bytes());
+        let Counters { stored, refused, .. } = &shared.counters;
+        add(if appended.is_some() { stored } else { refused }, 1);
         appended.is_some()
     }
 
     /// Looks up a key's location. A hash collision may return another key's record, which the read detects.
     #[must_use]
     pub fn find(&self, key: &[u8]) -> Option<Place> {
-        let hash = self.shared.hash(key);
-        let (tail, head) = self.shared.ends();
-        let place = self.shared.part(hash).find(hash, tail)?;
-        (place.position < head).then_some(place)
+        self.shared.with_entry(key, |_part, _log, place| place)
+    }
+
+    /// Like [`find`](Self::find), and records whether the caller has the item in memory too.
+    pub fn note(&self, key: &[u8], whereabouts: Whereabouts) -> Option<Place> {
+        self.shared.with_entry(key, |_part, log, place| {
+            log.segments.mark(place, whereabouts);
+            place
+        })
+    }
+
+    /// Records that the caller has none of the items in memory.
+    pub fn note_empty_memory(&self) {
+        self.shared.log.lock().segments.unmark_all();
     }
 
     /// Removes a key. Returns `true` if the index had a live entry for it.
     pub fn remove(&self, key: &[u8]) -> bool {
-        let hash = self.shared.hash(key);
-        let mut part = self.shared.part(hash);
-        let (tail, head) = self.shared.ends();
-        let Some(place) = part.remove(hash, tail) else {
-            return false;
-        };
-        self.shared.log.lock().count(place, false);
-        place.position < head
+        let removed = self.shared.with_entry(key, |part, log, place| {
+            part.remove(self.shared.hash(key), log.tail());
+            log.segments.remove(place);
+        });
+        removed.is_some()
     }
 
     /// Invalidates all stored items.
     pub fn remove_all(&self) {
-        let mut log = self.shared.log.lock();
-        log.forget_all();
-        self.shared.publish(&log);
+        self.shared.log.lock().forget_all();
     }
 
     /// Starts reading the record at `place`. The record is returned only if it has this key.
     #[must_use]
     pub fn read(&self, key: &[u8], place: Place) -> Read {
-        let Shared {
-            counters,
-            device,
-            log,
-            ..
-        } = &*self.shared;
-        add(&counters.reads, 1);
-        add(&counters.read_bytes, place.units * UNIT_BYTES as u64);
-        let (mut excerpt, id) = {
-            let log = log.lock();
-            (log.excerpt(place), log.id)
+        let shared = &*self.shared;
+        add(&shared.counters.reads, 1);
+        add(&shared.counters.read_bytes, place.len_bytes() as u64);
+        let (mut excerpt, settled) = {
+            let log = shared.log.lock();
+            (log.excerpt(place), log.settled)
         };
-        excerpt
-            .missing
-            .retain(|(range, offset)| !device.read_cached(&mut excerpt.bytes[range.clone()], *offset));
-        if excerpt.missing.is_empty() {
-            add(&counters.reads_cached, 1);
-            let record = Record::verify(excerpt.bytes, id, place.position);
-            return Read::Done(record.filter(|record| record.key() == key));
+        if place.position / SEGMENT_UNITS >= settled && excerpt.len <= INLINE_READ_BYTES_MAX {
+            excerpt.fill_from_cache(&*shared.device);
         }
-        excerpt.free_until_read();
-        let (answer, pending) = oneshot::channel();
-        let is_queued = self.readers.enqueue(Job {
+        let job = Job {
             excerpt,
-            log: id,
-            position: place.position,
             key: key.into(),
-            answer,
-        });
-        if is_queued {
-            Read::Waiting(Pending(pending))
-        } else {
-            add(&counters.reads_refused, 1);
-            Read::Refused
+        };
+        if job.excerpt.missing.is_empty() {
+            add(&shared.counters.reads_cached, 1);
+            let charge = shared.readers.charge(job.excerpt.len);
+            return Read::Done(shared.read(job, charge));
+        }
+        shared.readers.enqueue(job).map_or_else(
+            || {
+                add(&shared.counters.reads_refused, 1);
+                Read::Refused
+            },
+            Read::Waiting,
+        )
+    }
+
+    /// Ends overdue reads, and frees the space of items that have expired at `now`. Call it ten times a second.
+    pub fn tick(&self, now: u32) {
+        let shared = &*self.shared;
+        add(
+            &shared.counters.reads_late,
+            shared.readers.end_overdue(clock::now()) as u64,
+        );
+        if shared.now.swap(now, Ordering::Relaxed) != now {
+            let _log = shared.log.lock();
+            shared.dirty.notify_one();
         }
     }
 
-    /// Whether the tier is full, so that new items displace old ones.
+    /// Lets the tier write `more_bytes` beyond what it may write already, but at most `saved_bytes_max` from now
+    /// on. Without a call there is no limit.
+    pub fn allow_writes(&self, more_bytes: u64, saved_bytes_max: u64) {
+        let _log = self.shared.log.lock();
+        let allowed = &self.shared.allowed_bytes;
+        let bytes = allowed.load(Ordering::Relaxed).saturating_add(more_bytes);
+        allowed.store(bytes.min(saved_bytes_max), Ordering::Relaxed);
+    }
+
+    /// Whether the tier is full, so that new items displace live ones.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let (tail, head) = self.shared.ends();
-        let size = self.settings.size_bytes / UNIT_BYTES as u64;
+        let log = self.shared.log.lock();
         let index = self.shared.index_bytes.load(Ordering::Relaxed);
-        // Count the tier as full three segments early, because the log is then about to overwrite its oldest
-        // items.
-        head - tail + 3 * SEGMENT_UNITS > size || index > self.settings.index_bytes_max / 8 * 7
+        (log.segments.free_slots() <= FREE_SLOTS_FULL && !log.has_dead_space)
+            || index > self.shared.settings.index_bytes_max / 8 * 7
     }
 
-    /// Blocks for up to `patience` while the write buffer is nearly full. Returns `true` if it still is.
+    /// Blocks for up to `patience` while the write buffer is full. Returns `true` if it still is.
     #[must_use]
     pub fn is_still_behind(&self, patience: Duration) -> bool {
         let mut log = self.shared.log.lock();
-        let is_behind = |log: &mut Log| self.has_much_to_write(log);
-        let waited = self.shared.written.wait_while_for(&mut log, is_behind, patience);
-        waited.timed_out()
-    }
-
-    fn has_much_to_write(&self, log: &Log) -> bool {
-        log.waiting() * SEGMENT_BYTES * 4 > self.settings.write_buffer_bytes * 3
+        self.shared
+            .written
+            .wait_while_for(&mut log, |log| log.is_behind(), patience);
+        log.is_behind()
     }
 
     /// Calls `visit` with the live items of one segment. Start with `from` = 0 and pass the returned position
@@ -345,83 +349,56 @@ impl Flash {
     ///
     /// # Errors
     /// If the drive cannot be read.
-    pub fn scan(&self, from: u64, mut visit: impl FnMut(&Record)) -> std::io::Result<Option<u64>> {
-        let (tail, head) = self.shared.ends();
-        let start = from.max(tail);
-        if start >= head {
+    pub fn scan(&self, from: u64, mut visit: impl FnMut(&Record)) -> io::Result<Option<u64>> {
+        let ends = {
+            let log = self.shared.log.lock();
+            log.tail()..log.head()
+        };
+        let from = from.max(ends.start);
+        if from >= ends.end {
             return Ok(None);
         }
-        let end = (start / SEGMENT_UNITS + 1) * SEGMENT_UNITS;
-        let mut at = start;
-        // Read up to the end of this segment. Its last record may continue in the next segment, and is then
-        // read separately.
-        let (mut bytes, id) = self.read_units(start, end.min(head) - start)?;
-        while at < end.min(head) {
-            let from = usize::try_from(at - start).unwrap_or(0) * UNIT_BYTES;
-            let units = record::units_at(&bytes[from..], id, at);
-            let Some(units) = units.filter(|units| *units <= units_max()) else {
-                at += 1;
-                continue;
-            };
-            if at + units > end.min(head) {
-                (bytes, _) = self.read_units(at, units)?;
-                if let Some(record) = Record::verify(bytes, id, at) {
-                    self.visit_current(&record, at, &mut visit);
-                }
-                return Ok(Some(at + units));
-            }
-            let to = from + usize::try_from(units).unwrap_or(0) * UNIT_BYTES;
-            match Record::verify(bytes[from..to].to_vec(), id, at) {
-                Some(record) => {
-                    self.visit_current(&record, at, &mut visit);
-                    at += units;
-                }
-                None => at += 1,
-            }
-        }
-        Ok(Some(at))
-    }
-
-    fn visit_current(&self, record: &Record, position: u64, visit: &mut impl FnMut(&Record)) {
-        if self
-            .find(record.key())
-            .is_some_and(|place| place.position == position)
-        {
-            visit(record);
-        }
-    }
-
-    fn read_units(&self, position: u64, units: u64) -> std::io::Result<(Vec<u8>, u32)> {
-        let (mut excerpt, id) = {
-            let log = self.shared.log.lock();
-            (log.excerpt(Place { position, units }), log.id)
-        };
-        excerpt.fill(&*self.shared.device)?;
-        Ok((excerpt.bytes, id))
+        let scanned = self.shared.scan_segment(from, |record, _place| visit(record));
+        scanned
+            .inspect_err(|cause| self.shared.note_read_error(cause))
+            .map(Some)
     }
 
     /// Returns the flash tier's current statistics.
     #[must_use]
     pub fn figures(&self) -> Figures {
-        let Shared { counters, .. } = &*self.shared;
+        let Shared {
+            counters, readers, ..
+        } = &*self.shared;
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let log = self.shared.log.lock();
+        let (totals, index_bytes) = (log.segments.totals, of(&self.shared.index_bytes));
+        let full_segments = (log.segments.slots().len() - log.segments.free_slots() - 1) as u64;
         Figures {
-            items: log.items(),
-            size_bytes: self.settings.size_bytes,
-            used_bytes: (log.head() - log.tail()) * UNIT_BYTES as u64,
-            memory_bytes: log.memory_bytes() as u64 + of(&self.shared.index_bytes),
+            items: totals.items,
+            size_bytes: self.shared.settings.size_bytes,
+            used_bytes: (full_segments * SEGMENT_UNITS + log.head() % SEGMENT_UNITS) * UNIT_BYTES as u64,
+            memory_bytes: log.memory_bytes() + index_bytes + readers.held_bytes() as u64,
             stored: of(&counters.stored),
             refused: of(&counters.refused),
-            dropped: log.dropped(),
+            dropped: totals.dropped,
             written_bytes: of(&counters.written_bytes),
             reads: of(&counters.reads),
             reads_cached: of(&counters.reads_cached),
             reads_refused: of(&counters.reads_refused),
-            reads_waiting: self.readers.waiting() as u64,
+            reads_waiting: readers.waiting() as u64,
             read_bytes: of(&counters.read_bytes),
             write_errors: of(&counters.write_errors),
             read_errors: of(&counters.read_errors),
+            damaged: of(&counters.damaged),
+            reads_late: of(&counters.reads_late),
+            copies: totals.copies,
+            live_bytes: totals.live_units * UNIT_BYTES as u64,
+            index_bytes: index_bytes + log.segments.memory_bytes(),
+            rescued: of(&counters.rescued),
+            segments_evicted: totals.evicted,
+            segments_reclaimed: totals.reclaimed,
+            over_budget: of(&counters.over_budget),
         }
     }
 }
@@ -431,25 +408,121 @@ impl Shared {
         xxh3_64_with_seed(key, self.seed)
     }
 
+    /// Locks a part of the index. A thread that needs the log too locks the part first.
     fn part(&self, hash: u64) -> MutexGuard<'_, Part> {
         let part = usize::try_from(hash >> 58).unwrap_or(0);
         self.parts[part].lock()
     }
 
-    /// Returns the log's tail and head: the oldest readable position, and the position of the next record.
-    fn ends(&self) -> (u64, u64) {
-        (
-            self.tail.load(Ordering::Acquire),
-            self.head.load(Ordering::Acquire),
-        )
+    /// Calls `with` if the key has a live entry. Most keys have none, and do not wait for the log.
+    fn with_entry<R>(&self, key: &[u8], with: impl FnOnce(&mut Part, &mut Log, Place) -> R) -> Option<R> {
+        let hash = self.hash(key);
+        let mut part = self.part(hash);
+        part.find(hash, 0)?;
+        let mut log = self.log.lock();
+        let place = log.find(&part, hash)?;
+        Some(with(&mut part, &mut log, place))
     }
 
-    /// Copies the log's tail and head into atomics, so that they can be read without the log's lock.
-    fn publish(&self, log: &Log) -> (u64, u64) {
-        let ends = (log.tail(), log.head());
-        self.head.store(ends.1, Ordering::Release);
-        self.tail.store(ends.0, Ordering::Release);
-        ends
+    /// Whether the log would take a record now.
+    fn takes_more(&self, log: &mut Log) -> bool {
+        !log.is_paused() && !log.is_behind() && self.allowed_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// Appends a record if the drive and the budget allow it, and wakes the threads that a full segment concerns.
+    fn append(
+        &self,
+        log: &mut Log,
+        key: &[u8],
+        attributes: &Attributes,
+        value_len: usize,
+        write: impl FnOnce(&mut dyn FnMut(&[u8])),
+    ) -> Option<Place> {
+        let bytes = record::units_for(key.len(), value_len) * UNIT_BYTES as u64;
+        let Some(left) = self.allowed_bytes.load(Ordering::Relaxed).checked_sub(bytes) else {
+            add(&self.counters.over_budget, 1);
+            return None;
+        };
+        if log.is_paused() {
+            return None;
+        }
+        let waiting = log.waiting();
+        let place = log.append(key, attributes, value_len, write)?;
+        self.allowed_bytes.store(left, Ordering::Relaxed);
+        if log.waiting() > waiting {
+            self.sealed.notify_one();
+            self.dirty.notify_one();
+        }
+        Some(place)
+    }
+
+    /// Reads the rest of a record and verifies it. A damaged record is counted and leaves the index.
+    fn read(&self, job: Job, charge: Charge) -> Option<Record> {
+        let Job { mut excerpt, key } = job;
+        let place = excerpt.place;
+        excerpt
+            .fill(&*self.device)
+            .inspect_err(|cause| self.note_read_error(cause))
+            .ok()?;
+        let needed = record::units_at(&excerpt.bytes, self.id, place.position).unwrap_or(1);
+        if let Some(record) = Record::verify(excerpt.bytes, self.id, place.position, Some(charge)) {
+            return Some(record).filter(|record| record.key() == &*key);
+        }
+        self.with_entry(&key, |part, log, current| {
+            if current != place {
+                return;
+            }
+            // The drive is not to blame if a segment has left the log, and its slot has other bytes now.
+            let last = (place.position + needed.min(place.units) - 1) / SEGMENT_UNITS;
+            let is_whole = (place.position / SEGMENT_UNITS..=last).all(|number| log.offset(number).is_some());
+            if is_whole && self.counters.damaged.fetch_add(1, Ordering::Relaxed) == 0 {
+                warn!(file = %self.settings.file.display(), "the drive returned a damaged record; such items are misses");
+            }
+            part.remove(self.hash(&key), log.tail());
+            log.segments.remove(place);
+        });
+        None
+    }
+
+    fn note_read_error(&self, cause: &io::Error) {
+        if self.counters.read_errors.fetch_add(1, Ordering::Relaxed) == 0 {
+            warn!(file = %self.settings.file.display(), %cause, "the flash tier cannot be read; such items are misses");
+        }
+    }
+
+    /// Visits the live records that begin between `start` and the end of its segment. Returns the position after them.
+    fn scan_segment(&self, start: u64, mut visit: impl FnMut(&Record, Place)) -> io::Result<u64> {
+        let read = |position, units| {
+            let mut excerpt = self.log.lock().excerpt(Place { position, units });
+            excerpt.fill(&*self.device).map(|()| excerpt.bytes)
+        };
+        let end = ((start / SEGMENT_UNITS + 1) * SEGMENT_UNITS).min(self.log.lock().head());
+        let bytes = read(start, end - start)?;
+        let mut at = start;
+        while let Some(rest) = bytes
+            .get(usize::try_from(at - start).unwrap_or(0) * UNIT_BYTES..)
+            .filter(|rest| !rest.is_empty())
+        {
+            let units = record::units_at(rest, self.id, at).filter(|units| *units <= place::units_max());
+            let record = match units.map(|units| (units, usize::try_from(units).unwrap_or(0) * UNIT_BYTES)) {
+                Some((_units, len)) if len <= rest.len() => {
+                    Record::verify(rest[..len].to_vec(), self.id, at, None)
+                }
+                // The last record continues in the next segment.
+                Some((units, _len)) => Record::verify(read(at, units)?, self.id, at, None),
+                None => None,
+            };
+            let (Some(record), Some(units)) = (record, units) else {
+                at += 1;
+                continue;
+            };
+            let place = self.with_entry(record.key(), |_part, _log, place| place);
+            if let Some(place) = place.filter(|place| place.position == at) {
+                visit(&record, place);
+            }
+            at += units;
+        }
+        Ok(at.max(end))
     }
 
     fn note_memory(&self, before: usize, after: usize) {

@@ -1,19 +1,23 @@
-//! The flash log: an endless sequence of segments, of which the drive holds the newest. Records are buffered
-//! in memory, and each segment is written in one operation.
+//! The flash log: an endless sequence of segments, of which the drive holds some. Records are buffered in memory,
+//! and each segment is written in one operation.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
+use tracing::info;
+
+use crate::clock;
 use crate::device::Device;
-use crate::place::{Place, UNIT_BYTES};
+use crate::index::Part;
+use crate::place::{Place, UNIT_BYTES, units_max};
 use crate::record::{self, Attributes, CHECKSUM_BYTES};
+use crate::segments::{NEVER, SEGMENT_BYTES, SEGMENT_UNITS, Segments, Slot};
 
-/// The size of a flash segment, the unit in which the log is written to the drive.
-pub(crate) const SEGMENT_BYTES: usize = 1 << 20;
-/// The size of a flash segment in 64-byte log units.
-pub(crate) const SEGMENT_UNITS: u64 = (SEGMENT_BYTES / UNIT_BYTES) as u64;
+/// The expiry of one byte in this many is noted, to find the time when half of a segment has expired.
+const SAMPLE_BYTES: usize = 16 << 10;
 
 /// A full segment that is not on the drive yet.
 #[derive(Debug, Clone)]
@@ -27,109 +31,103 @@ pub(crate) struct Sealed {
 pub(crate) struct Log {
     /// A random id that distinguishes this log's records from those of an earlier log in the same file.
     pub(crate) id: u32,
-    /// The number of segments that fit in the flash file.
-    slots: u64,
-    /// The sequence number of the segment being filled. Numbering starts at 1, so that no log position is 0.
-    number: u64,
+    pub(crate) segments: Segments,
+    /// The segment being filled. Numbering starts at 1, so that no log position is 0.
     open: Vec<u8>,
+    /// The expiry of the record being appended, and samples of those in the open segment.
+    expiry: u32,
+    expiries: Vec<u32>,
     sealed: VecDeque<Sealed>,
-    /// Maximum number of full segments that may wait in memory to be written.
+    /// No record is taken while this many full segments wait in memory to be written.
     sealed_max: usize,
     /// Buffers of written segments, kept for reuse.
     spare: Vec<Vec<u8>>,
     /// Records before this log position are invalid, even if the drive still holds them.
     forgotten: u64,
-    /// Total units dropped early to keep the index within its limit.
+    /// Total units dropped early, by a flush or to keep the index within its limit.
     given_up: u64,
-    /// The number of indexed items per segment slot of the file. An item counts for the slot in which its
-    /// record begins.
-    items: Vec<u32>,
-    items_total: u64,
-    /// Items that were overwritten or dropped early.
-    dropped: u64,
+    /// The segments before this one have left the page cache.
+    pub(crate) settled: u64,
+    /// After a write error, no record is taken until this time.
+    pub(crate) paused_until: Option<Instant>,
+    /// Whether the cleaner has seen segments that it can free.
+    pub(crate) has_dead_space: bool,
 }
 
 /// A partly read record: the bytes that were still in the write buffer, and the ranges that must be read from
 /// the drive.
 #[derive(Debug)]
 pub(crate) struct Excerpt {
-    /// A buffer for the whole record, with the in-memory part already filled in.
+    pub(crate) place: Place,
+    pub(crate) len: usize,
+    /// The part that was in memory, at its offset. Empty if there is none, because many reads may be queued.
     pub(crate) bytes: Vec<u8>,
     /// The ranges of `bytes` to read from the drive, each with its file offset.
     pub(crate) missing: Vec<(Range<usize>, u64)>,
 }
 
 impl Excerpt {
-    /// Frees the buffer until the read starts, if all of it comes from the drive. Many reads of large records
-    /// may be queued.
-    pub(crate) fn free_until_read(&mut self) {
-        if matches!(&self.missing[..], [(range, _offset)] if range.len() == self.bytes.len()) {
-            self.bytes = Vec::new();
-        }
-    }
-
     /// Reads the record's missing byte ranges from the drive.
     pub(crate) fn fill(&mut self, device: &dyn Device) -> io::Result<()> {
-        for (range, offset) in self.missing.drain(..) {
-            if self.bytes.len() < range.end {
-                self.bytes.resize(range.end, 0);
-            }
-            device.read(&mut self.bytes[range], offset)?;
-        }
-        Ok(())
+        self.bytes.resize(self.len, 0);
+        let mut missing = self.missing.drain(..);
+        missing.try_for_each(|(range, offset)| device.read(&mut self.bytes[range], offset))
+    }
+
+    /// Reads what the page cache has.
+    pub(crate) fn fill_from_cache(&mut self, device: &dyn Device) {
+        self.bytes.resize(self.len, 0);
+        self.missing
+            .retain(|(range, offset)| !device.read_cached(&mut self.bytes[range.clone()], *offset));
     }
 }
 
 impl Log {
-    /// Creates an empty log for a flash file that holds `slots` segments.
-    pub(crate) fn new(id: u32, slots: u64, sealed_max: usize) -> Self {
+    /// Continues a log at segment `number`. `forgotten` is the position before which its records are invalid.
+    pub(crate) fn new(id: u32, slots: Vec<Slot>, (number, forgotten): (u64, u64), sealed_max: usize) -> Self {
+        let mut segments = Segments::new(slots, number);
+        segments.open_next();
         Self {
             id,
-            slots,
-            number: 1,
+            segments,
             open: Vec::with_capacity(SEGMENT_BYTES),
+            expiry: 0,
+            expiries: Vec::new(),
             sealed: VecDeque::new(),
             sealed_max,
             spare: Vec::new(),
-            forgotten: 0,
+            forgotten,
             given_up: 0,
-            items: vec![0; usize::try_from(slots).unwrap_or(usize::MAX)],
-            items_total: 0,
-            dropped: 0,
+            settled: number,
+            paused_until: None,
+            has_dead_space: false,
         }
-    }
-
-    /// Restores the log position and item counts that a previous process saved.
-    pub(crate) fn continue_at(&mut self, number: u64, forgotten: u64, items: Vec<u32>) {
-        (self.number, self.forgotten) = (number, forgotten);
-        self.items_total = items.iter().copied().map(u64::from).sum();
-        self.items = items;
     }
 
     /// Returns the log position at which the next record will be written.
     pub(crate) fn head(&self) -> u64 {
-        self.number * SEGMENT_UNITS + (self.open.len() / UNIT_BYTES) as u64
+        self.segments.newest() * SEGMENT_UNITS + (self.open.len() / UNIT_BYTES) as u64
     }
 
     /// Returns the oldest log position that can still be read.
     pub(crate) fn tail(&self) -> u64 {
-        let oldest = (self.number + 1).saturating_sub(self.slots).max(1);
-        (oldest * SEGMENT_UNITS).max(self.forgotten)
+        (self.segments.first() * SEGMENT_UNITS).max(self.forgotten)
     }
 
-    /// Returns the sequence number of the segment being filled.
-    pub(crate) fn number(&self) -> u64 {
-        self.number
+    /// Whether the record that begins at this place is still in the log.
+    pub(crate) fn holds(&self, place: Place) -> bool {
+        (self.tail()..self.head()).contains(&place.position)
+            && self.segments.slot_of(place.position / SEGMENT_UNITS).is_some()
     }
 
-    /// Returns the bytes of memory used by the log's segment buffers and item counts.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        (1 + self.sealed.len() + self.spare.len()) * SEGMENT_BYTES + self.items.len() * size_of::<u32>()
+    /// The place that `part` has for this hash, if its record is still in the log.
+    pub(crate) fn find(&self, part: &Part, hash: u64) -> Option<Place> {
+        part.find(hash, self.tail()).filter(|place| self.holds(*place))
     }
 
-    /// Returns the number of readable items in the log.
-    pub(crate) fn items(&self) -> u64 {
-        self.items_total
+    /// Returns the bytes of memory used by the log's segment buffers and tables.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        ((1 + self.sealed.len() + self.spare.len()) * SEGMENT_BYTES) as u64 + self.segments.memory_bytes()
     }
 
     /// Returns the number of full segments that wait to be written to the drive.
@@ -137,40 +135,40 @@ impl Log {
         self.sealed.len()
     }
 
-    /// Updates the item counts when the index gains (`is_new`) or loses an entry.
-    pub(crate) fn count(&mut self, place: Place, is_new: bool) {
-        if place.position < self.tail() || place.position >= self.head() {
-            return;
+    /// Whether the pause after a write error still lasts.
+    pub(crate) fn is_paused(&mut self) -> bool {
+        if self
+            .paused_until
+            .take_if(|until| clock::now() >= *until)
+            .is_some()
+        {
+            info!("the flash tier is used again");
         }
-        let slot = self.slot(place.position / SEGMENT_UNITS);
-        if is_new {
-            self.items[slot] += 1;
-            self.items_total += 1;
-        } else if self.items[slot] > 0 {
-            self.items[slot] -= 1;
-            self.items_total -= 1;
-        }
+        self.paused_until.is_some()
     }
 
-    /// Returns the item count of each segment slot in the file, for saving with the index.
-    pub(crate) fn items_by_slot(&self) -> &[u32] {
-        &self.items
+    /// Whether the write buffer is full.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.sealed.len() >= self.sealed_max
     }
 
-    fn slot(&self, number: u64) -> usize {
-        usize::try_from(number % self.slots).unwrap_or(0)
+    /// The oldest segment that is still in memory.
+    pub(crate) fn first_unwritten(&self) -> u64 {
+        self.segments.newest() - self.sealed.len() as u64
     }
 
-    /// Returns the byte offset in the flash file of the segment with this sequence number.
-    pub(crate) fn offset(&self, number: u64) -> u64 {
-        number % self.slots * SEGMENT_BYTES as u64
+    /// Returns the byte offset in the flash file of a segment, if it is still in the log.
+    pub(crate) fn offset(&self, number: u64) -> Option<u64> {
+        Some(self.segments.slot_of(number)? as u64 * SEGMENT_BYTES as u64)
     }
 
     /// Invalidates all records that are in the log now.
     pub(crate) fn forget_all(&mut self) {
+        self.given_up += self.head() - self.tail();
         self.forgotten = self.head();
-        self.items.fill(0);
-        self.items_total = 0;
+        let newest = self.segments.newest();
+        (self.segments.first()..newest).for_each(|number| self.segments.reclaim(number));
+        self.segments.forget_records(newest);
     }
 
     /// Drops the oldest `units` of the log.
@@ -178,36 +176,17 @@ impl Log {
         let before = self.tail();
         self.forgotten = (before + units).min(self.head());
         self.given_up += self.forgotten - before;
-        for number in before / SEGMENT_UNITS..self.forgotten / SEGMENT_UNITS {
-            self.drop_slot(number);
-        }
+        (self.segments.first()..self.forgotten / SEGMENT_UNITS)
+            .for_each(|number| self.segments.evict(number));
     }
 
-    /// Counts all items in this segment's slot as dropped, and resets the slot's item count.
-    fn drop_slot(&mut self, number: u64) {
-        let slot = self.slot(number);
-        let items = u64::from(std::mem::take(&mut self.items[slot]));
-        self.items_total -= items;
-        self.dropped += items;
-    }
-
-    /// Returns the number of items dropped to free space for newer ones.
-    pub(crate) fn dropped(&self) -> u64 {
-        self.dropped
-    }
-
-    /// Total units written or dropped early, which measures how far the log has advanced.
+    /// Total units written or freed early, which measures how many index entries may have become useless.
     pub(crate) fn passed(&self) -> u64 {
-        self.head() + self.given_up
+        self.head() + self.given_up + self.segments.totals.reclaimed * SEGMENT_UNITS
     }
 
-    /// Returns the log position before which all records have been invalidated.
-    pub(crate) fn forgotten(&self) -> u64 {
-        self.forgotten
-    }
-
-    /// Appends a record to the log. The callback `write` supplies the value in pieces. Returns `None` if the
-    /// write buffer is full or the record is too large.
+    /// Appends a record to the log and counts it as live. The callback `write` supplies the value in pieces.
+    /// Returns `None` if the write buffer is full or the record is too large.
     pub(crate) fn append(
         &mut self,
         key: &[u8],
@@ -217,14 +196,15 @@ impl Log {
     ) -> Option<Place> {
         let units = record::units_for(key.len(), value_len);
         let bytes = usize::try_from(units).ok()? * UNIT_BYTES;
-        let seals = (self.open.len() + bytes) / SEGMENT_BYTES;
-        // Refuse the record if it would overflow the write buffer or fill the whole drive.
-        if self.sealed.len() + seals > self.sealed_max || seals as u64 + 1 >= self.slots {
+        // The last record may overfill the buffer, so that the largest one fits a buffer of any size.
+        if self.is_behind() || units > units_max() {
             return None;
         }
-        let place = Place {
-            position: self.head(),
-            units,
+        let place = Place::new(self.head(), units);
+        self.expiry = if attributes.expires == 0 {
+            NEVER
+        } else {
+            attributes.expires
         };
         let header = record::header(
             self.id,
@@ -249,6 +229,7 @@ impl Log {
         // If `write` supplied too few bytes, the checksum fails and the record is a miss.
         let padding = bytes - (header.len() + key.len() + value_len - room + CHECKSUM_BYTES);
         self.extend_zeros(padding);
+        self.segments.add(place);
         Some(place)
     }
 
@@ -266,26 +247,35 @@ impl Log {
             let (now, later) = bytes.split_at(bytes.len().min(SEGMENT_BYTES - self.open.len()));
             self.open.extend_from_slice(now);
             bytes = later;
+            self.expiries
+                .resize(self.open.len().div_ceil(SAMPLE_BYTES), self.expiry);
+            if let Some(slot) = self.segments.get_mut(self.segments.newest()) {
+                slot.last_expiry = slot.last_expiry.max(self.expiry);
+            }
             if self.open.len() == SEGMENT_BYTES {
                 self.seal();
             }
         }
     }
 
-    /// Queues the current segment for writing and starts the next one, which takes over the oldest segment's
-    /// slot in the file.
+    /// Queues the current segment for writing and starts the next one.
     fn seal(&mut self) {
         let next = self
             .spare
             .pop()
             .unwrap_or_else(|| Vec::with_capacity(SEGMENT_BYTES));
         let full = std::mem::replace(&mut self.open, next);
+        let number = self.segments.newest();
         self.sealed.push_back(Sealed {
-            number: self.number,
+            number,
             bytes: Arc::new(full),
         });
-        self.number += 1;
-        self.drop_slot(self.number);
+        self.expiries.sort_unstable();
+        if let Some(slot) = self.segments.get_mut(number) {
+            slot.half_expiry = self.expiries[self.expiries.len() / 2];
+        }
+        self.expiries.clear();
+        self.segments.open_next();
     }
 
     /// Pads a partly filled segment with zeros, so that it is queued for writing.
@@ -311,42 +301,41 @@ impl Log {
         }
     }
 
-    /// Copies the in-memory part of a record and lists the file ranges of the rest.
+    /// Copies the in-memory part of a record and lists the file ranges of the rest. The excerpt ends early at a
+    /// segment that has left the log.
     pub(crate) fn excerpt(&self, place: Place) -> Excerpt {
         let end = (place.position + place.units).min(self.head());
         let len = usize::try_from(end.saturating_sub(place.position)).unwrap_or(0) * UNIT_BYTES;
-        let mut excerpt = Excerpt {
-            bytes: vec![0; len],
-            missing: Vec::new(),
-        };
-        let mut done = 0;
+        let (mut bytes, mut missing, mut done) = (Vec::new(), Vec::<(Range<usize>, u64)>::new(), 0);
         while done < len {
             let position = place.position + (done / UNIT_BYTES) as u64;
             let number = position / SEGMENT_UNITS;
             let from = usize::try_from(position % SEGMENT_UNITS).unwrap_or(0) * UNIT_BYTES;
             let piece = (SEGMENT_BYTES - from).min(len - done);
+            let Some(offset) = self.offset(number) else { break };
+            let offset = offset + from as u64;
             if let Some(memory) = self.in_memory(number) {
-                excerpt.bytes[done..done + piece].copy_from_slice(&memory[from..from + piece]);
+                bytes.reserve_exact(len - bytes.len());
+                bytes.resize(done, 0);
+                bytes.extend_from_slice(&memory[from..from + piece]);
             } else {
-                let offset = self.offset(number) + from as u64;
-                match excerpt.missing.last_mut() {
+                match missing.last_mut() {
                     Some((range, start)) if *start + range.len() as u64 == offset => range.end += piece,
-                    _other => excerpt.missing.push((done..done + piece, offset)),
+                    _other => missing.push((done..done + piece, offset)),
                 }
             }
             done += piece;
         }
-        excerpt
+        Excerpt {
+            place,
+            len: done,
+            bytes,
+            missing,
+        }
     }
 
     fn in_memory(&self, number: u64) -> Option<&[u8]> {
-        if number == self.number {
-            return Some(&self.open);
-        }
-        let first = self.sealed.front()?.number;
-        let sealed = self
-            .sealed
-            .get(usize::try_from(number.checked_sub(first)?).ok()?)?;
-        Some(&sealed.bytes)
+        let behind = usize::try_from(number.checked_sub(self.first_unwritten())?).ok()?;
+        Some(self.sealed.get(behind).map_or(&self.open, |sealed| &sealed.bytes))
     }
 }

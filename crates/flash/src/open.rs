@@ -6,23 +6,23 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
 
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-#[cfg(target_os = "linux")]
-use tracing::info;
 use tracing::warn;
 
-use crate::device::Device;
+use crate::cleaner::clean;
+use crate::device::{Device, Uncached};
 use crate::index::{Part, tables_for};
-use crate::log::{Log, SEGMENT_BYTES};
+use crate::log::Log;
 use crate::place::{POSITION_BITS, UNIT_BYTES};
 use crate::readers::Readers;
-use crate::saved::{self, Head};
-use crate::writer::write_segments;
+use crate::saved::{self, Head, Saved};
+use crate::segments::{SEGMENT_BYTES, Slot};
+use crate::writer::{settle_segments, write_segments};
 use crate::{Counters, Flash, PARTS, Settings, Shared, add};
 
 /// Allowed sizes of a tier. The maximum is half of the position range, so that an old position is never
@@ -56,6 +56,54 @@ pub enum OpenError {
     },
 }
 
+/// A flash file that this process has locked and has room for. Its items and its saved index are untouched.
+#[derive(Debug)]
+pub struct Locked {
+    file: File,
+    settings: Settings,
+}
+
+impl Locked {
+    /// Opens or creates the flash file, locks it and reserves its size.
+    ///
+    /// # Errors
+    /// If the file cannot be used.
+    pub fn new(settings: Settings) -> Result<Self, OpenError> {
+        if !SIZES_BYTES.contains(&settings.size_bytes) {
+            return Err(OpenError::Size(settings.size_bytes));
+        }
+        Ok(Self {
+            file: open_file(&settings)?,
+            settings,
+        })
+    }
+
+    /// Takes over the saved items and starts the tier. Its reads and writes leave nothing in the page cache.
+    ///
+    /// # Errors
+    /// If the saved index cannot be removed, or a thread cannot be started.
+    pub fn start(self) -> Result<Flash, OpenError> {
+        let path = self.settings.file.clone();
+        self.start_through(|file| Arc::new(Uncached::new(file, &path)))
+    }
+
+    /// Like `start`, but wraps the file in another device. For tests with a failing drive.
+    ///
+    /// # Errors
+    /// As for `start`.
+    pub fn start_through(self, device: impl FnOnce(File) -> Arc<dyn Device>) -> Result<Flash, OpenError> {
+        let Self { file, settings } = self;
+        let path = settings.file.clone();
+        let saved = take_index(&settings).map_err(|cause| OpenError::Io {
+            file: index_path(&path),
+            cause,
+        })?;
+        file.set_len(slots_of(&settings) * SEGMENT_BYTES as u64)
+            .and_then(|()| Flash::start(settings, device(file), saved))
+            .map_err(|cause| OpenError::Io { file: path, cause })
+    }
+}
+
 impl Flash {
     /// Opens or creates the flash file, and starts the reader and writer threads. A previous process's items
     /// are restored if it called [`Flash::close`] and the size is unchanged.
@@ -63,7 +111,7 @@ impl Flash {
     /// # Errors
     /// If the file cannot be used.
     pub fn open(settings: Settings) -> Result<Self, OpenError> {
-        Self::open_through(settings, |file| Arc::new(file))
+        Locked::new(settings)?.start()
     }
 
     /// Like `open`, but wraps the file in another device. For tests with a failing drive.
@@ -74,15 +122,7 @@ impl Flash {
         settings: Settings,
         device: impl FnOnce(File) -> Arc<dyn Device>,
     ) -> Result<Self, OpenError> {
-        if !SIZES_BYTES.contains(&settings.size_bytes) {
-            return Err(OpenError::Size(settings.size_bytes));
-        }
-        let file = open_file(&settings)?;
-        let saved = take_index(&settings).map_err(|cause| OpenError::Io {
-            file: index_path(&settings.file),
-            cause,
-        })?;
-        Self::start(settings, device(file), saved).map_err(|(file, cause)| OpenError::Io { file, cause })
+        Locked::new(settings)?.start_through(device)
     }
 
     /// Starts an empty tier on any device.
@@ -90,80 +130,77 @@ impl Flash {
     /// # Errors
     /// If a thread cannot be started.
     pub fn on_device(settings: Settings, device: Arc<dyn Device>) -> io::Result<Self> {
-        Self::start(settings, device, None).map_err(|(_file, cause)| cause)
+        Self::start(settings, device, None)
     }
 
-    fn start(
-        settings: Settings,
-        device: Arc<dyn Device>,
-        saved: Option<(Head, Vec<Mutex<Part>>)>,
-    ) -> Result<Self, (PathBuf, io::Error)> {
+    fn start(settings: Settings, device: Arc<dyn Device>, saved: Option<Saved>) -> io::Result<Self> {
         let sealed_max = (settings.write_buffer_bytes / SEGMENT_BYTES).max(1);
-        let slots = slots_of(&settings);
-        let mark = saved.as_ref().map(|(head, _parts)| head.mark);
-        let (log, seed, parts) = match saved {
-            Some((head, parts)) => {
-                let mut log = Log::new(head.log, slots, sealed_max);
-                log.continue_at(head.number, head.forgotten, head.items);
-                (log, head.seed, parts)
-            }
+        let mark = saved.as_ref().map(|saved| saved.head.mark);
+        let (mut log, seed, parts) = match saved {
+            Some(Saved { head, slots, parts }) => (
+                Log::new(head.log, slots, (head.number, head.forgotten), sealed_max),
+                head.seed,
+                parts,
+            ),
             None => {
                 let tables = tables_for(settings.size_bytes, PARTS);
                 let parts = (0..PARTS).map(|_part| Mutex::new(Part::new(tables))).collect();
-                (Log::new(rand::random(), slots, sealed_max), rand::random(), parts)
+                let slots = (0..slots_of(&settings)).map(|_slot| Slot::default()).collect();
+                (
+                    Log::new(rand::random(), slots, (1, 0), sealed_max),
+                    rand::random(),
+                    parts,
+                )
             }
         };
-        let index_bytes = parts
-            .iter()
-            .map(|part: &Mutex<Part>| part.lock().memory_bytes() as u64)
-            .sum();
+        let mut index_bytes = 0;
+        for part in &parts {
+            let part: &Part = &part.lock();
+            index_bytes += part.memory_bytes() as u64;
+            for place in part.places(log.tail()) {
+                if log.holds(place) {
+                    log.segments.add(place);
+                }
+            }
+        }
+        let threads = settings.readers.max(1);
         let shared = Arc::new(Shared {
             parts,
-            tail: AtomicU64::new(log.tail()),
-            head: AtomicU64::new(log.head()),
+            id: log.id,
             log: Mutex::new(log),
+            readers: Readers::new(threads, settings.reads_waiting_max, settings.write_buffer_bytes),
+            settings,
+            now: AtomicU32::new(0),
+            allowed_bytes: AtomicU64::new(u64::MAX),
             index_bytes: AtomicU64::new(index_bytes),
             sealed: Condvar::new(),
             written: Condvar::new(),
+            dirty: Condvar::new(),
             is_closing: AtomicBool::new(false),
-            is_refusing: AtomicBool::new(false),
             seed,
             device,
             counters: Counters::default(),
         });
         let flash = Self {
-            readers: Arc::new(Readers::new(settings.reads_waiting_max)),
             shared,
             threads: Mutex::default(),
-            settings,
             mark,
         };
-        flash
-            .start_threads()
-            .map_err(|cause| (flash.settings.file.clone(), cause))?;
+        flash.spawn("flash-write", write_segments)?;
+        flash.spawn("flash-settle", settle_segments)?;
+        flash.spawn("flash-clean", clean)?;
+        for thread in 0..threads {
+            flash.spawn("flash-read", move |shared| {
+                shared.readers.run(thread, |job, charge| shared.read(job, charge));
+            })?;
+        }
         Ok(flash)
     }
 
-    fn start_threads(&self) -> io::Result<()> {
-        let mut threads = self.threads.lock();
+    fn spawn(&self, name: &str, run: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        let pause = self.settings.pause_after_error;
-        threads.push(
-            thread::Builder::new()
-                .name("flash-write".to_owned())
-                .spawn(move || write_segments(&shared, pause))?,
-        );
-        for _reader in 0..self.settings.readers.max(1) {
-            let shared = Arc::clone(&self.shared);
-            threads.push(
-                self.readers
-                    .start(Arc::clone(&self.shared.device), move |cause| {
-                        if shared.counters.read_errors.fetch_add(1, Ordering::Relaxed) == 0 {
-                            warn!(%cause, "the flash tier cannot be read; such items are misses");
-                        }
-                    })?,
-            );
-        }
+        let thread = thread::Builder::new().name(name.to_owned());
+        self.threads.lock().push(thread.spawn(move || run(&shared))?);
         Ok(())
     }
 
@@ -180,21 +217,32 @@ impl Flash {
     /// # Errors
     /// If the index cannot be written. The next process then starts with an empty tier.
     pub fn close(&self, mark: u64) -> io::Result<()> {
-        self.shared.log.lock().seal_rest();
+        let Shared {
+            log,
+            settings,
+            parts,
+            device,
+            ..
+        } = &*self.shared;
+        {
+            // From here on the cleaner moves no record, so that none stays behind in the open segment.
+            let mut log = log.lock();
+            self.shared.allowed_bytes.store(0, Ordering::Relaxed);
+            log.seal_rest();
+        }
         self.stop();
-        let log = self.shared.log.lock();
-        let ends = self.shared.publish(&log);
+        device.settle()?;
+        let log = log.lock();
         let head = Head {
             log: log.id,
             seed: self.shared.seed,
-            slots: slots_of(&self.settings),
-            number: log.number(),
-            forgotten: log.forgotten(),
-            tables: tables_for(self.settings.size_bytes, PARTS) as u64,
+            slots: slots_of(settings),
+            number: log.segments.newest(),
+            forgotten: log.tail(),
+            tables: tables_for(settings.size_bytes, PARTS) as u64,
             mark,
-            items: log.items_by_slot().to_vec(),
         };
-        saved::save(&index_path(&self.settings.file), &head, &self.shared.parts, ends)
+        saved::save(&index_path(&settings.file), &head, parts, &log)
     }
 
     /// Stops and joins the reader and writer threads. The writer first writes all full segments.
@@ -203,8 +251,17 @@ impl Flash {
             let _log = self.shared.log.lock();
             self.shared.is_closing.store(true, Ordering::Relaxed);
         }
-        self.shared.sealed.notify_all();
-        self.readers.close();
+        let Shared {
+            sealed,
+            written,
+            dirty,
+            readers,
+            ..
+        } = &*self.shared;
+        for waiting in [sealed, written, dirty] {
+            waiting.notify_all();
+        }
+        readers.close();
         for thread in self.threads.lock().drain(..) {
             if thread.join().is_err() {
                 add(&self.shared.counters.write_errors, 1);
@@ -235,7 +292,7 @@ fn index_path(file: &Path) -> PathBuf {
     name.into()
 }
 
-/// Opens and locks the flash file, and preallocates its full size.
+/// Opens and locks the flash file, and reserves its full size. Its length stays as it is.
 fn open_file(settings: &Settings) -> Result<File, OpenError> {
     let path = || settings.file.clone();
     let failed = |cause| OpenError::Io { file: path(), cause };
@@ -253,9 +310,11 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
         TryLockError::Error(cause) => failed(cause),
     })?;
     let size_bytes = slots_of(settings) * SEGMENT_BYTES as u64;
-    match fallocate(&file, FallocateFlags::empty(), 0, size_bytes) {
+    match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, size_bytes) {
         Ok(()) => {}
-        Err(Errno::NOSPC) => {
+        Err(Errno::NOSPC | Errno::DQUOT) => {
+            // Give back what was reserved until the file system was full.
+            let _stays_reserved = file.metadata().and_then(|found| file.set_len(found.len()));
             return Err(OpenError::NoRoom {
                 file: path(),
                 size_bytes,
@@ -266,25 +325,11 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
         Err(errno) => return Err(failed(errno.into())),
     }
-    file.set_len(size_bytes).map_err(failed)?;
-    read_no_further(&file);
     Ok(file)
 }
 
-/// Disables the kernel's read-ahead for the flash file. Records are read at random, so read-ahead would only
-/// load the drive.
-#[cfg(target_os = "linux")]
-fn read_no_further(file: &File) {
-    if let Err(error) = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random) {
-        info!(%error, "the system reads ahead in the file of the flash tier");
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn read_no_further(_file: &File) {}
-
 /// Loads the saved index and deletes its file, which would be stale after a crash of this process.
-fn take_index(settings: &Settings) -> io::Result<Option<(Head, Vec<Mutex<Part>>)>> {
+fn take_index(settings: &Settings) -> io::Result<Option<Saved>> {
     let path = index_path(&settings.file);
     let file = match File::open(&path) {
         Ok(file) => file,

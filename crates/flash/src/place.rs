@@ -24,6 +24,20 @@ pub struct Place {
 }
 
 impl Place {
+    /// The place of a record of `units`, with its length rounded up as in the index.
+    pub(crate) fn new(position: u64, units: u64) -> Self {
+        Self {
+            position,
+            units: units_of(code_of(units)),
+        }
+    }
+
+    /// An upper bound on the record's length in bytes.
+    #[must_use]
+    pub fn len_bytes(self) -> usize {
+        usize::try_from(self.units).unwrap_or(0) * UNIT_BYTES
+    }
+
     /// Packs the location into its length code and the low bits of its position. The result is never zero.
     pub(crate) fn pack(self) -> u64 {
         (self.position & POSITION_MASK) << LENGTH_BITS | code_of(self.units)

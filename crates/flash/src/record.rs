@@ -17,6 +17,9 @@
 //! The position and log id distinguish a record from one that an earlier pass or an earlier log left at the
 //! same file offset.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use crate::place::UNIT_BYTES;
 
 /// The size of a flash record's header, which precedes the key.
@@ -65,6 +68,29 @@ pub(crate) fn header(
     header
 }
 
+/// Bytes that count in a shared total until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge(Arc<AtomicUsize>, usize);
+
+impl Charge {
+    pub(crate) fn new(total: &Arc<AtomicUsize>, bytes: usize) -> Self {
+        total.fetch_add(bytes, Ordering::Relaxed);
+        Self(Arc::clone(total), bytes)
+    }
+}
+
+impl Clone for Charge {
+    fn clone(&self) -> Self {
+        Self::new(&self.0, self.1)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
 /// An item that was read from the drive and verified.
 #[derive(Debug, Clone)]
 pub struct Record {
@@ -72,12 +98,13 @@ pub struct Record {
     key_len: usize,
     value_len: usize,
     attributes: Attributes,
+    _charge: Option<Charge>,
 }
 
 impl Record {
     /// Parses the record at the start of `bytes`. Returns `None` unless its checksum, log id and position all
     /// match.
-    pub(crate) fn verify(bytes: Vec<u8>, log: u32, position: u64) -> Option<Self> {
+    pub(crate) fn verify(bytes: Vec<u8>, log: u32, position: u64, charge: Option<Charge>) -> Option<Self> {
         let Header {
             key_len,
             value_len,
@@ -93,6 +120,7 @@ impl Record {
             key_len,
             value_len,
             attributes,
+            _charge: charge,
         })
     }
 

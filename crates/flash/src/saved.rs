@@ -3,12 +3,15 @@
 //!
 //! | content | length |
 //! |---|---|
-//! | `HEARTHFL`, version 1 (32 bits), log id (32 bits) | 16 |
+//! | `HEARTHFL`, version 2 (32 bits), log id (32 bits) | 16 |
 //! | hash seed, segments in the file, number of the open segment, position before which records are invalid, tables per part, and the marker of [`Flash::close`](crate::Flash::close) (64 bits each) | 48 |
-//! | items per segment (32 bits each) | 4 × segments |
-//! | for each of the 64 parts: its offset and its length in bytes (64 bits each) | 1,024 |
+//! | for each of the 64 parts, and for the table of slots: its offset and its length in bytes (64 bits each) | 1,040 |
 //! | CRC-32 of all preceding bytes | 4 |
 //! | the parts: for each table, the number of its entries (32 bits) and the entries (64 bits each); then a CRC-32 | |
+//! | the slots: segment number (64 bits), two expiries and the number of copies (32 bits each), the copies (16 bits each); then a CRC-32 | |
+//!
+//! Version 1 has no table of slots: segment `n` lies in slot `n % segments`. Before the offsets it has the number of
+//! items in each slot (32 bits each).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Read, Write};
@@ -21,10 +24,13 @@ use parking_lot::Mutex;
 
 use crate::PARTS;
 use crate::index::Part;
+use crate::log::Log;
+use crate::segments::{NEVER, Slot};
 
 const MAGIC: &[u8; 8] = b"HEARTHFL";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 const FIXED_BYTES: usize = 64;
+const HEAD_BYTES: usize = FIXED_BYTES + (PARTS + 1) * 16 + size_of::<u32>();
 
 /// The header of a saved flash index: the log's state and the index layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,13 +46,18 @@ pub(crate) struct Head {
     pub(crate) tables: u64,
     /// The caller's marker for this index.
     pub(crate) mark: u64,
-    /// The item count of each segment slot in the flash file.
-    pub(crate) items: Vec<u32>,
+}
+
+/// A saved index that was loaded.
+pub(crate) struct Saved {
+    pub(crate) head: Head,
+    pub(crate) slots: Vec<Slot>,
+    pub(crate) parts: Vec<Mutex<Part>>,
 }
 
 impl Head {
     fn encode(&self, parts: &[(u64, u64)]) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.len());
+        let mut bytes = Vec::with_capacity(HEAD_BYTES);
         bytes.extend_from_slice(MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&self.log.to_le_bytes());
@@ -60,17 +71,12 @@ impl Head {
         ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        bytes.extend(self.items.iter().flat_map(|items| items.to_le_bytes()));
         for (start, len) in parts {
             bytes.extend_from_slice(&start.to_le_bytes());
             bytes.extend_from_slice(&len.to_le_bytes());
         }
         seal(&mut bytes);
         bytes
-    }
-
-    fn len(&self) -> usize {
-        FIXED_BYTES + self.items.len() * size_of::<u32>() + PARTS * 16 + size_of::<u32>()
     }
 }
 
@@ -103,8 +109,8 @@ fn eights(bytes: &[u8]) -> impl Iterator<Item = u64> {
 }
 
 /// Saves the flash index to a temporary file, and renames that to `path` once it is complete.
-pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, u64)) -> io::Result<()> {
-    let new = path.with_extension("new");
+pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], log: &Log) -> io::Result<()> {
+    let new = path.with_added_extension("new");
     let file = OpenOptions::new()
         .write(true)
         .create(true)
@@ -113,11 +119,11 @@ pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, 
         .open(&new)?;
     let mut out = BufWriter::with_capacity(1 << 20, &file);
     let mut places = Vec::with_capacity(PARTS);
-    let mut at = head.len() as u64;
-    out.write_all(&vec![0; head.len()])?;
+    let mut at = HEAD_BYTES as u64;
+    out.write_all(&[0; HEAD_BYTES])?;
     for part in parts {
         let mut bytes = Vec::new();
-        for table in part.lock().tables(ends.0, ends.1) {
+        for table in part.lock().tables(log.tail(), |place| log.holds(place)) {
             let len = u32::try_from(table.len()).map_err(io::Error::other)?;
             bytes.extend_from_slice(&len.to_le_bytes());
             bytes.extend(table.iter().flat_map(|entry| entry.to_le_bytes()));
@@ -127,10 +133,79 @@ pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], ends: (u64, 
         places.push((at, bytes.len() as u64));
         at += bytes.len() as u64;
     }
+    let slots = encode_slots(log.segments.slots());
+    out.write_all(&slots)?;
+    places.push((at, slots.len() as u64));
     out.flush()?;
     drop(out);
     file.write_all_at(&head.encode(&places), 0)?;
+    file.sync_all()?;
     fs::rename(new, path)
+}
+
+fn encode_slots(slots: &[Slot]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for slot in slots {
+        bytes.extend_from_slice(&slot.number.to_le_bytes());
+        let copies = u32::try_from(slot.copies.len()).unwrap_or(u32::MAX);
+        bytes.extend(
+            [slot.last_expiry, slot.half_expiry, copies]
+                .map(u32::to_le_bytes)
+                .as_flattened(),
+        );
+        bytes.extend(slot.copies.iter().flat_map(|offset| offset.to_le_bytes()));
+    }
+    seal(&mut bytes);
+    bytes
+}
+
+fn decode_slots(mut bytes: &[u8]) -> Option<Vec<Slot>> {
+    let mut slots = Vec::new();
+    while let Some((fixed, rest)) = bytes.split_first_chunk::<20>() {
+        let mut numbers = fours(&fixed[8..]);
+        let (last_expiry, half_expiry) = (numbers.next()?, numbers.next()?);
+        let (copies, rest) = rest.split_at_checked(numbers.next()? as usize * size_of::<u16>())?;
+        let copies = copies
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|two| u16::from_le_bytes(*two));
+        slots.push(Slot::new(
+            eights(fixed).next()?,
+            last_expiry,
+            half_expiry,
+            copies.collect(),
+        ));
+        bytes = rest;
+    }
+    Some(slots)
+}
+
+/// The slots of version 1, whose file is a ring. Its records' expiries are not known.
+fn slots_of_ring(head: &Head) -> Vec<Slot> {
+    let number_in = |slot| {
+        let behind = (head.number % head.slots + head.slots - slot) % head.slots;
+        // The open segment has taken the slot of the oldest.
+        if behind == 0 {
+            0
+        } else {
+            head.number.saturating_sub(behind)
+        }
+    };
+    (0..head.slots)
+        .map(|slot| Slot::new(number_in(slot), NEVER, NEVER, Vec::new()))
+        .collect()
+}
+
+/// Reads one of the ranges that the header lists.
+fn read_range(file: &File, [start, len]: [u64; 2]) -> Option<Vec<u8>> {
+    if len > file.metadata().ok()?.len() {
+        return None;
+    }
+    let mut bytes = vec![0; usize::try_from(len).ok()?];
+    file.read_exact_at(&mut bytes, start).ok()?;
+    bytes.truncate(unseal(&bytes)?.len());
+    Some(bytes)
 }
 
 /// Reads the marker of a saved index, without verifying it.
@@ -142,20 +217,21 @@ pub(crate) fn mark(file: &File) -> Option<u64> {
 
 /// Loads a saved index for a flash file of `slots` segments. Returns `None` if it is damaged or was saved for
 /// another size.
-pub(crate) fn load(mut file: &File, slots: u64, tables: usize) -> Option<(Head, Vec<Mutex<Part>>)> {
+pub(crate) fn load(mut file: &File, slots: u64, tables: usize) -> Option<Saved> {
     let mut bytes = vec![0; FIXED_BYTES];
     file.read_exact(&mut bytes).ok()?;
     let numbers: Vec<u64> = eights(&bytes[16..]).collect();
     let [seed, saved_slots, number, forgotten, saved_tables, mark] = numbers[..] else {
         return None;
     };
+    let version = fours(&bytes[8..]).next()?;
     if !bytes.starts_with(MAGIC)
-        || fours(&bytes[8..12]).next() != Some(VERSION)
+        || !(1..=VERSION).contains(&version)
         || (saved_slots, saved_tables) != (slots, tables as u64)
     {
         return None;
     }
-    let mut head = Head {
+    let head = Head {
         log: fours(&bytes[12..16]).next()?,
         seed,
         slots,
@@ -163,31 +239,35 @@ pub(crate) fn load(mut file: &File, slots: u64, tables: usize) -> Option<(Head, 
         forgotten,
         tables: saved_tables,
         mark,
-        items: vec![0; usize::try_from(slots).ok()?],
     };
-    bytes.resize(head.len(), 0);
+    let (skipped, ranges) = match version {
+        1 => (usize::try_from(slots).ok()? * size_of::<u32>(), PARTS),
+        _later => (0, PARTS + 1),
+    };
+    bytes.resize(FIXED_BYTES + skipped + ranges * 16 + size_of::<u32>(), 0);
     file.read_exact(&mut bytes[FIXED_BYTES..]).ok()?;
-    let rest = &unseal(&bytes)?[FIXED_BYTES..];
-    let (items, places) = rest.split_at(head.items.len() * size_of::<u32>());
-    head.items = fours(items).collect();
-    let places: Vec<u64> = eights(places).collect();
-    Some((head, load_parts(file, &places, tables)?))
+    let places: Vec<u64> = eights(&unseal(&bytes)?[FIXED_BYTES + skipped..]).collect();
+    let (parts, rest) = places.as_chunks::<2>().0.split_at(PARTS);
+    let slots = match rest.first() {
+        Some(range) => decode_slots(&read_range(file, *range)?)?,
+        None => slots_of_ring(&head),
+    };
+    let parts = load_parts(file, parts, tables)?;
+    (slots.len() as u64 == head.slots).then_some(Saved { head, slots, parts })
 }
 
 /// Loads the parts of a saved index in parallel, with one thread per processor.
-fn load_parts(file: &File, places: &[u64], tables: usize) -> Option<Vec<Mutex<Part>>> {
+fn load_parts(file: &File, places: &[[u64; 2]], tables: usize) -> Option<Vec<Mutex<Part>>> {
     let parts: Vec<Mutex<Part>> = (0..PARTS).map(|_part| Mutex::new(Part::new(tables))).collect();
     let next = AtomicUsize::new(0);
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let load_some = || -> Option<()> {
         loop {
             let part = next.fetch_add(1, Ordering::Relaxed);
-            let Some([start, len]) = places.as_chunks::<2>().0.get(part) else {
+            let Some(range) = places.get(part) else {
                 return Some(());
             };
-            let mut bytes = vec![0; usize::try_from(*len).ok()?];
-            file.read_exact_at(&mut bytes, *start).ok()?;
-            fill(&mut parts[part].lock(), unseal(&bytes)?, tables)?;
+            fill(&mut parts[part].lock(), &read_range(file, *range)?, tables)?;
         }
     };
     let are_whole = thread::scope(|scope| {

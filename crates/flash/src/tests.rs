@@ -13,6 +13,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::segments::SEGMENT_BYTES;
 
 fn settings(folder: &Path, size_mib: u64) -> Settings {
     Settings {
@@ -138,6 +139,7 @@ fn no_read_returns_an_old_value_whatever_the_drive_does() {
                     current.clear();
                 }
                 1 => device.fails.store(rng.random(), Ordering::Relaxed),
+                2 if write % 2 == 0 => flash.tick(write),
                 2 => device.is_cached.store(rng.random(), Ordering::Relaxed),
                 3..300 => {
                     let value = value(&mut rng, write);
@@ -333,8 +335,113 @@ fn reads_that_wait_hold_no_memory_for_their_records() {
     flash.shared.sealed.notify_one();
     settle(&flash);
     let place = flash.find(b"first").unwrap();
-    let mut excerpt = flash.shared.log.lock().excerpt(place);
-    excerpt.free_until_read();
+    let excerpt = flash.shared.log.lock().excerpt(place);
     assert_eq!(excerpt.bytes.capacity(), 0);
     assert_eq!(get(&flash, b"first"), Some(value));
+}
+
+fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = clock::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_secs(60), "{what}");
+        thread::yield_now();
+    }
+}
+
+fn on_faulty(size_mib: u64) -> (Flash, Arc<Faulty>) {
+    let device = Arc::new(Faulty::default());
+    let flash = Flash::on_device(settings(Path::new(""), size_mib), Arc::<Faulty>::clone(&device));
+    (flash.unwrap(), device)
+}
+
+/// Stores 10 KB that expire at `expires`, and waits for the writer.
+fn store_until(flash: &Flash, key: &str, expires: u32) {
+    let attributes = Attributes {
+        expires,
+        cas: 10_000,
+        ..Attributes::default()
+    };
+    while !flash.store(key.as_bytes(), &attributes, 10_000, |put| put(&[7; 10_000])) {
+        settle(flash);
+    }
+    settle(flash);
+}
+
+#[test]
+fn dead_space_is_used_before_live_items_are_given_up() {
+    // Of 15 MB, a tenth stays. The rest expires, or is removed.
+    for expires in [100, 0] {
+        let (flash, _device) = on_faulty(16);
+        for number in 0..1_500 {
+            store_until(
+                &flash,
+                &format!("old:{number}"),
+                if number % 10 == 0 { 0 } else { expires },
+            );
+        }
+        for number in (0..1_500).filter(|number| number % 10 != 0 && expires == 0) {
+            assert!(flash.remove(format!("old:{number}").as_bytes()));
+        }
+        let mut now = 100;
+        for number in 0..700 {
+            eventually("the cleaner frees slots", || {
+                now += 1;
+                flash.tick(now);
+                flash.shared.log.lock().segments.free_slots() >= 2
+            });
+            store_until(&flash, &format!("new:{number}"), 0);
+        }
+        let keys = (0..150).map(|number| format!("old:{}", number * 10));
+        let keys = keys.chain((0..700).map(|number| format!("new:{number}")));
+        // The cleaner may move a record between the look-up and the read. Keys may share an entry of the index.
+        let lost = keys
+            .filter(|key| (0..3).all(|_try| get(&flash, key.as_bytes()).is_none()))
+            .count();
+        assert!(lost <= 2, "{lost} items are lost");
+        assert_eq!((flash.figures().dropped, flash.figures().damaged), (0, 0));
+    }
+}
+
+#[test]
+fn a_damaged_record_is_counted_once() {
+    let (flash, device) = on_faulty(16);
+    (0..200).for_each(|number| store_until(&flash, &format!("key:{number}"), 0));
+    device.bytes.lock()[..SEGMENT_BYTES].fill(b'?');
+    assert_eq!((get(&flash, b"key:3"), get(&flash, b"key:3")), (None, None));
+    assert_eq!(flash.figures().damaged, 1);
+}
+
+#[test]
+fn a_read_that_hangs_ends_at_its_deadline() {
+    let (flash, device) = on_faulty(16);
+    (0..200).for_each(|number| store_until(&flash, &format!("key:{number}"), 0));
+    let hanging = device.bytes.lock();
+    let Read::Waiting(pending) = flash.read(b"key:3", flash.find(b"key:3").unwrap()) else {
+        panic!("the record is on the drive");
+    };
+    assert_eq!(
+        flash
+            .shared
+            .readers
+            .end_overdue(clock::now() + Duration::from_secs(1)),
+        1
+    );
+    assert!(pending.wait().is_none());
+    drop(hanging);
+    eventually("the item stays", || get(&flash, b"key:3").is_some());
+    eventually("no bytes stay counted", || flash.shared.readers.held_bytes() == 0);
+}
+
+#[test]
+fn the_largest_record_fits_the_smallest_tier_and_the_budget_limits_writes() {
+    let (flash, _device) = on_faulty(16);
+    let value = vec![7; (7 << 20) - 44 - 3];
+    assert!(!store(&flash, b"long", &value) && store(&flash, b"key", &value));
+    settle(&flash);
+    assert!(get(&flash, b"key") == Some(value));
+    flash.allow_writes(0, 1_000);
+    assert!(store(&flash, b"a", &[7; 600]) && !store(&flash, b"b", &[7; 600]));
+    flash.allow_writes(600, 1_000);
+    assert!(store(&flash, b"b", &[7; 600]));
+    assert_eq!(flash.figures().over_budget, 1);
 }

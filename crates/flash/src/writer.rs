@@ -1,46 +1,79 @@
-//! The thread that writes full segments to the drive.
+//! The threads that write full segments to the file, and wait until the drive has them.
 
+use std::io;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::MutexGuard;
-use tracing::{error, info};
+use tracing::error;
 
-use crate::log::SEGMENT_BYTES;
+use crate::log::Log;
+use crate::segments::SEGMENT_BYTES;
 use crate::{Shared, add, clock};
 
-/// Runs the writer thread: writes full segments to the drive until the log is closed and none is left.
-pub(crate) fn write_segments(shared: &Shared, pause_after_error: Duration) {
-    let mut refused_until: Option<Instant> = None;
+/// Segments that may be in the page cache before the drive has them.
+const UNSETTLED_MAX: u64 = 32;
+/// The drive is asked to take them when there are this many, or after `SETTLE_AFTER`.
+const SETTLE_AT: u64 = 8;
+const SETTLE_AFTER: Duration = Duration::from_secs(1);
+
+/// Writes full segments to the file until the log is closed and none is left.
+pub(crate) fn write_segments(shared: &Shared) {
     let mut log = shared.log.lock();
     loop {
-        if let Some(segment) = log.next_sealed() {
-            if refused_until.is_none() {
-                let offset = log.offset(segment.number);
-                let written = MutexGuard::unlocked(&mut log, || shared.device.write(&segment.bytes, offset));
-                match written {
-                    Ok(()) => add(&shared.counters.written_bytes, SEGMENT_BYTES as u64),
-                    Err(cause) => {
-                        add(&shared.counters.write_errors, 1);
-                        error!(%cause, "the flash tier cannot be written; new items stay in memory only, for now");
-                        shared.is_refusing.store(true, Ordering::Relaxed);
-                        refused_until = Some(clock::now() + pause_after_error);
-                    }
-                }
+        let is_closing = shared.is_closing.load(Ordering::Relaxed);
+        let Some(segment) = log.next_sealed() else {
+            if is_closing {
+                return;
             }
-            // A segment that was not written fails verification when it is read.
-            log.written(segment);
-            shared.written.notify_all();
-        } else if shared.is_closing.load(Ordering::Relaxed) {
-            return;
-        } else if let Some(until) = refused_until {
-            if shared.sealed.wait_until(&mut log, until).timed_out() {
-                info!("the flash tier is used again");
-                refused_until = None;
-                shared.is_refusing.store(false, Ordering::Relaxed);
-            }
-        } else {
             shared.sealed.wait(&mut log);
+            continue;
+        };
+        if segment.number - log.settled >= UNSETTLED_MAX && !is_closing {
+            shared.sealed.wait(&mut log);
+            continue;
+        }
+        let (mut is_written, is_paused) = (false, log.is_paused());
+        if let Some(offset) = log.offset(segment.number).filter(|_offset| !is_paused) {
+            match MutexGuard::unlocked(&mut log, || shared.device.write(&segment.bytes, offset)) {
+                Ok(()) => is_written = true,
+                Err(cause) => pause(shared, &mut log, &cause),
+            }
+        }
+        if is_written {
+            add(&shared.counters.written_bytes, SEGMENT_BYTES as u64);
+        } else {
+            log.segments.evict(segment.number);
+        }
+        log.written(segment);
+        shared.written.notify_all();
+    }
+}
+
+/// Makes the drive take what was written, so that its errors are seen and the page cache stays small.
+pub(crate) fn settle_segments(shared: &Shared) {
+    let mut log = shared.log.lock();
+    while !shared.is_closing.load(Ordering::Relaxed) {
+        let is_little = |log: &mut Log| {
+            log.first_unwritten() - log.settled < SETTLE_AT && !shared.is_closing.load(Ordering::Relaxed)
+        };
+        shared.written.wait_while_for(&mut log, is_little, SETTLE_AFTER);
+        let written = log.first_unwritten();
+        if written > log.settled {
+            if let Err(cause) = MutexGuard::unlocked(&mut log, || shared.device.settle()) {
+                // The system does not say which pages failed, and the writer has gone on meanwhile.
+                (log.settled..log.first_unwritten()).for_each(|number| log.segments.evict(number));
+                pause(shared, &mut log, &cause);
+            }
+            log.settled = written;
+            shared.sealed.notify_all();
         }
     }
+}
+
+fn pause(shared: &Shared, log: &mut Log, cause: &io::Error) {
+    add(&shared.counters.write_errors, 1);
+    let file = shared.settings.file.display();
+    error!(%file, %cause, "the flash tier cannot be written; new items stay in memory only, for now");
+    log.paused_until = Some(clock::now() + shared.settings.pause_after_error);
 }

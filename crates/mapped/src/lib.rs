@@ -1,14 +1,14 @@
 //! Regions of memory: new memory, or parts of a mapped file. The contents of a mapped file stay when the process ends.
-//! This is the only crate of the workspace with `unsafe` code. It has one such call.
+//! This is the only crate of the workspace with `unsafe` code. It has two such calls.
 
 use std::fs::File;
 use std::io;
-use std::ops::{Deref, DerefMut};
+use std::ops::{Deref, DerefMut, Range};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use memmap2::{MmapMut, MmapOptions};
+use memmap2::{MmapMut, MmapOptions, UncheckedAdvice};
 use rustix::fs::{FallocateFlags, fallocate};
 
 /// A page-aligned region of mapped memory. Unwritten bytes are zero, and untouched pages are not resident.
@@ -16,7 +16,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 pub struct Region {
     bytes: MmapMut,
     /// Keeps the backing file open and locked for as long as the region exists.
-    _file: Option<Arc<File>>,
+    file: Option<Arc<File>>,
 }
 
 impl Region {
@@ -26,7 +26,32 @@ impl Region {
     /// If the system has no memory.
     pub fn anonymous(len_bytes: usize) -> io::Result<Self> {
         let bytes = MmapOptions::new().len(len_bytes).map_anon()?;
-        Ok(Self { bytes, _file: None })
+        Ok(Self { bytes, file: None })
+    }
+
+    /// Returns the whole pages in `range` to the system. Their contents are then unspecified. For a region of a
+    /// file, call [`MappedFile::reserve`] before they are used again.
+    ///
+    /// # Errors
+    /// If the system refuses, for example because the memory is locked.
+    pub fn release(&mut self, range: Range<usize>) -> io::Result<()> {
+        let page = rustix::param::page_size();
+        let end = range.end.min(self.bytes.len()) / page * page;
+        let start = range.start.min(end).next_multiple_of(page);
+        if start >= end {
+            return Ok(());
+        }
+        let advice = match &self.file {
+            #[cfg(target_os = "linux")]
+            Some(_) => UncheckedAdvice::Remove,
+            _anonymous => UncheckedAdvice::DontNeed,
+        };
+        #[expect(unsafe_code, reason = "giving pages back has no safe form")]
+        // SAFETY: the advice may replace the bytes of these pages with zeros, which is a write. `&mut self` shows
+        // that no reference to them exists, and the range lies within the mapping.
+        unsafe {
+            self.bytes.unchecked_advise_range(advice, start, end - start)
+        }
     }
 }
 
@@ -120,10 +145,7 @@ impl MappedFile {
         }
         let mut options = MmapOptions::new();
         options.offset(self.mapped_bytes).len(len_bytes);
-        #[expect(
-            unsafe_code,
-            reason = "a map of a file has no safe form; this is the only one"
-        )]
+        #[expect(unsafe_code, reason = "a map of a file has no safe form")]
         // SAFETY: the mapped bytes must change only through this mapping. Within this process that holds:
         // `mapped_bytes` only grows, so each byte is in at most one mapping, and no other code here writes
         // the file. Every region holds the file lock, which prevents a second `MappedFile` of the same file.
@@ -134,7 +156,7 @@ impl MappedFile {
         self.mapped_bytes = end;
         Ok(Region {
             bytes,
-            _file: Some(Arc::clone(&self.file)),
+            file: Some(Arc::clone(&self.file)),
         })
     }
 
@@ -171,6 +193,16 @@ mod tests {
         assert!(region.iter().all(|&byte| byte == 0));
         region[PAGE - 1] = 7;
         assert_eq!(region[PAGE - 1], 7);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn only_the_whole_pages_of_a_range_are_released() {
+        let mut region = Region::anonymous(3 * PAGE).unwrap();
+        region.fill(7);
+        region.release(PAGE - 1..2 * PAGE + 1).unwrap();
+        let seen = [PAGE - 1, PAGE, 2 * PAGE - 1, 2 * PAGE].map(|at| region[at]);
+        assert_eq!(seen, [7, 0, 0, 7]);
     }
 
     #[test]

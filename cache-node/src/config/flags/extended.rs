@@ -58,8 +58,9 @@ pub(super) fn take(settings: &mut Settings, option: &str) -> Result<OptionSuppor
         "no_maxconns_fast" => settings.conn_limit_waits = Some(true),
         "lru_crawler" => settings.crawler = Some(true),
         "no_lru_crawler" | "no_modern" => settings.crawler = Some(false),
-        "ext_path" if settings.ext_path.is_none() => {
-            settings.ext_path = Some(value.unwrap_or_default().to_owned());
+        "ext_path" => {
+            let paths = settings.ext_path.get_or_insert_default();
+            paths.push(value.unwrap_or_default().to_owned());
         }
         _other if name.starts_with("ext_") => return Ok(OptionSupport::OtherFlash),
         _other if MEANINGLESS.contains(&name) => return Ok(OptionSupport::None),

@@ -114,6 +114,14 @@ struct Flags {
     /// Example: -M
     #[arg(short = 'M', long, help_heading = heading::MEMORY, hide_short_help = true)]
     disable_evictions: bool,
+    /// Start without flash if it cannot be opened [default: refuse to start]
+    ///
+    /// The node then serves from memory only. With this option, the items on flash survive a restart only together
+    /// with --persist.
+    ///
+    /// Example: --flash-optional
+    #[arg(long, help_heading = heading::MEMORY, hide_short_help = true)]
+    flash_optional: bool,
     /// Keep all memory of the process out of swap [default: off]
     ///
     /// Example: -k
@@ -289,6 +297,7 @@ impl Flags {
             (self.enable_sasl, &mut settings.enable_sasl, true),
             (self.accept_any_login, &mut settings.accept_any_login, true),
             (self.lock_memory, &mut settings.lock_memory, true),
+            (self.flash_optional, &mut settings.flash_optional, true),
             (self.enable_coredumps, &mut settings.core_dumps, true),
         ] {
             if is_given {

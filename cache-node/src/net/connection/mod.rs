@@ -202,8 +202,6 @@ impl<S: Socket> Connection<'_, S> {
                 AfterFlush::Serving => {}
                 AfterFlush::Fetching => {
                     ready!(self.fetch(task));
-                    self.doing = AfterFlush::Serving;
-                    continue;
                 }
                 AfterFlush::Feeding => {
                     if let Some(end) = ready!(self.go_on_feeding(task, scratch))? {
@@ -237,7 +235,7 @@ impl<S: Socket> Connection<'_, S> {
                     }
                     AfterFlush::Serving
                 }
-                Next::Fetch => self.begin_fetch(),
+                Next::Fetch => AfterFlush::Fetching,
                 Next::Close => AfterFlush::Closing(CloseCause::Asked),
                 Next::HangUp => AfterFlush::Closing(CloseCause::Lost),
                 Next::Shutdown => AfterFlush::Closing(CloseCause::Shutdown),
@@ -291,7 +289,8 @@ impl<S: Socket> Connection<'_, S> {
     /// Executes the complete requests in the input.
     #[inline]
     fn serve(&mut self, scratch: &mut Buffers) -> ServeOutcome {
-        scratch.until_sample -= 1;
+        // A sample executes one request only, and the records of the others would be read again.
+        scratch.until_sample -= u16::from(self.doing != AfterFlush::Fetching);
         if scratch.until_sample == 0 {
             return self.serve_timed(scratch);
         }
@@ -339,9 +338,7 @@ impl<S: Socket> Connection<'_, S> {
         if served.requests > 0 {
             self.client.requested_at(at);
         }
-        if served.next != Next::Fetch
-            && let Some(fetches) = &mut self.fetches
-        {
+        if let Some(fetches) = &mut self.fetches {
             fetches.forget();
         }
         input.consume(served.consumed);
@@ -390,24 +387,13 @@ impl<S: Socket> Connection<'_, S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Starts the flash reads that the current request needs.
-    #[cold]
-    fn begin_fetch(&mut self) -> AfterFlush {
-        if let (Some(fetches), Some(flash)) = (&mut self.fetches, &self.node.flash) {
-            let store = &self.node.store;
-            fetches.begin(store, store.seconds(self.node.now()), flash);
-        }
-        AfterFlush::Fetching
-    }
-
-    /// Waits until the requested items have been read from flash into memory.
+    /// Reads the items that the current requests need from flash.
     #[cold]
     fn fetch(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
-        let Some(fetches) = &mut self.fetches else {
+        let (Some(fetches), Some(drives)) = (&mut self.fetches, &self.node.flash) else {
             return Poll::Ready(());
         };
-        let store = &self.node.store;
-        let fetched = fetches.poll(store, store.seconds(self.node.now()), task);
+        let fetched = fetches.poll(drives, task);
         if fetched.is_pending() {
             self.turn_requests = 0;
         }

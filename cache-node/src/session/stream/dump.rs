@@ -1,14 +1,17 @@
 //! Key dumps (`lru_crawler metadump` and `mgdump`), used by operators and by scripts that warm another cache.
 //! See protocol.txt, "LRU_Crawler".
 
+use std::io;
 use std::task::{Poll, Waker};
 
 use bytes::BytesMut;
 use protocol::Key;
 use protocol::meta::{Base64Scratch, MetaKey};
+use tracing::warn;
 
-use super::on_flash::{Listed, OnFlash};
+use super::on_flash::OnFlash;
 use super::{PIECE_BYTES, Scan, StreamProgress};
+use crate::drives::Listed;
 use crate::node::Node;
 use crate::store::{self, Item, Seconds};
 use crate::watch::percent_encode;
@@ -28,7 +31,6 @@ pub(crate) struct Dump {
     style: DumpFormat,
     walk: Scan,
     on_flash: Option<OnFlash>,
-    has_begun_flash: bool,
 }
 
 /// The fields of one dump line. Times are Unix seconds.
@@ -43,16 +45,24 @@ struct Line<'a> {
 }
 
 impl Dump {
-    pub(super) fn new(style: DumpFormat) -> Self {
+    pub(super) fn new(style: DumpFormat, node: &Node) -> Self {
         Self {
             style,
             walk: Scan::new(),
-            on_flash: None,
-            has_begun_flash: false,
+            on_flash: OnFlash::new(node),
         }
     }
 
     pub(super) fn go_on(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> StreamProgress {
+        self.list_piece(node, out, waker).unwrap_or_else(|error| {
+            // Without `END`, the client knows that it does not have all keys.
+            warn!(%error, "the keys on flash could not all be listed");
+            out.extend_from_slice(b"SERVER_ERROR the keys on flash could not all be listed\r\n");
+            StreamProgress::Done
+        })
+    }
+
+    fn list_piece(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> io::Result<StreamProgress> {
         let epoch = node.store.unix_seconds(Seconds(0)).0;
         let style = self.style;
         let tell = |out: &mut BytesMut, key: &[u8], item: Item<'_>| {
@@ -67,29 +77,34 @@ impl Dump {
                 flags: item.flags,
             });
         };
-        if self.walk.go_on(node, out, tell, |out| out.len() >= PIECE_BYTES) {
-            return StreamProgress::More;
-        }
-        if !self.has_begun_flash {
-            (self.on_flash, self.has_begun_flash) = (OnFlash::begin(node), true);
-        }
+        let mut progress = self
+            .walk
+            .go_on(node, out, tell, |out| out.len() >= PIECE_BYTES)
+            .then_some(StreamProgress::More);
         if let Some(on_flash) = &mut self.on_flash {
-            match on_flash.poll(node, waker) {
-                Poll::Pending => return StreamProgress::Soon,
-                Poll::Ready(Some(items)) => {
-                    for item in &items {
-                        style.write(out, || Line::of(item));
+            let mut items = Vec::new();
+            if progress.is_none() {
+                progress = match on_flash.poll(node, waker)? {
+                    Poll::Pending => Some(StreamProgress::Soon),
+                    Poll::Ready(Some(piece)) => {
+                        items = piece;
+                        Some(StreamProgress::More)
                     }
-                    return StreamProgress::More;
-                }
-                Poll::Ready(None) => self.on_flash = None,
+                    Poll::Ready(None) => None,
+                };
             }
+            for item in items.iter().chain(&on_flash.returned()?) {
+                style.write(out, || Line::of(item, node));
+            }
+        }
+        if let Some(progress) = progress {
+            return Ok(progress);
         }
         out.extend_from_slice(match style {
             DumpFormat::Meta => b"END\r\n",
             DumpFormat::MetaGet => b"EN\r\n",
         });
-        StreamProgress::Done
+        Ok(StreamProgress::Done)
     }
 }
 
@@ -103,12 +118,13 @@ impl DumpFormat {
 }
 
 impl<'a> Line<'a> {
-    fn of(item: &'a Listed) -> Self {
+    fn of(item: &'a Listed, node: &Node) -> Self {
+        let unix = |at| node.store.unix_seconds(node.store.of_flash_time(at)).0;
         let Listed { key, attributes, len } = item;
         Self {
             key,
-            expires: (attributes.expires != 0).then_some(u64::from(attributes.expires)),
-            accessed: u64::from(attributes.accessed),
+            expires: (attributes.expires != 0).then(|| unix(attributes.expires)),
+            accessed: unix(attributes.accessed),
             cas: attributes.cas,
             fetched: store::was_read(attributes),
             size_bytes: (key.len() + len) as u64,

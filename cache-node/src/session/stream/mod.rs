@@ -58,7 +58,7 @@ impl<'n> ReplyStream<'n> {
     pub(crate) fn begin(order: StreamRequest, node: &'n Node, out: &mut BytesMut) -> Option<Self> {
         match order {
             // memcached's documentation shows an `OK` before a key dump, but no memcached version sends it.
-            StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style))),
+            StreamRequest::Dump(style) => Some(Self::Dump(Dump::new(style, node))),
             StreamRequest::Sizes => Some(Self::Sizes(Sizes::default())),
             StreamRequest::Watch(classes) => {
                 let Some(subscription) = node.watchers.subscribe(classes) else {

@@ -1,14 +1,17 @@
-//! Lists the items on flash for key dumps. A helper thread reads the drive and sends the items to the
-//! connection.
+//! Lists the items on flash for key dumps. A helper thread reads the drives and sends the items to the connection.
+//!
+//! The items in memory are listed first. An item that is evicted meanwhile is then met on flash. An item that
+//! returns to memory meanwhile is reported by the store, and may be listed twice.
 
+use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::thread;
 
-use flash::{Attributes, Flash};
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tracing::warn;
 
+use crate::drives::{Drives, Listed};
 use crate::node::Node;
 use crate::store::Read;
 
@@ -16,73 +19,79 @@ use crate::store::Read;
 /// one segment.
 const PIECES_WAITING: usize = 2;
 
-/// The key and metadata of an item on flash, for a key dump.
-#[derive(Debug)]
-pub(super) struct Listed {
-    pub(super) key: Box<[u8]>,
-    pub(super) attributes: Attributes,
-    /// The length of the item's value in bytes.
-    pub(super) len: usize,
-}
+type Piece = io::Result<Vec<Listed>>;
 
 /// A listing of flash items in progress.
 #[derive(Debug)]
-pub(super) struct OnFlash(Receiver<Vec<Listed>>);
+pub(super) struct OnFlash {
+    returned: Receiver<Listed>,
+    /// What the helper thread has read. `None` until it is started.
+    pieces: Option<Receiver<Piece>>,
+}
 
 impl OnFlash {
-    /// Starts a thread that lists the items on flash. Returns `None` if there is no flash tier or the thread
-    /// cannot start.
-    pub(super) fn begin(node: &Node) -> Option<Self> {
-        let flash = Arc::clone(node.flash.as_ref()?);
-        let (pieces, list) = channel(PIECES_WAITING);
-        let reader = thread::Builder::new().name("flash-list".to_owned());
-        match reader.spawn(move || read(&flash, &pieces)) {
-            Ok(_ends_with_the_list) => Some(Self(list)),
-            Err(error) => {
-                warn!(%error, "the keys on flash are not listed");
-                None
+    /// Call this before the items in memory are listed. Returns `None` if there is no flash tier.
+    pub(super) fn new(node: &Node) -> Option<Self> {
+        let returned = node.flash.as_ref()?.follow_returns();
+        Some(Self {
+            returned,
+            pieces: None,
+        })
+    }
+
+    /// The items that have returned to memory since the last call.
+    pub(super) fn returned(&mut self) -> Piece {
+        let mut items = Vec::new();
+        for _item in 0..=self.returned.len() {
+            match self.returned.try_recv() {
+                Ok(item) => items.push(item),
+                Err(TryRecvError::Empty) => break,
+                Err(TryRecvError::Disconnected) => {
+                    return Err(io::Error::other("the client reads too slowly"));
+                }
             }
         }
+        Ok(items)
     }
 
     /// Returns the next batch of flash items, without those that have expired or are also in memory. Returns
     /// `None` at the end of the listing.
-    pub(super) fn poll(&mut self, node: &Node, waker: &Waker) -> Poll<Option<Vec<Listed>>> {
-        let now = node.now().0;
-        let at = node.store.seconds(node.now());
-        let is_in_memory = |key: &[u8]| {
-            let lookup = node.store.lookup(key);
-            node.store.get(lookup, at, Read::Peek, |item| item.is_some())
+    pub(super) fn poll(&mut self, node: &Node, waker: &Waker) -> Poll<Option<Piece>> {
+        let pieces = match (&mut self.pieces, &node.flash) {
+            (Some(pieces), _) => pieces,
+            (None, None) => return Poll::Ready(None),
+            (None, Some(drives)) => {
+                let (drives, (sender, pieces)) = (Arc::clone(drives), channel(PIECES_WAITING));
+                let reader = thread::Builder::new().name("flash-list".to_owned());
+                if let Err(error) = reader.spawn(move || read(&drives, &sender)) {
+                    return Poll::Ready(Some(Err(error)));
+                }
+                self.pieces.insert(pieces)
+            }
         };
-        self.0.poll_recv(&mut Context::from_waker(waker)).map(|piece| {
-            let mut items = piece?;
-            items.retain(|item| {
-                let expires = u64::from(item.attributes.expires);
-                (expires == 0 || expires > now) && !is_in_memory(&item.key)
-            });
-            Some(items)
-        })
+        let at = node.store.seconds(node.now());
+        let is_wanted = |item: &Listed| {
+            let expires = item.attributes.expires;
+            let lookup = node.store.lookup(&item.key);
+            (expires == 0 || node.store.of_flash_time(expires) > at)
+                && node.store.get(lookup, at, Read::Peek, |item| item.is_none())
+        };
+        let piece = pieces.poll_recv(&mut Context::from_waker(waker));
+        piece.map_ok(|items| items.into_iter().filter(is_wanted).collect())
     }
 }
 
 /// Lists all items on flash, segment by segment. Stops early if the client disconnects.
-fn read(flash: &Flash, pieces: &Sender<Vec<Listed>>) {
-    let mut next = Some(0);
-    while let Some(from) = next {
-        let mut piece = Vec::new();
-        let scanned = flash.scan(from, |record| {
-            piece.push(Listed {
-                key: record.key().into(),
-                attributes: record.attributes(),
-                len: record.value().len(),
-            });
-        });
-        next = scanned.unwrap_or_else(|error| {
-            warn!(%error, "the keys on flash could not all be listed");
-            None
-        });
-        if pieces.blocking_send(piece).is_err() {
-            return;
+fn read(drives: &Drives, pieces: &Sender<Piece>) {
+    for drive in drives.iter() {
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let mut piece = Vec::new();
+            let scanned = drive.scan(from, |record| piece.push(Listed::of(record)));
+            next = scanned.as_ref().ok().copied().flatten();
+            if pieces.blocking_send(scanned.map(|_next| piece)).is_err() {
+                return;
+            }
         }
     }
 }

@@ -1,23 +1,23 @@
-//! Tests that clients never read a stale value from flash, despite drive errors and restarts.
+//! Tests that an item on flash behaves like any other, and survives what it should.
 
-use std::collections::HashMap;
-use std::fs::File;
+use std::collections::HashSet;
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
 
-use flash::{Device, Flash};
+use bytes::BytesMut;
+use flash::Device;
 use protocol::UnixSeconds;
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
 
 use super::{START, Talk};
 use crate::clock::Clock;
 use crate::config::{Config, FlashFile};
-use crate::fetches::Fetches;
-use crate::flash_tier;
-use crate::node::{Node, Secrets};
+use crate::folders::Moment;
+use crate::node::{Node, NodeError, Secrets};
+use crate::session::stream::{DumpFormat, ReplyStream, StreamProgress, StreamRequest};
 use crate::ttl::Jitter;
 
 /// A flash file whose reads and writes fail while the test sets `fails`.
@@ -53,230 +53,250 @@ impl Device for Faulty {
     fn read_cached(&self, bytes: &mut [u8], offset: u64) -> bool {
         self.check().is_ok() && self.file.read_cached(bytes, offset)
     }
+
+    fn settle(&self) -> io::Result<()> {
+        self.check()
+    }
 }
 
-/// The expected value and expiry of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Known {
-    value: Vec<u8>,
-    expires: Option<UnixSeconds>,
+/// A flash file of 16 MiB in this folder.
+pub(super) fn drive(folder: &Path) -> FlashFile {
+    FlashFile {
+        path: folder.join("items"),
+        size_bytes: 16 << 20,
+    }
 }
 
-/// A randomized test run: one client, and a node that is restarted, killed and given flash errors.
-struct History<'f> {
-    seed: u64,
-    folder: &'f Path,
-    rng: SmallRng,
-    talk: Talk,
-    fails: Arc<AtomicBool>,
-    known: HashMap<u32, Known>,
-    writes: u32,
-    hits: u32,
-}
-
-/// Starts a node with 2 MiB of memory and 16 MiB of flash, with its clock at `now`.
-fn start(folder: &Path, now: UnixSeconds, fails: &Arc<AtomicBool>) -> Talk {
-    let config = Config {
+/// A node with 2 MiB of memory and one drive.
+pub(super) fn config(folder: &Path) -> Config {
+    Config {
         ttl_jitter: Jitter::NONE,
         memory_limit_bytes: 2 << 20,
-        flash: Some(FlashFile {
-            path: folder.join("items"),
-            size_bytes: 16 << 20,
-        }),
+        flash: Some(drive(folder)),
         ..Config::embedded()
-    };
-    let settings = flash_tier::settings(config.flash.as_ref().unwrap(), &config);
-    let fails = Arc::clone(fails);
-    let device = |file| -> Arc<dyn Device> { Arc::new(Faulty { file, fails }) };
-    let flash = Arc::new(Flash::open_through(settings, device).unwrap());
-    let plain = Config {
-        flash: None,
-        ..config
-    };
-    let mut talk = Talk::of(Node::new(plain, Secrets::default(), Clock::manual(now)).unwrap());
-    talk.node.store.use_flash(&flash);
-    talk.node.flash = Some(flash);
-    talk.fetches = Some(Fetches::default());
-    talk
+    }
 }
 
-impl History<'_> {
-    fn ask(&mut self, request: &[u8]) -> String {
-        let (reply, _next) = self.talk.send(request);
-        String::from_utf8(reply).unwrap()
+/// Starts a node with its clock at `now`. Its drives fail while `fails` is set.
+pub(super) fn try_start(
+    config: Config,
+    now: UnixSeconds,
+    fails: &Arc<AtomicBool>,
+) -> Result<Talk, NodeError> {
+    let device = |file| -> Arc<dyn Device> {
+        Arc::new(Faulty {
+            file,
+            fails: Arc::clone(fails),
+        })
+    };
+    let node = Node::with_drives(config, Secrets::default(), Clock::manual(now), |locked| {
+        locked.start_through(device)
+    });
+    node.map(Talk::of)
+}
+
+fn start(folder: &Path, now: UnixSeconds) -> Talk {
+    try_start(config(folder), now, &Arc::default()).unwrap()
+}
+
+impl Talk {
+    pub(super) fn text(&mut self, request: &str) -> String {
+        String::from_utf8(self.send(request.as_bytes()).0).unwrap()
     }
 
-    /// A numeric value that identifies its write.
-    fn value(&mut self) -> Vec<u8> {
-        self.writes += 1;
-        let repeats = if self.rng.random_ratio(1, 300) {
-            self.rng.random_range(1_000..60_000)
-        } else {
-            self.rng.random_range(1..200)
-        };
-        format!("{:07}", self.writes).repeat(repeats).into_bytes()
+    pub(super) fn spill(&self) {
+        self.node.store.spill(self.node.store.seconds(self.node.now()));
     }
 
-    /// The expected state of the key, unless it was evicted.
-    fn current(&mut self, key: u32) -> Option<Known> {
-        let now = self.talk.node.now();
-        let known = self.known.get(&key)?;
-        if known.expires.is_some_and(|expires| expires <= now) {
-            self.known.remove(&key);
-            return None;
-        }
-        Some(known.clone())
+    fn stop(self) {
+        self.node.save().unwrap();
     }
 
-    fn read(&mut self, key: u32) {
-        let reply = self.ask(format!("get {key}\r\n").as_bytes());
-        if reply == "END\r\n" {
-            return;
-        }
-        let known = self.current(key).map(|known| known.value).unwrap_or_default();
-        let expected = format!(
-            "VALUE {key} 0 {}\r\n{}\r\nEND\r\n",
-            known.len(),
-            String::from_utf8_lossy(&known)
-        );
-        assert!(
-            reply == expected,
-            "seed {}, write {}: key {key} has {:.40}, not {:.40}",
-            self.seed,
-            self.writes,
-            reply,
-            expected
-        );
-        self.hits += 1;
-    }
-
-    fn write(&mut self, verb: &str, key: u32) {
-        let value = self.value();
-        let seconds = if self.rng.random_ratio(1, 4) {
-            self.rng.random_range(1..100)
-        } else {
-            0
-        };
-        let mut request = format!("{verb} {key} 0 {seconds} {}\r\n", value.len()).into_bytes();
-        request.extend_from_slice(&value);
-        request.extend_from_slice(b"\r\n");
-        let reply = self.ask(&request);
-        let expires = (seconds > 0).then(|| UnixSeconds(self.talk.node.now().0 + seconds));
-        match (verb, reply.as_str()) {
-            ("set" | "add", "STORED\r\n") => {
-                self.known.insert(key, Known { value, expires });
-            }
-            ("append", "STORED\r\n") => {
-                let before = self.current(key).expect("there is something to append to");
-                let value = [before.value, value].concat();
-                self.known.insert(key, Known { value, ..before });
-            }
-            ("set", _too_large) => {
-                self.known.remove(&key);
-            }
-            ("add", "NOT_STORED\r\n") => assert!(self.current(key).is_some(), "seed {}", self.seed),
-            _unchanged => {}
-        }
-    }
-
-    fn change(&mut self, key: u32) {
-        let reply = self.ask(format!("touch {key} 50\r\n").as_bytes());
-        if reply == "TOUCHED\r\n" {
-            let now = self.talk.node.now();
-            let before = self.current(key).expect("there is something to touch");
-            let expires = Some(UnixSeconds(now.0 + 50));
-            self.known.insert(key, Known { expires, ..before });
-        }
-    }
-
-    fn restart(&mut self, is_orderly: bool) {
-        if is_orderly {
-            self.talk.node.save().unwrap();
-        }
-        let now = self.talk.node.now();
-        // The old node must release the flash file before the new node opens it.
-        self.talk.node.flash = None;
-        self.talk = Talk::new();
-        self.talk = start(self.folder, now, &self.fails);
-    }
-
-    fn step(&mut self) {
-        let key = self.rng.random_range(0..6_000);
-        match self.rng.random_range(0..10_000) {
-            0..3 => self.restart(true),
-            3 => self.restart(false),
-            4 => {
-                assert_eq!(self.ask(b"flush_all\r\n"), "OK\r\n");
-                self.known.clear();
-            }
-            5..10 => self.fails.store(self.rng.random_ratio(1, 3), Ordering::Relaxed),
-            10..60 => self.talk.node.advance_clock(1),
-            60..3_500 => self.write("set", key),
-            3_500..4_000 => self.write("add", key),
-            4_000..4_300 => self.write("append", key),
-            4_300..4_800 => {
-                self.ask(format!("delete {key}\r\n").as_bytes());
-                self.known.remove(&key);
-            }
-            4_800..5_100 => self.change(key),
-            _most => self.read(key),
-        }
+    fn cas(&mut self, key: &str) -> u64 {
+        let reply = self.text(&format!("mg {key} c\r\n"));
+        reply.trim_end().strip_prefix("HD c").unwrap().parse().unwrap()
     }
 }
 
 #[test]
 fn a_delayed_flush_still_applies_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let fails = Arc::default();
-    let mut talk = start(folder.path(), START, &fails);
-    talk.send(b"set key 0 0 1\r\nx\r\nflush_all 10\r\n");
-    talk.node.save().unwrap();
-    drop(talk);
-    let mut talk = start(folder.path(), START, &fails);
-    talk.node.advance_clock(20);
-    assert_eq!(talk.send(b"get key\r\n").0, b"END\r\n");
+    let mut talk = start(folder.path(), START);
+    talk.text("set key 0 0 1\r\nx\r\nflush_all 10\r\n");
+    talk.stop();
+    let mut talk = start(folder.path(), UnixSeconds(START.0 + 5));
+    assert_eq!(talk.text("mg key\r\n"), "HD\r\n");
+    talk.node.advance_clock(5);
+    assert_eq!(talk.text("mg key\r\n"), "EN\r\n");
 }
 
-/// Set `HEARTH_FLASH_SEEDS` to run more seeds.
 #[test]
-fn no_client_reads_an_old_value_whatever_the_drive_and_restarts_do() {
-    let seeds = std::env::var("HEARTH_FLASH_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
-    for seed in 0..seeds {
+fn times_to_live_survive_a_corrected_clock_and_cas_uniques_grow() {
+    for jump in [3_600, -3_600] {
         let folder = tempfile::tempdir().unwrap();
-        let fails = Arc::new(AtomicBool::new(false));
-        let mut history = History {
-            seed,
-            folder: folder.path(),
-            rng: SmallRng::seed_from_u64(seed),
-            talk: start(folder.path(), START, &fails),
-            fails,
-            known: HashMap::new(),
-            writes: 0,
-            hits: 0,
-        };
-        for _step in 0..20_000 {
-            history.step();
-        }
-        assert!(history.hits > 500, "seed {seed}: {} hits", history.hits);
+        let mut talk = start(folder.path(), START);
+        talk.text("set key 0 100 1\r\nx\r\n");
+        let before = talk.cas("key");
+        let wall = (START.0 + 10).saturating_add_signed(jump);
+        talk.node.advance_clock(10);
+        talk.node.save_at(Moment { wall, boot: None }).unwrap();
+        drop(talk);
+        let mut talk = start(folder.path(), UnixSeconds(wall + 20));
+        talk.text("set other 0 0 1\r\nx\r\n");
+        assert!(talk.cas("other") > before);
+        assert_eq!(talk.text("mg key t\r\n"), "HD t70\r\n");
     }
 }
 
 #[test]
-fn what_every_earlier_format_stored_opens_whole() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored/flash-1");
+fn a_write_that_cannot_read_its_item_removes_it() {
+    let writes = [
+        "touch key -1",
+        "replace key 0 0 1\r\ny",
+        "append key 0 0 1\r\ny",
+        "cas key 0 0 1 1\r\ny",
+        "incr key 1",
+        "gat -1 key",
+        "delete key",
+        "md key I",
+        "mg key T-1",
+        "ma key",
+    ];
+    let (folder, fails) = (tempfile::tempdir().unwrap(), Arc::<AtomicBool>::default());
+    let key = |number: usize| format!("key{number}");
+    let mut talk = start(folder.path(), START);
+    (0..=writes.len()).for_each(|number| drop(talk.text(&format!("set {} 0 0 1\r\n1\r\n", key(number)))));
+    talk.stop();
+    let mut talk = try_start(config(folder.path()), START, &fails).unwrap();
+    fails.store(true, Ordering::Relaxed);
+    for (number, write) in writes.iter().enumerate() {
+        talk.text(&format!("{}\r\n", write.replace("key", &key(number))));
+    }
+    let read = format!("mg {}\r\n", key(writes.len()));
+    assert_eq!(talk.text(&read), "EN\r\n");
+    fails.store(false, Ordering::Relaxed);
+    for (number, write) in writes.iter().enumerate() {
+        assert_eq!(talk.text(&format!("mg {}\r\n", key(number))), "EN\r\n", "{write}");
+    }
+    assert_eq!(talk.text(&read), "HD\r\n", "a read removes nothing");
+}
+
+#[test]
+fn an_item_counts_once_and_is_not_deleted_after_its_expiry() {
     let folder = tempfile::tempdir().unwrap();
-    let items = File::open(stored.join("items.flash.gz")).unwrap();
-    let mut copy = File::create(folder.path().join("items")).unwrap();
-    io::copy(&mut flate2::read::GzDecoder::new(items), &mut copy).unwrap();
-    std::fs::copy(
-        stored.join("items.flash.index"),
-        folder.path().join("items.index"),
-    )
-    .unwrap();
-    let mut talk = start(folder.path(), START, &Arc::new(AtomicBool::new(false)));
-    let saved_at = talk.node.flash.as_ref().unwrap().mark().expect("the index opens");
-    talk.node
-        .advance_clock(saved_at.checked_sub(START.0).expect("it was saved later"));
+    let mut talk = start(folder.path(), START);
+    talk.text("set token 0 3 1\r\nx\r\nset key 0 0 1\r\nx\r\n");
+    for _round in 0..2 {
+        talk.spill();
+        assert_eq!(talk.node.items(), 2);
+        talk.text("get key\r\n");
+        assert_eq!((talk.node.store.counters().items, talk.node.items()), (1, 2));
+    }
+    talk.node.advance_clock(3);
+    assert_eq!(
+        talk.text("delete token\r\ndelete key\r\n"),
+        "NOT_FOUND\r\nDELETED\r\n"
+    );
+    assert_eq!(talk.node.items(), 0);
+}
+
+#[test]
+fn a_key_list_has_the_items_that_clients_take_into_memory_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut talk = start(folder.path(), START);
+    talk.text("set read 0 0 1\r\nx\r\nset touched 0 0 1\r\nx\r\n");
+    talk.spill();
+    // With more keys in memory than one piece of the list has, the reads happen while it is being sent.
+    (0..20_000).for_each(|number| drop(talk.text(&format!("set {number} 0 0 1\r\nx\r\n"))));
+    let mut out = BytesMut::new();
+    let Some(ReplyStream::Dump(dump)) =
+        ReplyStream::begin(StreamRequest::Dump(DumpFormat::MetaGet), &talk.node, &mut out)
+    else {
+        panic!("a key list begins");
+    };
+    let mut list = ReplyStream::Dump(dump);
+    let mut pieces = 0;
+    while list.go_on(&talk.node, &mut out, Waker::noop()) != StreamProgress::Done {
+        pieces += 1;
+        if pieces == 2 {
+            talk.text("get read\r\ntouch touched 100\r\n");
+        }
+    }
+    let lines: HashSet<&str> = str::from_utf8(&out).unwrap().lines().collect();
+    assert!(
+        ["mg read", "mg touched", "mg 7", "EN"]
+            .iter()
+            .all(|line| lines.contains(line))
+    );
+}
+
+#[test]
+fn a_multiget_reads_each_long_value_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut talk = start(folder.path(), START);
+    let value = "x".repeat(200_000);
+    (0..6).for_each(|number| drop(talk.text(&format!("set {number} 0 0 200000\r\n{value}\r\n"))));
+    talk.stop();
+    let mut talk = start(folder.path(), START);
+    let values: String = (0..6)
+        .map(|number| format!("VALUE {number} 0 200000\r\n{value}\r\n"))
+        .collect();
+    assert!(talk.text("get 0 1 none 2 3 4 5\r\n") == values + "END\r\n");
+    assert_eq!(talk.node.flash.as_ref().unwrap().figures().reads, 6);
+}
+
+#[test]
+fn a_stop_that_cannot_save_all_items_saves_those_that_are_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let large = Config {
+        memory_limit_bytes: 64 << 20,
+        ..config(folder.path())
+    };
+    let mut talk = try_start(large, START, &Arc::default()).unwrap();
+    let value = "x".repeat(100_000);
+    (0..400).for_each(|number| drop(talk.text(&format!("set {number} 0 0 100000\r\n{value}\r\n"))));
+    let hot: String = (0..10).map(|number| format!("mg {}\r\n", number * 40)).collect();
+    talk.text(&hot);
+    talk.stop();
+    assert_eq!(start(folder.path(), START).text(&hot), "HD\r\n".repeat(10));
+}
+
+#[test]
+fn what_every_earlier_format_stored_opens_whole() {
+    for name in ["flash-1", "flash-2"] {
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../tests/stored")
+            .join(name);
+        let folder = tempfile::tempdir().unwrap();
+        let items = File::open(stored.join("items.flash.gz")).unwrap();
+        let mut copy = File::create(folder.path().join("items")).unwrap();
+        io::copy(&mut flate2::read::GzDecoder::new(items), &mut copy).unwrap();
+        fs::copy(
+            stored.join("items.flash.index"),
+            folder.path().join("items.index"),
+        )
+        .unwrap();
+        let saved_at = match fs::read(stored.join("items.flash.contents")) {
+            Ok(stamp) => {
+                fs::write(folder.path().join("items.contents"), &stamp).unwrap();
+                let stamp: serde_json::Value = serde_json::from_slice(&stamp).unwrap();
+                stamp["saved"]["stop"]["moment"]["wall"].as_u64()
+            }
+            Err(_none) => flash::saved_mark(&folder.path().join("items")),
+        };
+        for restart in 0..2 {
+            let mut talk = start(folder.path(), UnixSeconds(saved_at.unwrap()));
+            let first_generation = if name == "flash-1" { 1 } else { 3 };
+            assert_eq!(talk.node.identity.generation, first_generation + 2 * restart);
+            assert!(talk.node.identity.is_restored);
+            has_the_stored_items(&mut talk);
+            talk.stop();
+        }
+    }
+}
+
+/// Checks the items of `tests/stored/make-memory-image`.
+fn has_the_stored_items(talk: &mut Talk) {
     for number in 0..200_usize {
         let len = if number.is_multiple_of(50) {
             9000

@@ -5,6 +5,7 @@ mod binary;
 mod classic;
 mod expiry;
 mod flash;
+mod flash_history;
 mod meta;
 mod stream;
 
@@ -59,10 +60,10 @@ impl Talk {
     /// Creates a client session on the given node.
     fn of(node: Node) -> Self {
         Self {
+            fetches: node.flash.as_ref().map(|_flash| Fetches::default()),
             node,
             session: Session::default(),
             rng: SmallRng::seed_from_u64(7),
-            fetches: None,
             spills: false,
         }
     }
@@ -75,7 +76,7 @@ impl Talk {
                 size_bytes: 16 << 20,
             });
         });
-        (talk.fetches, talk.spills) = (Some(Fetches::default()), true);
+        talk.spills = true;
         talk
     }
 
@@ -128,15 +129,9 @@ impl Talk {
         let (Some(fetches), Some(flash)) = (&mut self.fetches, &self.node.flash) else {
             return;
         };
-        if next != Next::Fetch {
-            fetches.forget();
-            return;
-        }
-        let store = &self.node.store;
-        let at = store.seconds(self.node.now());
-        fetches.begin(store, at, flash);
+        fetches.forget();
         let mut task = std::task::Context::from_waker(Waker::noop());
-        while fetches.poll(store, at, &mut task).is_pending() {
+        while next == Next::Fetch && fetches.poll(flash, &mut task).is_pending() {
             std::thread::yield_now();
         }
     }

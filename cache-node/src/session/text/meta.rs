@@ -185,6 +185,7 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
 pub(super) fn delete(cx: &mut Context<'_>, request: &asked::Delete<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
     let delete = Delete {
+        is_silent: false,
         key: request.key.decode(&mut scratch).as_bytes(),
         compare: request.cas_compare,
         invalidate: request.invalidate,
@@ -254,10 +255,9 @@ pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut 
 
 /// Executes the meta debug command `me`, which returns an item's metadata in human-readable form.
 pub(super) fn debug(cx: &Context<'_>, request: &Debug<'_>, out: &mut BytesMut) -> Option<Next> {
-    cx.counters.cmd_meta.add(1);
     let mut scratch = KeyScratch::new();
     let lookup = cx.store().lookup(request.key.decode(&mut scratch).as_bytes());
-    cx.store().get(lookup, cx.at, Read::PeekWithCas, |item| {
+    let answered = cx.read(lookup, Read::PeekWithCas, |item| {
         let Some(item) = item else {
             out.extend_from_slice(b"EN\r\n");
             return;
@@ -277,6 +277,7 @@ pub(super) fn debug(cx: &Context<'_>, request: &Debug<'_>, out: &mut BytesMut) -
         protocol::encode::number(out, u64::from(item.size_bytes()));
         encode::end(out);
     });
+    cx.counters.cmd_meta.add(u64::from(answered.is_ok()));
     None
 }
 

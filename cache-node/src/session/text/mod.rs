@@ -15,7 +15,6 @@ use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
 use super::observe::{Action, report, too_large};
 use super::{Next, ServeOutcome, ServeState};
 use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
-use crate::fetches::Fetches;
 use crate::store::Read;
 
 /// The state of a text protocol connection.
@@ -190,12 +189,14 @@ impl TextSession {
                 run.at += consumed;
             }
             Step::Request { request, consumed } => {
-                if cx.fetches.is_some() && must_fetch(cx, request) {
+                let before = out.len();
+                let ended = answer(cx, request, out);
+                if cx.must_wait() {
+                    out.truncate(before);
                     self.decoder = RequestDecoder::new(self.decoder.limits());
                     return Some(Next::Fetch);
                 }
                 run.at += consumed;
-                let ended = answer(cx, request, out);
                 if ended.is_some() {
                     return ended;
                 }
@@ -247,35 +248,7 @@ impl TextSession {
 /// Returns the connection's next action after an unfinished get: wait for flash reads if there are any, or
 /// else serve again.
 fn again(cx: &Context<'_>) -> Next {
-    if cx.fetches.is_some_and(Fetches::is_waiting) {
-        Next::Fetch
-    } else {
-        Next::Again
-    }
-}
-
-/// Whether a request depends on an item that is on flash.
-#[cold]
-fn must_fetch(cx: &Context<'_>, request: &Request<'_>) -> bool {
-    let mut scratch = KeyScratch::new();
-    let key = match request {
-        Request::Store(store) if store.verb != StoreVerb::Set => store.key,
-        Request::Touch(touch) => touch.key,
-        Request::Arith(arith) => arith.key,
-        Request::MetaGet(get) => get.key.decode(&mut scratch),
-        Request::MetaSet(set) if set.mode != SetMode::Set || set.cas_compare.is_some() => {
-            set.key.decode(&mut scratch)
-        }
-        Request::MetaDelete(delete)
-            if delete.cas_compare.is_some() || delete.invalidate || delete.remove_value =>
-        {
-            delete.key.decode(&mut scratch)
-        }
-        Request::MetaArith(arith) => arith.key.decode(&mut scratch),
-        Request::MetaDebug(debug) => debug.key.decode(&mut scratch),
-        _other => return false,
-    };
-    cx.must_fetch(key.as_bytes())
+    if cx.must_wait() { Next::Fetch } else { Next::Again }
 }
 
 /// Maximum number of bytes logged per request line. It fits a command with the longest key.
@@ -308,6 +281,7 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
         Request::Delete(delete) => {
             let delete = Delete {
                 key: delete.key.as_bytes(),
+                is_silent: request.noreply(),
                 ..Delete::default()
             };
             let outcome = execute::delete(cx, &delete);

@@ -4,19 +4,22 @@
 
 use arrayvec::ArrayVec;
 use bytes::BytesMut;
+use flash::{Place, Record};
 use protocol::encode::{CRLF, response as reply};
 use protocol::{Get, Key, Keys};
 
 use crate::execute::{self, Context, Status, count_gets};
-use crate::fetches::Fetches;
+use crate::fetches::{Fetched, Fetches};
 use crate::reuse::Touch;
 use crate::session::REPLIES_HIGH_BYTES;
 use crate::session::observe::{Action, report};
-use crate::store::{Item, Lookup, Read, Store, Visit};
+use crate::store::{Item, Lookup, Read, Seconds, Store, Visit};
 
 /// Maximum number of keys in one batched lookup: enough to overlap their CPU cache misses, and few enough to
 /// fit on the stack.
 const BATCH_KEYS: usize = 64;
+/// A longer value from flash is copied when no shard is locked.
+const LOCKED_RECORD_BYTES_MAX: usize = 128 << 10;
 
 /// How much of a batch of gets was answered. A batch stops early when the reply buffer is full or an item is
 /// on flash.
@@ -117,9 +120,14 @@ impl<'a> GetBatch<'a> {
             request_start: 0,
             hits: 0,
             stopped: None,
-            flash: cx.fetches.map(|fetches| (cx.store(), fetches)),
+            flash: cx.fetches.map(|fetches| (cx.store(), fetches, cx.at)),
+            from_flash: Vec::new(),
+            long: None,
         };
         cx.store().get_many(&self.lookups, cx.at, read, &mut replies);
+        if cx.fetches.is_some() {
+            replies.finish_flash(read);
+        }
         let Replies {
             answered,
             request_start,
@@ -161,41 +169,63 @@ struct Replies<'b, 'k> {
     hits: u64,
     /// The index of the first key left unanswered, because the reply buffer was full or its item is on flash.
     stopped: Option<usize>,
-    flash: Option<(&'b Store, &'b Fetches)>,
+    flash: Option<(&'b Store, &'b Fetches, Seconds)>,
+    /// The keys that were answered from records, by their index.
+    from_flash: Vec<(usize, Place, &'b Record)>,
+    /// The record at which the batch has stopped, because it is too long to copy while shards are locked.
+    long: Option<(usize, Place, &'b Record)>,
 }
 
-impl Replies<'_, '_> {
-    /// Queues a flash read for a key that is not in memory. Returns `false` if none is needed.
-    #[cold]
-    fn must_fetch(&self, index: usize) -> bool {
-        let key = self.lookups[index];
-        self.flash.is_some_and(|(store, fetches)| {
-            let place = store.find_on_flash(key.key);
-            place.is_some_and(|place| fetches.want(key, place))
-        })
+impl<'b> Replies<'b, '_> {
+    /// What is known about the record of a key that is not in memory. Its shard must be locked.
+    fn on_flash(&self, index: usize) -> Option<(Place, Fetched<'b>)> {
+        let (key, (store, fetches, _at)) = (self.lookups[index], self.flash?);
+        let place = store.find_on_flash(key.key)?;
+        Some((place, fetches.get(key, place)))
     }
-}
 
-impl Visit for Replies<'_, '_> {
-    #[inline(always)]
-    fn visit(&mut self, index: usize, item: Option<Item<'_>>) {
-        if self.stopped.is_some() {
-            // Queue flash reads for the remaining keys too, so that they run in parallel.
-            if item.is_none() {
-                self.must_fetch(index);
+    /// Answers a key that is not in memory, or stops the batch.
+    #[cold]
+    fn answer_missing(&mut self, index: usize) {
+        match self.on_flash(index) {
+            None | Some((_, Fetched::Unreadable)) => self.answer(index, None),
+            Some((_place, Fetched::NotYet)) => self.stopped = Some(index),
+            Some((place, Fetched::Record(record))) if record.value().len() > LOCKED_RECORD_BYTES_MAX => {
+                (self.stopped, self.long) = (Some(index), Some((index, place, record)));
             }
-            return;
+            Some((place, Fetched::Record(record))) => self.answer_record(index, place, record),
         }
-        if self.out.len() > REPLIES_HIGH_BYTES {
-            self.stopped = Some(index);
-            return;
+    }
+
+    fn answer_record(&mut self, index: usize, place: Place, record: &'b Record) {
+        self.from_flash.push((index, place, record));
+        self.answer(
+            index,
+            self.flash
+                .and_then(|(store, _fetches, at)| store.view_of(record, at)),
+        );
+    }
+
+    /// Does what had to wait until no shard is locked.
+    #[cold]
+    fn finish_flash(&mut self, read: Read) {
+        if let Some((index, place, record)) = self.long.take() {
+            self.answer_record(index, place, record);
+            self.stopped = Some(index + 1).filter(|next| *next < self.lookups.len());
         }
+        let Some((store, _fetches, at)) = self.flash else {
+            return;
+        };
+        for (index, place, record) in self.from_flash.drain(..) {
+            store.note_read(self.lookups[index], place, record, at, read);
+        }
+    }
+
+    #[inline(always)]
+    fn answer(&mut self, index: usize, item: Option<Item<'_>>) {
         if let Some(item) = item {
             self.hits += 1;
             value(self.out, self.lookups[index].key, &item, self.with_cas);
-        } else if self.flash.is_some() && self.must_fetch(index) {
-            self.stopped = Some(index);
-            return;
         }
         if let [done, ends @ ..] = self.ends
             && done.keys == index + 1
@@ -204,6 +234,28 @@ impl Visit for Replies<'_, '_> {
             self.answered = done.input;
             self.request_start = index + 1;
             self.ends = ends;
+        }
+    }
+}
+
+impl Visit for Replies<'_, '_> {
+    #[inline(always)]
+    fn visit(&mut self, index: usize, item: Option<Item<'_>>) {
+        if self.stopped.is_some() {
+            // If the batch waits for flash, the remaining keys are read in the same round.
+            if item.is_none()
+                && self
+                    .flash
+                    .is_some_and(|(_store, fetches, _at)| fetches.is_waiting())
+            {
+                self.on_flash(index);
+            }
+        } else if self.out.len() > REPLIES_HIGH_BYTES {
+            self.stopped = Some(index);
+        } else if item.is_none() && self.flash.is_some() {
+            self.answer_missing(index);
+        } else {
+            self.answer(index, item);
         }
     }
 }
@@ -227,9 +279,6 @@ pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut
             return Some(number);
         }
         let (key, before) = (key.as_bytes(), out.len());
-        if cx.must_fetch(key) {
-            return Some(number);
-        }
         let visit = |item: &Item<'_>| value(out, key, item, get.with_cas);
         let outcome = match get.touch {
             Some(exptime) => execute::touch(cx, key, exptime, read, visit),
@@ -238,6 +287,9 @@ pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut
         if outcome.status != Status::Done {
             // If the new expiry could not be stored, reply with a miss instead of an item with the wrong TTL.
             out.truncate(before);
+        }
+        if outcome.status == Status::OnFlash {
+            return Some(number);
         }
         report(cx, key, || Action::Get, &outcome);
     }

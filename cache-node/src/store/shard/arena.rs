@@ -49,6 +49,8 @@ pub(super) struct Arena {
     extent_mask: usize,
     /// Freed frames. They are reused before new frames, which are not resident yet.
     pub(super) free: Vec<u32>,
+    /// How many frames at the start of `free` were returned to the system, because the limit was lowered.
+    released: usize,
     /// The number of frames ever allocated. Higher frame numbers have never been used.
     pub(super) made: u32,
     /// The maximum number of frames in use at a time.
@@ -73,6 +75,7 @@ impl Arena {
             extent_shift: extent_bytes.trailing_zeros(),
             extent_mask: extent_bytes - 1,
             free: Vec::new(),
+            released: 0,
             made: 0,
             limit: limit_frames,
             ceiling: u32::MAX,
@@ -107,13 +110,37 @@ impl Arena {
         self.limit = frames.min(self.ceiling);
     }
 
+    /// Returns up to `frames` free frames to the system, while more are resident than the limit allows. Returns
+    /// whether there are more to return.
+    pub(super) fn release(&mut self, frames: usize) -> bool {
+        for _frame in 0..frames {
+            let is_over = self.made as usize - self.released > self.limit as usize;
+            let Some(frame) = self.free.get(self.released).filter(|_frame| is_over) else {
+                return false;
+            };
+            let ((extent, offset), len) = (self.split(self.start_of(*frame)), self.frame_bytes());
+            // Locked memory (`-k`) stays with the process.
+            let _stays = self.extents[extent].release(offset..offset + len);
+            self.released += 1;
+        }
+        true
+    }
+
     /// Allocates a frame, without clearing it.
     pub(super) fn take(&mut self) -> Option<u32> {
         if self.in_use() >= self.limit {
             return None;
         }
-        if let Some(frame) = self.free.pop() {
-            return Some(frame);
+        if let Some(&frame) = self.free.last() {
+            if self.released == self.free.len() {
+                if self.reserve(frame).is_err() {
+                    self.ceiling = self.in_use();
+                    self.limit = self.ceiling;
+                    return None;
+                }
+                self.released -= 1;
+            }
+            return self.free.pop();
         }
         if self.back_next().is_err() {
             // The system refused more memory, so lower the limit to what is allocated.

@@ -39,7 +39,7 @@ pub(super) use self::put::Staged;
 pub(super) use self::tier::Tier;
 pub(crate) use self::tier::was_read;
 pub use self::view::{EvictionListener, Item, Value, Visit};
-pub(super) use self::view::{ItemValue, Source};
+pub(super) use self::view::{ItemValue, Source, Worth};
 
 /// The longest value that is copied in one step under the shard lock. Longer values are copied piece by
 /// piece.
@@ -356,14 +356,16 @@ impl Shard {
         let flushed = self.log.is_flushed(&self.arena, found.loc.pos());
         self.counters.get_flushed += u64::from(by_read && flushed);
         self.counters.get_expired += u64::from(by_read && !flushed && found.header.expired(now));
-        self.count_gone(found.header, flushed);
+        self.count_gone(found, flushed);
         self.unlink(hash, found);
     }
 
-    fn count_gone(&mut self, header: Header, flushed: bool) {
+    fn count_gone(&mut self, found: &FoundItem, flushed: bool) {
+        let header = found.header;
         if flushed {
             self.counters.flushed += 1;
         } else {
+            self.forget_copy(found.loc, header);
             self.counters.expired += 1;
             self.counters.expired_unfetched += u64::from(!header.has(item::FETCHED));
         }
@@ -375,9 +377,19 @@ impl Shard {
         self.flush_if_due(now);
     }
 
-    /// Whether a delayed flush is pending.
-    pub(super) const fn awaits_flush(&self) -> bool {
-        self.flush_at.is_some()
+    /// The time of the delayed flush that is still pending at `now`.
+    pub(super) fn pending_flush(&mut self, now: u32) -> Option<u32> {
+        self.flush_if_due(now);
+        self.flush_at
+    }
+
+    /// A cas unique that none of the shard's own has exceeded.
+    pub(super) fn cas_max(&self) -> u64 {
+        self.log.cas_max(&self.arena)
+    }
+
+    pub(super) fn continue_after_cas(&mut self, cas: u64) {
+        self.log.note_cas_sent(cas);
     }
 
     /// Returns the table row and length of an item's value if it is a large value stored in pieces.
@@ -415,7 +427,7 @@ impl Shard {
         if self.flush_at.is_some_and(|at| at <= now) {
             self.flush_at = None;
             if let Some(tier) = &self.tier {
-                tier.flash.remove_all();
+                tier.drives.remove_all();
             }
             self.log.flush(&mut self.arena);
             self.reclaim.restart_expiry_scan();

@@ -309,6 +309,11 @@ impl Log {
         }
     }
 
+    /// A cas unique that exceeds those of all segments, and all that were sent.
+    pub(super) fn cas_max(&self, arena: &Arena) -> u64 {
+        self.cas_of(arena, self.upcoming_seq(arena), 0)
+    }
+
     /// After a restart, assumes that every cas unique below the next segment was sent to a client.
     pub(super) fn assume_all_cas_sent(&mut self, arena: &Arena) {
         self.told = self.cas_of(arena, self.next_seq, 0).wrapping_sub(1);

@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
-use flash::{Attributes, Flash, Place, Record};
+use flash::{Attributes, Record, Whereabouts};
 use protocol::UnixSeconds;
 
-use super::{FoundItem, Item, Shard, Staged, key_of};
+use super::arena::Location;
+use super::item::{self, Header};
+use super::{FoundItem, Item, ItemValue, Shard, Source, Staged, Value, key_of};
+use crate::drives::Drives;
 use crate::store::api::{Lookup, NewItem, Seconds, StoreError};
 
 /// The bits in which the flash tier stores an item's fetched, stale and win flags.
@@ -19,10 +22,11 @@ pub(crate) fn was_read(attributes: &Attributes) -> bool {
     attributes.marks & FETCHED != 0
 }
 
-/// The flash tier and the store's epoch. Flash uses Unix time, because its items outlive the store.
+/// The flash tier, and the time on flash at which store time is zero. Flash has a clock of its own, because its
+/// items outlive the store. That is Unix time until the wall clock is corrected.
 #[derive(Clone)]
 pub(in crate::store) struct Tier {
-    pub(in crate::store) flash: Arc<Flash>,
+    pub(in crate::store) drives: Arc<Drives>,
     pub(in crate::store) epoch: UnixSeconds,
 }
 
@@ -30,25 +34,21 @@ impl Tier {
     /// Writes an item that is being evicted, if the admission policy accepts it. Returns `false` if the item
     /// is lost.
     fn keep(&self, key: &[u8], item: &Item<'_>) -> bool {
-        // Hash the cas unique to get a pseudo-random number.
-        let draw = item.cas().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-        if eviction::is_worth_flash(item.fetched, self.flash.is_full(), draw) {
-            self.write(key, item)
-        } else {
-            self.flash.find(key).is_some()
-        }
-    }
-
-    /// Writes an item to flash, unless flash already has its current version. Returns `false` if the write
-    /// buffer is full or the drive has failed.
-    pub(in crate::store) fn write(&self, key: &[u8], item: &Item<'_>) -> bool {
-        if self.flash.find(key).is_some() {
+        let drive = self.drives.of(key);
+        if drive.note(key, Whereabouts::FlashOnly).is_some() {
             return true;
         }
+        // Hash the cas unique to get a pseudo-random number.
+        let draw = item.cas().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+        eviction::is_worth_flash(item.fetched, drive.is_full(), draw) && self.write(key, item)
+    }
+
+    /// Writes an item to flash. Returns `false` if the write buffer is full or the drive has failed.
+    pub(in crate::store) fn write(&self, key: &[u8], item: &Item<'_>) -> bool {
         let attributes = Attributes {
             flags: item.flags,
-            expires: item.expires.map_or(0, |at| self.unix(at)),
-            accessed: self.unix(item.last_access),
+            expires: item.expires.map_or(0, |at| self.time(at)),
+            accessed: self.time(item.last_access),
             cas: item.cas(),
             marks: [
                 (item.fetched, FETCHED),
@@ -60,12 +60,44 @@ impl Tier {
             .fold(0, |marks, (_is_set, mark)| marks | mark),
         };
         let value = item.value;
-        self.flash
+        self.drives
+            .of(key)
             .store(key, &attributes, value.len(), |put| value.for_each_chunk(put))
     }
 
-    fn unix(&self, at: Seconds) -> u32 {
+    pub(in crate::store) fn time(&self, at: Seconds) -> u32 {
         u32::try_from(self.epoch.0 + u64::from(at.0)).unwrap_or(u32::MAX)
+    }
+
+    pub(in crate::store) fn seconds(&self, at: u32) -> Seconds {
+        Seconds(u32::try_from(u64::from(at).saturating_sub(self.epoch.0)).unwrap_or(u32::MAX))
+    }
+
+    /// Shows a flash record as an item. Returns `None` if it has expired.
+    pub(in crate::store) fn view<'r>(&self, record: &'r Record, now: Seconds) -> Option<Item<'r>> {
+        let NewItem {
+            flags,
+            expires,
+            stale,
+            win_sent,
+            fetched,
+            ..
+        } = self.item(record, now)?;
+        let (Attributes { cas, accessed, .. }, value) = (record.attributes(), record.value());
+        let size_bytes = item::cell_bytes(record.key().len(), value.len(), flags != 0, true);
+        Some(Item {
+            flags,
+            value: Value(ItemValue::Whole(value)),
+            expires,
+            fetched,
+            stale,
+            win_sent,
+            last_access: self.seconds(accessed).min(now),
+            source: Source::Detached {
+                cas,
+                size_bytes: u32::try_from(size_bytes).unwrap_or(u32::MAX),
+            },
+        })
     }
 
     /// Converts a flash record into an item for the store. Returns `None` if it has expired.
@@ -79,11 +111,7 @@ impl Tier {
         } = record.attributes();
         let expires = match expires {
             0 => None,
-            at => {
-                let at = u64::from(at).saturating_sub(self.epoch.0);
-                let at = Seconds(u32::try_from(at).unwrap_or(u32::MAX));
-                Some(at).filter(|at| *at > now).map(Some)?
-            }
+            at => Some(Some(self.seconds(at)).filter(|at| *at > now)?),
         };
         Some(NewItem {
             flags,
@@ -104,11 +132,12 @@ impl Shard {
 
     /// Offers an item to the flash tier before it is evicted from memory. Returns whether the item is then on
     /// flash.
-    pub(super) fn keep_on_flash(&self, found: &FoundItem, now: u32) -> bool {
-        self.tier.as_ref().is_some_and(|tier| {
-            let key = key_of(&self.arena, found.loc);
-            tier.keep(key, &self.view(found, now))
-        })
+    pub(super) fn keep_on_flash(&mut self, found: &FoundItem, now: u32) -> bool {
+        let Some(tier) = &self.tier else { return false };
+        let is_kept = tier.keep(key_of(&self.arena, found.loc), &self.view(found, now));
+        // A client may get this cas unique from the record, and the shard would not see that.
+        self.log.note_cas_sent(self.cas_of(found));
+        is_kept
     }
 
     /// Copies an item from flash back into memory, without counting it as a newly stored item.
@@ -119,7 +148,16 @@ impl Shard {
         staged: Option<Staged<'_>>,
         now: u32,
     ) -> Result<u64, StoreError> {
-        let cas = self.put(key, None, item, staged, false, now)?;
+        let note = |shard: &Self, whereabouts| {
+            if let Some(tier) = &shard.tier {
+                tier.drives.of(key.key).note(key.key, whereabouts);
+            }
+        };
+        // Noted first, because storing the item may evict it again.
+        note(self, Whereabouts::MemoryToo);
+        self.log.note_cas_sent(item.cas.unwrap_or(0));
+        let cas = self.put(key, None, item, staged, false, now);
+        let cas = cas.inspect_err(|_error| note(self, Whereabouts::FlashOnly))?;
         self.counters.items_stored -= 1;
         Ok(cas)
     }
@@ -128,16 +166,17 @@ impl Shard {
     #[inline(always)]
     pub(super) fn forget_on_flash(&self, key: Lookup<'_>) {
         if let Some(tier) = &self.tier {
-            tier.flash.remove(key.key);
+            tier.drives.of(key.key).remove(key.key);
         }
     }
 
-    /// The item's location on flash, if it is not in memory.
-    pub(in crate::store) fn place_on_flash(&mut self, key: Lookup<'_>, now: u32) -> Option<Place> {
-        if self.find_alive(key, now, false).is_some() {
-            return None;
+    /// Removes the flash copy of an item that has expired in memory. Only restored items have one, and they have
+    /// an explicit cas unique.
+    pub(super) fn forget_copy(&self, loc: Location, header: Header) {
+        if let Some(tier) = self.tier.as_ref().filter(|_tier| header.has(item::CAS)) {
+            let key = key_of(&self.arena, loc);
+            tier.drives.of(key).remove(key);
         }
-        self.tier.as_ref()?.flash.find(key.key)
     }
 
     /// Evicts all of the shard's items to flash. Only for tests.

@@ -36,7 +36,25 @@ pub(in crate::store) enum Source<'a> {
     Detached { cas: u64, size_bytes: u32 },
 }
 
+/// How likely an item is to be read again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) enum Worth {
+    /// It was read several times lately.
+    High,
+    /// It was read.
+    Some,
+    Unknown,
+}
+
 impl Item<'_> {
+    pub(in crate::store) fn worth(&self) -> Worth {
+        match self.source {
+            Source::Shard(_shard, found) if found.freq > 1 => Worth::High,
+            Source::Shard(_shard, found) if found.freq > 0 || self.fetched => Worth::Some,
+            _unread => Worth::Unknown,
+        }
+    }
+
     /// Returns the item's cas unique. It may be sent to a client only if the item was read with
     /// [`Read::WithCas`](crate::store::Read::WithCas) or
     /// [`Read::PeekWithCas`](crate::store::Read::PeekWithCas).

@@ -29,7 +29,7 @@ impl Shard {
         let found = FoundItem::new(near, header);
         let flushed = self.log.is_flushed(&self.arena, loc.pos());
         if flushed || header.expired(now) {
-            self.count_gone(header, flushed);
+            self.count_gone(&found, flushed);
             self.unlink(hash, &found);
             return;
         }
@@ -93,7 +93,7 @@ impl Shard {
         if let Some(owner) = owner {
             let flushed = self.log.is_flushed(&self.arena, owner.loc.pos());
             if flushed || owner.header.expired(now) {
-                self.count_gone(owner.header, flushed);
+                self.count_gone(&owner, flushed);
                 self.unlink(hash, &owner);
                 return;
             }

@@ -19,6 +19,8 @@ const BYTES_PER_WRITE: usize = 16 << 10;
 /// The reserve of free frames: one frame in this many, within the bounds below.
 const RESERVE_SHARE: u32 = 128;
 const RESERVE: (u32, u32) = (3, 8);
+/// Frames that one step of background work returns to the system.
+const FRAMES_RELEASED: usize = 2;
 /// How many passes over the whole log emergency reclaim may make before a write fails as out of memory.
 const EMERGENCY_PASSES: usize = 4;
 
@@ -157,7 +159,8 @@ impl Shard {
             self.reclaim(now, cells, BYTES_PER_WRITE + cells * 256);
         }
         let above_limit = self.evict && self.arena.limit() > self.reclaim.limit;
-        shrunk || above_limit || self.is_clearing() || self.reclaim.expiry_row != usize::MAX
+        let releases = self.arena.release(FRAMES_RELEASED);
+        releases || shrunk || above_limit || self.is_clearing() || self.reclaim.expiry_row != usize::MAX
     }
 
     /// Whether any fully expired or flushed segments are still waiting to be freed.
