@@ -14,6 +14,9 @@ use crate::store::Lookup;
 /// client that does not read its replies holds no records.
 const ROUND_BYTES: usize = 256 << 10;
 
+/// A longer record ends its round. It is copied when no shard is locked, and the replies are then sent.
+pub(crate) const LONG_RECORD_BYTES: usize = 128 << 10;
+
 /// What a connection has read from flash, and what it wants next.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
@@ -56,7 +59,8 @@ impl Fetches {
         }
         let mut wanted = self.wanted.borrow_mut();
         if wanted.bytes < ROUND_BYTES && !wanted.fetches.iter().any(is_it) {
-            wanted.bytes += place.len_bytes();
+            let len = place.len_bytes();
+            wanted.bytes += if len > LONG_RECORD_BYTES { ROUND_BYTES } else { len };
             wanted.fetches.push(Fetch {
                 key: key.key.into(),
                 hash: key.hash,

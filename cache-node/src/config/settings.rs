@@ -97,7 +97,7 @@ pub(super) struct Settings {
     pub(super) persist: Option<PathBuf>,
     /// Keep more items on an SSD [default: none]
     ///
-    /// Items that do not fit into memory go to this folder, up to this size. The index takes about 10 bytes of -m for each item there. With memcached's
+    /// Items that do not fit into memory go to this folder, up to this size. The index takes about 12 bytes of -m for each item there. With memcached's
     /// -o ext_path=FILE:SIZE you name the file itself. Give the option once for each drive.
     ///
     /// Example: --flash /var/cache/hearth:100g

@@ -1,5 +1,5 @@
 //! Decides which items a full cache evicts, with S3-FIFO (Yang et al., SOSP 2023). The functions work on plain numbers, so
-//! the store of `cache-node` and the simulations use the same rules.
+//! the store of `cache-node` and the simulations use the same rules. [`Policy`] adapts them to the traffic.
 //!
 //! ```text
 //!  new ─▶ Small ── read meanwhile ──▶ Main ◀─┐ read meanwhile: once more for each read
@@ -8,6 +8,10 @@
 //!      evicted, its key remembered   evicted
 //!           └─ comes back soon ──▶ Main
 //! ```
+
+mod policy;
+
+pub use policy::{Candidate, Exit, Policy};
 
 /// The S3-FIFO eviction queue that an item is in. Both queues are first in, first out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +22,7 @@ pub enum Queue {
     Main,
 }
 
-/// The percentage of memory for the small queue of new items. While that queue uses more, items are evicted
+/// The percentage of memory for the small queue in plain S3-FIFO. While that queue uses more, items are evicted
 /// from it first.
 pub const SMALL_PERCENT: u32 = 10;
 /// The value at which an item's read count saturates.
@@ -45,7 +49,7 @@ pub const fn queue_for(evicted_lately: bool) -> Queue {
     if evicted_lately { Queue::Main } else { Queue::Small }
 }
 
-/// Returns the queue to evict from next, given the memory that the small queue uses and the total (in any one
+/// Returns the queue that plain S3-FIFO evicts from next, given the memory that the small queue uses and the total (in any one
 /// unit).
 #[inline]
 #[must_use]
@@ -74,7 +78,7 @@ pub const fn verdict(queue: Queue, reads: u8) -> Verdict {
     }
 }
 
-/// Whether the eviction history keeps the key of an item that is evicted from `queue`.
+/// Whether the eviction history of plain S3-FIFO keeps the key of an item that is evicted from `queue`.
 #[inline]
 #[must_use]
 pub const fn is_remembered(queue: Queue) -> bool {

@@ -72,7 +72,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The flash drive of {{ $labels.instance }} reports errors."
-          description: "Items are kept in memory only while it refuses writes, so the hit rate falls."
+          description: "It refuses reads or writes, or returns damaged records, so the hit rate falls."
           runbook_url: ops/runbook/FlashFails.md
       - alert: ConnectionsNearLimit
         expr: |

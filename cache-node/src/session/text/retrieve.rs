@@ -9,7 +9,7 @@ use protocol::encode::{CRLF, response as reply};
 use protocol::{Get, Key, Keys};
 
 use crate::execute::{self, Context, Status, count_gets};
-use crate::fetches::{Fetched, Fetches};
+use crate::fetches::{Fetched, Fetches, LONG_RECORD_BYTES};
 use crate::reuse::Touch;
 use crate::session::REPLIES_HIGH_BYTES;
 use crate::session::observe::{Action, report};
@@ -18,8 +18,6 @@ use crate::store::{Item, Lookup, Read, Seconds, Store, Visit};
 /// Maximum number of keys in one batched lookup: enough to overlap their CPU cache misses, and few enough to
 /// fit on the stack.
 const BATCH_KEYS: usize = 64;
-/// A longer value from flash is copied when no shard is locked.
-const LOCKED_RECORD_BYTES_MAX: usize = 128 << 10;
 
 /// How much of a batch of gets was answered. A batch stops early when the reply buffer is full or an item is
 /// on flash.
@@ -190,7 +188,7 @@ impl<'b> Replies<'b, '_> {
         match self.on_flash(index) {
             None | Some((_, Fetched::Unreadable)) => self.answer(index, None),
             Some((_place, Fetched::NotYet)) => self.stopped = Some(index),
-            Some((place, Fetched::Record(record))) if record.value().len() > LOCKED_RECORD_BYTES_MAX => {
+            Some((place, Fetched::Record(record))) if record.value().len() > LONG_RECORD_BYTES => {
                 (self.stopped, self.long) = (Some(index), Some((index, place, record)));
             }
             Some((place, Fetched::Record(record))) => self.answer_record(index, place, record),

@@ -2,10 +2,19 @@
 //! oldest first. A key that is stored again while its fingerprint is present goes directly to the main
 //! eviction queue.
 
+use eviction::Exit;
+
 use super::arena::Arena;
 
-/// Bytes of eviction history per index bucket: eight 16-bit key fingerprints.
+/// Bytes of eviction history per index bucket: eight lanes with a 14-bit key fingerprint and the item's exit.
 const GHOST_BYTES: usize = 16;
+const FINGERPRINT_BITS: u32 = 14;
+const FINGERPRINT_MASK: u16 = (1 << FINGERPRINT_BITS) - 1;
+/// The exits by their number in a lane. The fourth number marks a key whose lost hit was counted.
+const EXITS: [Exit; 3] = [Exit::Unread, Exit::ReadOnce, Exit::Main];
+const COUNTED: u128 = 3;
+/// Only the younger half of the history shows what a little more memory would have kept.
+const YOUNG_LANES: u32 = 4;
 
 /// A shard's eviction history: one set of key fingerprints per primary index bucket, stored in arena frames.
 pub(super) struct Ghosts {
@@ -14,12 +23,12 @@ pub(super) struct Ghosts {
     page_shift: u32,
 }
 
-/// The 16-bit fingerprint of a key, from hash bits that select neither bucket nor tag. Zero marks an empty
+/// The fingerprint of a key, from hash bits that select neither bucket nor tag. Zero marks an empty
 /// slot.
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "16 bits are wanted")]
 fn fingerprint(hash: u64) -> u16 {
-    ((hash >> 34) as u16).max(1)
+    ((hash >> 34) as u16 & FINGERPRINT_MASK).max(1)
 }
 
 impl Ghosts {
@@ -92,9 +101,20 @@ impl Ghosts {
 
     /// Adds an evicted key's fingerprint to the eviction history, replacing the bucket's oldest one.
     #[inline]
-    pub(super) fn remember(&self, arena: &mut Arena, bucket: usize, hash: u64) {
-        let ghosts = self.read(arena, bucket) << 16 | u128::from(fingerprint(hash));
-        self.write(arena, bucket, ghosts);
+    pub(super) fn remember(&self, arena: &mut Arena, bucket: usize, hash: u64, exit: Exit) {
+        let lane = (exit as u128) << FINGERPRINT_BITS | u128::from(fingerprint(hash));
+        self.write(arena, bucket, self.read(arena, bucket) << 16 | lane);
+    }
+
+    /// Returns the exit of a key that was evicted lately, once for each eviction.
+    #[inline]
+    pub(super) fn take_exit(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Exit> {
+        let ghosts = self.read(arena, bucket);
+        let lane = Self::lane(ghosts, hash).filter(|lane| *lane < YOUNG_LANES)?;
+        let shift = lane * 16 + FINGERPRINT_BITS;
+        let exit = *EXITS.get((ghosts >> shift & COUNTED) as usize)?;
+        self.write(arena, bucket, ghosts | COUNTED << shift);
+        Some(exit)
     }
 
     /// Whether the eviction history has this key's fingerprint, which means that it was probably evicted
@@ -120,7 +140,7 @@ impl Ghosts {
     fn lane(ghosts: u128, hash: u64) -> Option<u32> {
         const LOW: u128 = 0x0001_0001_0001_0001_0001_0001_0001_0001;
         const TOP: u128 = LOW << 15;
-        let differ = ghosts ^ (u128::from(fingerprint(hash)) * LOW);
+        let differ = (ghosts & (u128::from(FINGERPRINT_MASK) * LOW)) ^ (u128::from(fingerprint(hash)) * LOW);
         // A borrow can cause false matches only above a true match, so the lowest match is exact.
         let equal = differ.wrapping_sub(LOW) & !differ & TOP;
         (equal != 0).then(|| equal.trailing_zeros() / 16)
@@ -139,13 +159,15 @@ mod tests {
         ghosts.clear(&mut arena, 0);
         let hashes: Vec<u64> = (1..=9).map(|n| n << 34).collect();
         for &hash in &hashes {
-            ghosts.remember(&mut arena, 0, hash);
+            ghosts.remember(&mut arena, 0, hash, Exit::ReadOnce);
         }
         assert!(
             !ghosts.knows(&arena, 0, hashes[0]),
             "the ninth pushed the first out"
         );
         assert!(hashes[1..].iter().all(|&hash| ghosts.knows(&arena, 0, hash)));
+        let exits = [8, 8, 1].map(|at| ghosts.take_exit(&mut arena, 0, hashes[at]));
+        assert_eq!(exits, [Some(Exit::ReadOnce), None, None]);
         assert!(ghosts.forget(&mut arena, 0, hashes[5]));
         assert!(!ghosts.knows(&arena, 0, hashes[5]));
         assert!(ghosts.knows(&arena, 0, hashes[6]), "others stay");
@@ -157,7 +179,7 @@ mod tests {
         let mut ghosts = Ghosts::new(&arena);
         assert!(ghosts.reach(&mut arena, 0));
         ghosts.clear(&mut arena, 0);
-        ghosts.remember(&mut arena, 0, 42 << 34);
+        ghosts.remember(&mut arena, 0, 42 << 34, Exit::Main);
         assert!(ghosts.reach(&mut arena, 1));
         ghosts.split(&mut arena, 0, 1);
         assert!(ghosts.knows(&arena, 0, 42 << 34) && ghosts.knows(&arena, 1, 42 << 34));

@@ -19,6 +19,7 @@ mod view;
 use std::sync::Arc;
 
 use ahash::RandomState;
+use eviction::Policy;
 use mapped::MappedFile;
 
 use self::arena::{Arena, Location};
@@ -53,6 +54,7 @@ pub(super) struct Shard {
     log: Log,
     large: LargeTable,
     reclaim: Reclaim,
+    policy: Policy,
     counters: StoreCounters,
     /// The time of a pending delayed flush.
     flush_at: Option<u32>,
@@ -132,6 +134,7 @@ impl Shard {
             log,
             large,
             reclaim: Reclaim::new(arena.limit()),
+            policy: Policy::default(),
             counters: StoreCounters::default(),
             flush_at: None,
             hasher,
@@ -170,7 +173,12 @@ impl Shard {
             Some(found) => found,
             None => match self.find_from(line, key) {
                 Some(found) => found,
-                None => return LookupOutcome::Missing,
+                None => {
+                    if by_read {
+                        self.note_miss(key.hash);
+                    }
+                    return LookupOutcome::Missing;
+                }
             },
         };
         if self.is_gone(&found, now) {
@@ -178,6 +186,17 @@ impl Shard {
             return LookupOutcome::Dropped;
         }
         LookupOutcome::Alive(found)
+    }
+
+    /// Notifies the eviction policy if a read has missed a key that was evicted lately.
+    #[inline(never)]
+    fn note_miss(&mut self, hash: u64) {
+        if let Some(exit) = self
+            .ghosts
+            .take_exit(&mut self.arena, self.index.bucket_of(hash), hash)
+        {
+            self.policy.note_lost_hit(exit);
+        }
     }
 
     /// Returns the item that an index entry points to, if it has this key.

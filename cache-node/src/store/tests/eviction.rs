@@ -172,3 +172,37 @@ fn the_limit_can_be_lowered_and_raised_while_running() {
     }
     assert!(store.counters().items * 100 > full * 95);
 }
+
+#[test]
+fn items_that_wait_for_their_only_read_get_the_memory_they_need() {
+    let store = store(2 << 20);
+    let now = now(&store);
+    let mut found = 0;
+    // The items that wait fill a third of the memory.
+    for n in 0..12_000 {
+        set(&store, format!("token{n}").as_bytes(), &[b'v'; 1000], now).unwrap();
+        let is_there = get(&store, format!("token{}", n - 650).as_bytes(), now).is_some();
+        found += u32::from(is_there && n >= 8_000);
+    }
+    assert!(found > 3_400, "{found} of 4,000");
+}
+
+#[test]
+fn large_items_that_are_read_once_leave_small_popular_ones_in_place() {
+    let store = store(4 << 20);
+    let now = now(&store);
+    let mut rng = SmallRng::seed_from_u64(1);
+    let mut missed = 0;
+    for n in 0..30_000 {
+        let session = format!("session{}", rng.random_range(0..2_500));
+        if get(&store, session.as_bytes(), now).is_none() {
+            set(&store, session.as_bytes(), &[b's'; 200], now).unwrap();
+            missed += u32::from(n >= 20_000);
+        }
+        if n % 3 == 0 {
+            set(&store, format!("page{n}").as_bytes(), &[b'p'; 10_000], now).unwrap();
+            get(&store, format!("page{n}").as_bytes(), now);
+        }
+    }
+    assert!(missed < 2_000, "{missed} of 10,000");
+}

@@ -204,7 +204,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, instance: "a:1" }
             exp_annotations:
               summary: "The flash drive of a:1 reports errors."
-              description: "Items are kept in memory only while it refuses writes, so the hit rate falls."
+              description: "It refuses reads or writes, or returns damaged records, so the hit rate falls."
               runbook_url: "ops/runbook/FlashFails.md"
 
   # 900 of 1,000 connections; a router with 100 is fine.

@@ -1,9 +1,8 @@
 //! Handles one cell of a segment that is being emptied: drops, moves or evicts it.
 
-use eviction::Verdict;
+use eviction::{Candidate, Exit, Queue, Verdict};
 
 use super::super::arena::Location;
-use super::super::index::Index;
 use super::super::item::{self, Handle, Header, Record};
 use super::super::ttl_class;
 use super::super::{FoundItem, Shard, key_of};
@@ -39,7 +38,7 @@ impl Shard {
                 queue,
                 reads: found.freq,
             },
-            ReclaimReason::Evict => eviction::verdict(queue, found.freq),
+            ReclaimReason::Evict => self.verdict(&found, queue, hash),
         };
         if let Verdict::Keep { queue, reads } = verdict
             && self.relocate(&found, queue, Some(reads), None, now).is_some()
@@ -50,18 +49,40 @@ impl Shard {
         }
     }
 
-    /// Evicts an item from memory, offering it to the flash tier first. The eviction policy decides whether
-    /// its key enters the eviction history.
+    /// Asks the policy about an item whose cell, or one of whose pieces, is the oldest of `queue`.
+    fn verdict(&self, found: &FoundItem, queue: Queue, hash: u64) -> Verdict {
+        let bytes = self.size_of(found) as u64;
+        // All pieces of a large value must get the same verdict. So its draw stays the same, and its size is no reason
+        // to keep it: it would stay for ever.
+        let (turn, mean) = if found.header.has(item::LARGE) {
+            (0, 0)
+        } else {
+            (
+                self.log.next_seq,
+                self.counters.item_bytes / (self.index.items() as u64).max(1),
+            )
+        };
+        let mixed = (hash ^ turn.wrapping_mul(0xD6E8_FEB8_6659_FD93)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        self.policy.verdict(Candidate {
+            queue,
+            reads: found.freq,
+            bytes: (bytes, mean),
+            draw: (mixed >> 32) as u32,
+        })
+    }
+
+    /// Evicts an item from memory, offering it to the flash tier first. Its key enters the eviction history.
     pub(in crate::store::shard) fn evict_item(&mut self, found: &FoundItem, hash: u64, now: u32) {
         if !self.keep_on_flash(found, now) {
             self.report_eviction(found, now);
         }
-        let queue = self.log.place(&self.arena, found.loc.pos()).0;
+        let exit = Exit::of(self.log.place(&self.arena, found.loc.pos()).0, found.freq);
+        let all_bytes = u64::from(self.arena.limit()) * self.arena.frame_bytes() as u64;
+        self.policy
+            .note_eviction(exit, self.size_of(found) as u64, all_bytes);
         self.unlink(hash, found);
-        if eviction::is_remembered(queue) {
-            self.ghosts
-                .remember(&mut self.arena, self.index.bucket_of(hash), hash);
-        }
+        self.ghosts
+            .remember(&mut self.arena, self.index.bucket_of(hash), hash, exit);
     }
 
     /// Counts an eviction and reports it to watchers.
@@ -97,9 +118,12 @@ impl Shard {
                 self.unlink(hash, &owner);
                 return;
             }
-            if aim == ReclaimReason::Evict {
-                let Verdict::Keep { queue, .. } = eviction::verdict(to, Index::freq(&self.arena, owner.slot))
-                else {
+            let owners_queue = self.log.place(&self.arena, owner.loc.pos()).0;
+            if aim == ReclaimReason::Evict && (to, owners_queue) == (Queue::Small, Queue::Main) {
+                // The item's own cell has moved first, and has spent the reads.
+                to = Queue::Main;
+            } else if aim == ReclaimReason::Evict {
+                let Verdict::Keep { queue, .. } = self.verdict(&owner, to, hash) else {
                     self.evict_item(&owner, hash, now);
                     return;
                 };

@@ -41,7 +41,7 @@ impl Shard {
         })
     }
 
-    /// The oldest segment of the queue that S3-FIFO evicts from.
+    /// The oldest segment of the queue that the policy evicts from.
     fn oldest(&self) -> Option<u32> {
         let other = |queue| match queue {
             Queue::Small => Queue::Main,
@@ -50,7 +50,9 @@ impl Shard {
         // Skip a queue once if its oldest segment is blocked by values being written.
         let first = match self.reclaim.stuck {
             Some(queue) => other(queue),
-            None => eviction::victim(self.log.segments_in(Queue::Small), self.log.segments()),
+            None => self
+                .policy
+                .victim(self.log.segments_in(Queue::Small), self.log.segments()),
         };
         self.log.oldest(first).or_else(|| self.log.oldest(other(first)))
     }
