@@ -263,7 +263,10 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         is_restored,
     };
     for folder in in_memory.iter().chain(&on_flash) {
-        folder.stamp(identity, None)?;
+        // The saved files are used up, which shows this start too. So a full disk need not prevent it.
+        if let Err(error) = folder.stamp(identity, None) {
+            warn!(%error, "the node may not be able to save its items either");
+        }
     }
     Ok(Opened {
         store,

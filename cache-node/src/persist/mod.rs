@@ -232,9 +232,12 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
         .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
 }
 
+/// The bytes of a superblock, and its time if they can be read.
+type Peeked = (Vec<u8>, Option<UnixSeconds>);
+
 /// Reads a folder's superblock and its time without using up the saved store. Returns `None` if no node has used
 /// the folder.
-pub(crate) fn peek(path: &Path) -> Result<Option<(Vec<u8>, Option<UnixSeconds>)>, Refusal> {
+pub(crate) fn peek(path: &Path) -> Result<Option<Peeked>, Refusal> {
     Ok(superblock_bytes(&Dir::open(path)?)?.map(|bytes| {
         let saved_at = Superblock::from_bytes(&bytes).ok().map(|found| found.saved_at);
         (bytes, saved_at)
