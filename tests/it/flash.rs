@@ -48,14 +48,20 @@ fn fill(process: &Process) {
 /// Counts the test items that are still cached, and checks that each has the right value.
 fn held(process: &Process) -> usize {
     let mut client = Client::connect(process.addr());
-    let is_held = |index: &usize| match client.get(&format!("key{index}")) {
-        Some(value) => {
-            assert!(value == value_of(*index), "key{index} has another value");
-            true
+    let mut held = 0;
+    for first in (0..ITEMS).step_by(100) {
+        let keys: Vec<String> = (first..first + 100).map(|index| format!("key{index}")).collect();
+        let values = client
+            .try_get_all(&keys)
+            .expect("the node answers")
+            .expect("values");
+        for (index, value) in (first..).zip(values) {
+            let Some(value) = value else { continue };
+            assert!(value == value_of(index), "key{index} has another value");
+            held += 1;
         }
-        None => false,
-    };
-    (0..ITEMS).filter(is_held).count()
+    }
+    held
 }
 
 #[test]

@@ -306,10 +306,7 @@ impl Flash {
     /// Ends overdue reads, and frees the space of items that have expired at `now`. Call it ten times a second.
     pub fn tick(&self, now: u32) {
         let shared = &*self.shared;
-        add(
-            &shared.counters.reads_late,
-            shared.readers.end_overdue(clock::now()) as u64,
-        );
+        add(&shared.counters.reads_late, shared.readers.tick() as u64);
         if shared.now.swap(now, Ordering::Relaxed) != now {
             let _log = shared.log.lock();
             shared.dirty.notify_one();

@@ -5,22 +5,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use crate::clock;
 use crate::log::Excerpt;
 use crate::record::{Charge, Record};
 
-/// The time for a read, its wait in the queue included. A router gives a server one second.
-const DEADLINE: Duration = Duration::from_millis(400);
-/// A large record gets this much longer for each MiB.
-const DEADLINE_PER_MIB: Duration = Duration::from_millis(50);
-/// While an overdue read hangs, new reads are refused for this long. Otherwise their deadlines would add up for a
-/// client that sends one request after the other.
-const STALL: Duration = Duration::from_secs(1);
+/// The time for a read, its wait in the queue included, in calls of `Flash::tick`. That is half a second, and a
+/// router gives a server a whole one. Ticks stand still while the process does, so a pause is not blamed on the
+/// drive. A record gets one more tick for each whole MiB.
+const DEADLINE_TICKS: u64 = 5;
+/// While an overdue short read hangs, further short reads are refused for this many ticks. Otherwise their deadlines
+/// would add up for a router that sends one request after the other.
+const STALL_TICKS: u64 = 10;
+/// A longer read may be late because the drive is busy, and so is no sign of a stall.
+const SHORT_BYTES_MAX: usize = 128 << 10;
 /// How often a reader looks whether memory for its record has become free.
 const MEMORY_POLL: Duration = Duration::from_millis(1);
 
@@ -58,7 +59,8 @@ pub(crate) struct Job {
 /// A client that waits for a read. `answer` is `None` once the read is overdue.
 struct Waiter {
     answer: Option<Answer>,
-    due: Instant,
+    due: u64,
+    is_short: bool,
 }
 
 /// The bounded job queue shared by the flash reader threads.
@@ -75,6 +77,7 @@ struct Queue {
     jobs: VecDeque<(Job, Waiter)>,
     /// What each thread is reading.
     running: Vec<Option<Waiter>>,
+    ticks: u64,
     is_closed: bool,
 }
 
@@ -84,6 +87,7 @@ impl Readers {
             queue: Mutex::new(Queue {
                 jobs: VecDeque::new(),
                 running: (0..threads).map(|_thread| None).collect(),
+                ticks: 0,
                 is_closed: false,
             }),
             work: Condvar::new(),
@@ -95,20 +99,23 @@ impl Readers {
 
     /// Queues a flash read. Returns `None` if the queue is full or closed, or the drive has stalled.
     pub(crate) fn enqueue(&self, job: Job) -> Option<Pending> {
-        let now = clock::now();
         let mut queue = self.queue.lock();
+        let (now, is_short) = (queue.ticks, job.excerpt.len <= SHORT_BYTES_MAX);
         let mut running = queue.running.iter().flatten();
-        let is_stalled = running.any(|waiter| waiter.answer.is_none() && now < waiter.due + STALL);
+        let is_stalled = is_short
+            && running
+                .any(|waiter| waiter.is_short && waiter.answer.is_none() && now < waiter.due + STALL_TICKS);
         if queue.is_closed || is_stalled || queue.jobs.len() >= self.waiting_max {
             return None;
         }
         let (answer, pending) = oneshot::channel();
-        let due = now + DEADLINE + DEADLINE_PER_MIB * u32::try_from(job.excerpt.len >> 20).unwrap_or(0);
+        let due = now + DEADLINE_TICKS + (job.excerpt.len >> 20) as u64;
         queue.jobs.push_back((
             job,
             Waiter {
                 answer: Some(answer),
                 due,
+                is_short,
             },
         ));
         drop(queue);
@@ -116,9 +123,11 @@ impl Readers {
         Some(Pending(pending))
     }
 
-    /// Ends the reads that are overdue at `now` as misses, and returns their number.
-    pub(crate) fn end_overdue(&self, now: Instant) -> usize {
+    /// Counts a tick. Ends the reads that are then overdue as misses, and returns their number.
+    pub(crate) fn tick(&self) -> usize {
         let mut queue = self.queue.lock();
+        queue.ticks += 1;
+        let now = queue.ticks;
         let queued = queue.jobs.len();
         queue.jobs.retain(|(_job, waiter)| now < waiter.due);
         let late = queue

@@ -419,13 +419,8 @@ fn a_read_that_hangs_ends_at_its_deadline() {
     let Read::Waiting(pending) = flash.read(b"key:3", flash.find(b"key:3").unwrap()) else {
         panic!("the record is on the drive");
     };
-    assert_eq!(
-        flash
-            .shared
-            .readers
-            .end_overdue(clock::now() + Duration::from_secs(1)),
-        1
-    );
+    (0..5).for_each(|_tick| flash.tick(0));
+    assert_eq!(flash.figures().reads_late, 1);
     assert!(pending.wait().is_none());
     drop(hanging);
     eventually("the item stays", || get(&flash, b"key:3").is_some());
