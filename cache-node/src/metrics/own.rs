@@ -129,7 +129,7 @@ fn clients(page: &mut Exposition, s: &Sample<'_>) {
 /// Process metrics, and the result of restoring the store, which is all zero without `--persist`.
 fn process(page: &mut Exposition, s: &Sample<'_>) {
     let outcomes = [
-        "warm", "first", "unclean", "version", "config", "clock", "damaged",
+        "warm", "first", "unclean", "outdated", "version", "config", "clock", "damaged",
     ];
     let start = s.node.folder.as_ref().map(|folder| folder.restored);
     let restored = |outcome| start.is_some_and(|restored| restored.outcome == outcome);

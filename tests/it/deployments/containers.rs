@@ -67,8 +67,17 @@ fn run(program: &str, args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>
 
 #[test]
 fn the_caches_of_loki_mimir_and_tempo_start_with_the_arguments_of_their_charts() {
+    // The chart mounts a volume at `/data`. A small file in a folder that its user may write stands in for it.
+    let volume = TempDir::new().expect("a scratch folder");
+    fs::set_permissions(volume.path(), fs::Permissions::from_mode(0o777)).expect("set");
+    let file = format!("{}/file:64M", volume.path().display());
     for args in GRAFANA {
-        let words = [args, &["-p", "0", "-l", "127.0.0.1"]].concat();
+        let mounted: Vec<String> = args
+            .iter()
+            .map(|word| word.replace("/data/file:90G", &file))
+            .collect();
+        let mounted = mounted.iter().map(String::as_str);
+        let words: Vec<&str> = mounted.chain(["-p", "0", "-l", "127.0.0.1"]).collect();
         let node = Process::try_start(Program::CacheNode, &words)
             .unwrap_or_else(|error| panic!("{args:?}: {error}"));
         let mut client = Client::connect(node.addr());
