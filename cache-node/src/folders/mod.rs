@@ -243,6 +243,9 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
             .filter(|_stop| has_flash)
             .map_or(now.0, |stop| u64::from(stop.flash_time) + away);
         store.use_flash(drives, flash_now.cast_signed() - now.0.cast_signed());
+        if trust == Trust::Unstamped {
+            store.note_copies(store.seconds(now));
+        }
     }
     if let Some(stop) = stop.filter(|_stop| !has_memory) {
         // The saved memory would have had these.

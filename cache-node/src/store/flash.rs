@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flash::{Place, Record};
+use flash::{Place, Record, Whereabouts};
 use protocol::UnixSeconds;
 
 use super::api::{Change, Lookup, Read, Seconds};
@@ -116,6 +116,17 @@ impl Store {
         });
     }
 
+    /// Notifies the flash tier of the items that are in memory too. The index of an earlier release does not say so.
+    pub(crate) fn note_copies(&self, now: Seconds) {
+        let Some(tier) = &self.tier else { return };
+        let mut next = Some(ScanCursor::default());
+        while let Some(cursor) = next {
+            next = self.scan(cursor, now, &mut |key, _item| {
+                tier.drives.of(key).note(key, Whereabouts::MemoryToo);
+            });
+        }
+    }
+
     /// The time of the delayed flush that is still pending at `now`.
     pub(crate) fn pending_flush(&self, now: Seconds) -> Option<Seconds> {
         let pending = self
@@ -147,9 +158,10 @@ impl Store {
         let (watch, mut copied) = (Stopwatch::start(), Copied::default());
         let Some(tier) = &self.tier else { return copied };
         let (flash, memory) = (tier.drives.figures(), self.counters());
-        let needed_bytes = memory.item_bytes + memory.items * RECORD_BYTES;
-        // The oldest records are about to be replaced, and some are the copies of items in memory.
-        let renews = flash.used_bytes + needed_bytes + SPARE_BYTES > flash.size_bytes;
+        let mean_bytes = memory.item_bytes / memory.items.max(1) + RECORD_BYTES;
+        let needed_bytes = memory.items.saturating_sub(flash.copies) * mean_bytes;
+        // The oldest records are about to be replaced, and some are the copies of items that are read often.
+        let renews = needed_bytes > 0 && flash.used_bytes + needed_bytes + SPARE_BYTES > flash.size_bytes;
         let mut room_bytes = (flash.size_bytes - flash.size_bytes / 16).saturating_sub(SPARE_BYTES);
         for worth in [Worth::High, Worth::Some, Worth::Unknown] {
             let mut next = Some(ScanCursor::default());
@@ -160,7 +172,7 @@ impl Store {
                     }
                     let drive = tier.drives.of(key);
                     let bytes = (key.len() + item.value.len()) as u64 + RECORD_BYTES;
-                    if !renews && drive.find(key).is_some() {
+                    if !(renews && worth == Worth::High) && drive.find(key).is_some() {
                         copied.items += 1;
                     } else if bytes <= room_bytes {
                         copied.is_late = drive.is_still_behind(patience.saturating_sub(watch.elapsed()));
