@@ -250,7 +250,8 @@ impl History<'_> {
         let (folder, snapshot) = (self.folder.join(name), self.folder.join("snapshot"));
         self.restart(true, |_history| {
             fs::create_dir(&snapshot).unwrap();
-            for file in fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+            let entries = fs::read_dir(&folder).unwrap().map(Result::unwrap);
+            for file in entries.filter(|entry| entry.path().is_file()) {
                 fs::copy(file.path(), snapshot.join(file.file_name())).unwrap();
             }
         });
