@@ -10,6 +10,8 @@ use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::away::Moment;
+
 const FORMAT: u32 = 1;
 /// Maximum number of bytes read from a stamp file. It is enough for the paths of all flash drives.
 const BYTES_MAX: u64 = 1 << 20;
@@ -62,7 +64,16 @@ pub(super) struct Stop {
     /// A random id of the shutdown. It distinguishes two copies of a folder that were restarted equally often
     /// and so have the same generation.
     pub(super) nonce: u64,
+    /// The flash files in their order, then the folder of `--persist`.
     pub(super) folders: Vec<Folder>,
+    /// The sizes of the flash files in MiB.
+    pub(super) layout: Vec<u64>,
+    pub(super) moment: Moment,
+    /// The same moment on the clock by which the records on flash expire.
+    pub(super) flash_time: u32,
+    /// The rest of the delay of a `flush_all`.
+    pub(super) flush_in_seconds: Option<u32>,
+    pub(super) cas_max: u64,
 }
 
 #[derive(Serialize, Deserialize)]

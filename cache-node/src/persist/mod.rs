@@ -165,9 +165,11 @@ impl Refusal {
 /// Whether the items saved in the `--persist` folder are still current and may be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Saved {
-    Valid,
-    /// The saved items must not be restored, because a node may have changed or deleted items after they were
-    /// saved.
+    /// The wall clock was set back by this much since the store was saved.
+    Valid { set_back_seconds: u64 },
+    /// The clocks do not tell how long ago the store was saved.
+    FromTheFuture,
+    /// A node may have served since the store was saved.
     Outdated,
 }
 
@@ -230,9 +232,12 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
         .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
 }
 
-/// Reads the superblock and the save time from a `--persist` folder, without invalidating the saved store.
-/// Returns `None` if no node has used the folder.
-pub(crate) fn peek(path: &Path) -> Result<Option<(Vec<u8>, Option<UnixSeconds>)>, Refusal> {
+/// The bytes of a superblock, and its time if they can be read.
+type Peeked = (Vec<u8>, Option<UnixSeconds>);
+
+/// Reads a folder's superblock and its time without using up the saved store. Returns `None` if no node has used
+/// the folder.
+pub(crate) fn peek(path: &Path) -> Result<Option<Peeked>, Refusal> {
     Ok(superblock_bytes(&Dir::open(path)?)?.map(|bytes| {
         let saved_at = Superblock::from_bytes(&bytes).ok().map(|found| found.saved_at);
         (bytes, saved_at)
@@ -304,11 +309,20 @@ impl PersistDir {
         now: UnixSeconds,
     ) -> Result<Store, PersistError> {
         let restored = self.read_superblock().and_then(|found| {
-            let Some(superblock) = found else {
+            let Some(mut superblock) = found else {
                 return Ok(None);
             };
-            if saved == Saved::Outdated {
-                return Err(Refusal::Outdated);
+            match saved {
+                Saved::Outdated => return Err(Refusal::Outdated),
+                Saved::FromTheFuture => {
+                    let seconds = superblock.saved_at.0.saturating_sub(now.0);
+                    return Err(Refusal::FromTheFuture { seconds });
+                }
+                Saved::Valid { set_back_seconds } => {
+                    for time in [&mut superblock.saved_at, &mut superblock.head.epoch] {
+                        time.0 = time.0.saturating_sub(set_back_seconds);
+                    }
+                }
             }
             let attempt = self.begin_opening()?;
             self.restore(&superblock, attempt, config, now)
@@ -343,6 +357,11 @@ impl PersistDir {
         };
         self.warn_if_small(config, &store);
         Ok(store)
+    }
+
+    /// Whether the folder is on tmpfs.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.in_memory
     }
 
     pub(crate) fn path(&self) -> &Path {

@@ -28,7 +28,7 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     let (record, view) = (&seen.record, round.view);
     // Until all routers have confirmed the last change, requests in flight may still store keys on their old
     // servers.
-    if view.unconfirmed(seen.revision).next().is_some() && view.wants.get(pool).is_none() {
+    if view.unconfirmed(seen.revision).next().is_some() && !view.wants.contains_key(pool) {
         return;
     }
     let want = view.wants.get(pool);

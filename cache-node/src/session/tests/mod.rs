@@ -6,6 +6,7 @@ mod classic;
 mod expiry;
 mod fencing;
 mod flash;
+mod flash_history;
 mod meta;
 mod stream;
 
@@ -60,10 +61,10 @@ impl Talk {
     /// Creates a client session on the given node.
     fn of(node: Node) -> Self {
         Self {
+            fetches: node.flash.as_ref().map(|_flash| Fetches::default()),
             node,
             session: Session::default(),
             rng: SmallRng::seed_from_u64(7),
-            fetches: None,
             spills: false,
         }
     }
@@ -76,7 +77,7 @@ impl Talk {
                 size_bytes: 16 << 20,
             });
         });
-        (talk.fetches, talk.spills) = (Some(Fetches::default()), true);
+        talk.spills = true;
         talk
     }
 
@@ -129,15 +130,9 @@ impl Talk {
         let (Some(fetches), Some(flash)) = (&mut self.fetches, &self.node.flash) else {
             return;
         };
-        if next != Next::Fetch {
-            fetches.forget();
-            return;
-        }
-        let store = &self.node.store;
-        let at = store.seconds(self.node.now());
-        fetches.begin(store, at, flash);
+        fetches.forget();
         let mut task = std::task::Context::from_waker(Waker::noop());
-        while fetches.poll(store, at, &mut task).is_pending() {
+        while next == Next::Fetch && fetches.poll(flash, &mut task).is_pending() {
             std::thread::yield_now();
         }
     }
