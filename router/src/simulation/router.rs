@@ -123,9 +123,12 @@ impl Running {
     }
 }
 
+/// The running router, or why it did not start.
+type Started = Result<Rc<Running>, String>;
+
 /// One process of a router, from the outside.
 #[derive(Clone, Default)]
-pub(super) struct RouterProcess(pub Rc<RefCell<Option<Result<Rc<Running>, String>>>>);
+pub(super) struct RouterProcess(pub Rc<RefCell<Option<Started>>>);
 
 /// What a router's process is started with.
 pub(super) struct Start {
