@@ -45,6 +45,7 @@ mod malformed_input;
 mod manual;
 mod missed_writes;
 mod models;
+mod narrow_doubt;
 mod operator_mistakes;
 mod packages;
 mod pipelining;

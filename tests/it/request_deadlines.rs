@@ -32,9 +32,6 @@ fn requests_that_time_out_in_the_queue_never_reach_the_server() {
             "1s",
             "--timeouts-until-tko",
             "1000000",
-            // Delay pending deletes, so that the test can inspect the late sets before they are deleted.
-            "--replay-quiet-period",
-            "10m",
         ],
     );
     let mut client = Client::connect(router.addr());
@@ -59,22 +56,19 @@ fn requests_that_time_out_in_the_queue_never_reach_the_server() {
     let counted = scrape::sum(&metrics, "router_upstream_errors_total", &["error=\"late\""]);
     assert_eq!(counted, never_sent.len() as f64);
     node.signal(Signal::CONT);
-    // This set is queued behind all earlier ones. Once it succeeds, the server has processed everything that
-    // was sent.
     eventually(PATIENCE, "the server answers again", || {
         match client.try_set("after", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    let mut direct = Client::connect(node.addr());
-    let seen: Vec<usize> = (0..SETS)
-        .filter(|set| direct.get(&format!("late-{set}")).is_some())
-        .collect();
-    // Do not require every sent set, because the last one may have been cut off when its connection closed.
-    assert!(!seen.is_empty(), "what was sent is stored");
-    let late = seen.iter().find(|set| never_sent.contains(set));
-    assert_eq!(late, None, "of {seen:?}");
+    // The router deletes the keys of all these sets, so only the node's count of bytes shows what it got.
+    let bytes_read = Client::connect(node.addr()).stat("bytes_read");
+    let sent_max = (SETS - never_sent.len()) * VALUE_LEN_BYTES + VALUE_LEN_BYTES / 2;
+    assert!(
+        bytes_read < sent_max as u64,
+        "{bytes_read} bytes, though {never_sent:?} were not sent"
+    );
     assert_eq!(client.get("before"), Some(b"v".to_vec()));
 }
 
@@ -108,5 +102,9 @@ fn a_server_that_is_still_sending_is_not_given_up() {
             None => Err("a miss".to_owned()),
         }
     });
-    assert_eq!(server.connections(), 1, "over the same connection");
+    assert_eq!(
+        server.connections(),
+        2,
+        "one for the kind of server, and one for all requests"
+    );
 }

@@ -21,7 +21,7 @@ pub(crate) struct Item {
 }
 
 fn key_of(name: &str) -> io::Result<Key<'_>> {
-    Key::new(name.as_bytes()).map_err(|_| io::Error::other("not a key"))
+    Key::new(name.as_bytes()).map_err(|_not_a_key| io::Error::other("not a key"))
 }
 
 pub(crate) async fn read(connection: &mut Connection, key: &str) -> io::Result<Option<Item>> {

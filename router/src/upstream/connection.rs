@@ -340,7 +340,7 @@ impl ServerConnection {
         self.counters.failures.add(1);
         let change = match self.health.tko() {
             Some(_) => self.health.on(Outcome::ProbeFailed),
-            None => self.health.fail(),
+            None => self.health.on(Outcome::Timeout),
         };
         self.reset(ConnectionState::Idle);
         self.changed(change, now);

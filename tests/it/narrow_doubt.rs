@@ -1,0 +1,273 @@
+//! A fault costs only the keys that it touches, and no fault of a router, a connection or the coordinator brings
+//! an old value back.
+
+use std::{fs, path::Path, time::Duration};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tests::{
+    client::Client,
+    eventually,
+    fault::{Fault, FaultProxy},
+    process::{Process, Program},
+    scrape,
+};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const KEYS: usize = 30;
+
+/// A server behind a proxy, for `cache-node` and for memcached if it is installed.
+fn servers() -> impl Iterator<Item = (Process, FaultProxy)> {
+    let programs = [Program::CacheNode, Program::Memcached].into_iter();
+    let installed = programs.filter(|program| match program.locate() {
+        Err(reason) if program.is_stock() => {
+            crate::skipped("doubt with memcached", &reason);
+            false
+        }
+        _ => true,
+    });
+    installed.map(|program| {
+        let server = Process::start(program, &["-m", "64", "-t", "1"]);
+        let link = FaultProxy::start(server.addr());
+        (server, link)
+    })
+}
+
+fn router(state: &Path, args: &[&str]) -> Process {
+    let state = state.display().to_string();
+    let common = ["-t", "1", "--server-timeout", "300ms", "--state", &state];
+    Process::start(Program::Router, &[&common, args].concat())
+}
+
+/// A router that coordinates, and one that reaches it through a proxy.
+struct Pair {
+    first: Process,
+    second: Process,
+    to_coordinator: FaultProxy,
+    _folder: TempDir,
+}
+
+impl Pair {
+    fn start(pool: &str, servers: &str) -> Self {
+        let folder = TempDir::new().expect("a scratch folder");
+        let first = router(&folder.path().join("1"), &[pool, servers, "--coordinator", "own"]);
+        let to_coordinator = FaultProxy::start(first.admin());
+        let coordinator = format!("http://{}", to_coordinator.addr());
+        let second = router(
+            &folder.path().join("2"),
+            &[pool, servers, "--coordinator", &coordinator],
+        );
+        for router in [&first, &second] {
+            fill(router);
+        }
+        Self {
+            first,
+            second,
+            to_coordinator,
+            _folder: folder,
+        }
+    }
+}
+
+fn hits(router: &Process) -> usize {
+    let mut client = Client::connect(router.addr());
+    (0..KEYS)
+        .filter(|number| client.get(&format!("user:{number}")).is_some())
+        .count()
+}
+
+fn fill(router: &Process) {
+    eventually(PATIENCE, "the router serves", || {
+        let mut client = Client::connect(router.addr());
+        for number in 0..KEYS {
+            client
+                .try_set(&format!("user:{number}"), 0, b"v")
+                .expect("a reply");
+        }
+        expect_hits(router, KEYS)
+    });
+}
+
+fn expect_hits(router: &Process, expected: usize) -> Result<(), String> {
+    let found = hits(router);
+    (found == expected).then_some(()).ok_or(format!("{found} hits"))
+}
+
+fn store(router: &Process, key: &str, value: &str) {
+    eventually(PATIENCE, "the value is stored", || {
+        let reply = Client::connect(router.addr())
+            .try_set(key, 0, value.as_bytes())
+            .expect("a reply");
+        (reply == "STORED").then_some(()).ok_or(reply)
+    });
+}
+
+fn metric(router: &Process, name: &str) -> f64 {
+    scrape::sum(&scrape::metrics(router.admin()), name, &[])
+}
+
+fn await_metric(router: &Process, name: &str, expected: f64) {
+    eventually(PATIENCE, name, || match metric(router, name) {
+        found if (found - expected).abs() < 0.5 => Ok(()),
+        found => Err(found.to_string()),
+    });
+}
+
+/// Sends `set price old` over a connection that stands still.
+fn set_stalls(router: &Process) {
+    let reply = Client::connect(router.addr())
+        .try_set("price", 0, b"old")
+        .expect("a reply");
+    assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
+}
+
+/// Lets the stalled write go, and checks that the router never returns it.
+fn release(server: &Process, link: &FaultProxy, router: &Process) {
+    let mut direct = Client::connect(server.addr());
+    let connections = direct.stat("curr_connections");
+    link.set(Fault::None);
+    let mut client = Client::connect(router.addr());
+    eventually(
+        PATIENCE,
+        "the write has arrived, or its connection was fenced",
+        || {
+            let has_arrived = direct.get("price").as_deref() == Some(b"old")
+                || direct.stat("curr_connections") < connections;
+            assert_ne!(client.get("price").as_deref(), Some(b"old".as_slice()));
+            let is_over = has_arrived || metric(router, "router_replica_readable") > 0.0;
+            is_over.then_some(()).ok_or("not yet".to_owned())
+        },
+    );
+    assert_ne!(client.get("price").as_deref(), Some(b"old".as_slice()));
+}
+
+#[test]
+fn a_late_write_is_not_read_after_a_restart_of_its_router() {
+    for (server, link) in servers() {
+        let folder = TempDir::new().expect("a scratch folder");
+        let args = ["--sharded", &format!("a={}", link.addr())];
+        let mut first = router(folder.path(), &args);
+        fill(&first);
+        link.forget_open();
+        set_stalls(&first);
+        first.kill();
+        let second = router(folder.path(), &args);
+        await_metric(&second, "router_invalidations_pending", 0.0);
+        store(&second, "price", "new");
+        eventually(PATIENCE, "other keys are read", || expect_hits(&second, KEYS));
+        release(&server, &link, &second);
+    }
+}
+
+#[test]
+fn a_stuck_connection_costs_the_other_router_only_its_key() {
+    for (server, link) in servers() {
+        let pair = Pair::start("--sharded", &format!("a={}", link.addr()));
+        link.forget_open();
+        set_stalls(&pair.second);
+        store(&pair.first, "price", "new");
+        eventually(PATIENCE, "other keys are read", || expect_hits(&pair.first, KEYS));
+        release(&server, &link, &pair.first);
+    }
+}
+
+#[test]
+fn a_router_that_loses_its_network_has_its_keys_deleted_by_the_other() {
+    for ((server, link), pool) in servers().zip(["--replicated", "--sharded"]) {
+        let pair = Pair::start(pool, &format!("a={}", link.addr()));
+        link.set_of(pair.second.pid(), Fault::Stall);
+        eventually(PATIENCE, "the delete is acknowledged", || {
+            let reply = Client::connect(pair.second.addr()).ask("delete user:0");
+            (reply == "NOT_FOUND").then_some(()).ok_or(reply)
+        });
+        assert_eq!(Client::connect(pair.first.addr()).get("user:0"), None);
+        await_metric(&pair.second, "router_invalidations_pending", 0.0);
+        assert_eq!(Client::connect(server.addr()).get("user:0"), None);
+        eventually(PATIENCE, "other keys are read", || {
+            expect_hits(&pair.first, KEYS - 1)
+        });
+    }
+}
+
+#[test]
+fn notices_pass_through_the_servers_while_the_coordinator_is_away() {
+    for (_witness, to_witness) in servers() {
+        let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+        let link = FaultProxy::start(server.addr());
+        let pair = Pair::start(
+            "--replicated",
+            &format!("a={},b={}", link.addr(), to_witness.addr()),
+        );
+        pair.to_coordinator.set(Fault::Cut);
+        link.set(Fault::Cut);
+        store(&pair.second, "user:0", "first");
+        for number in 0..KEYS {
+            store(&pair.first, &format!("user:{number}"), "new");
+        }
+        // The router that has the pending deletes cannot send them.
+        pair.first.freeze();
+        link.set(Fault::None);
+        let [mut client, mut direct] = [&pair.second, &server].map(|process| Client::connect(process.addr()));
+        eventually(
+            PATIENCE,
+            "the other router uses the server, and has deleted a key there",
+            || {
+                client.try_set("probe", 0, b"v").expect("a reply");
+                let found = ["probe", "user:1"].map(|key| direct.get(key).is_some());
+                for number in 0..KEYS {
+                    assert_ne!(
+                        client.get(&format!("user:{number}")).as_deref(),
+                        Some(b"v".as_slice())
+                    );
+                }
+                (found == [true, false]).then_some(()).ok_or(format!("{found:?}"))
+            },
+        );
+    }
+}
+
+#[test]
+fn a_server_that_returns_from_a_snapshot_is_emptied_and_a_warm_restart_is_not() {
+    let folder = TempDir::new().expect("a scratch folder");
+    let [items, snapshot, state] = ["items", "snapshot", "state"].map(|name| folder.path().join(name));
+    let flags =
+        |items: &Path| ["-m", "64", "-t", "1", "--persist", &items.display().to_string()].map(str::to_owned);
+    let mut node = Process::start(Program::CacheNode, &flags(&items).each_ref().map(String::as_str));
+    let address = node.addr();
+    let stop = |node: &mut Process| {
+        node.signal(Signal::TERM);
+        node.wait(PATIENCE);
+    };
+    let start = |items: &Path| {
+        let (port, flags) = (address.port().to_string(), flags(items));
+        let args = [
+            &["-l", "127.0.0.1", "-p", &port][..],
+            &flags.each_ref().map(String::as_str),
+        ]
+        .concat();
+        eventually(PATIENCE, "the port is free", || {
+            Process::try_start(Program::CacheNode, &args)
+        })
+    };
+    let args = ["--sharded", &format!("a={address}")];
+    let mut first = router(&state, &args);
+    fill(&first);
+    stop(&mut node);
+    fs::create_dir(&snapshot).expect("a folder");
+    for file in fs::read_dir(&items).expect("the node's folder") {
+        let file = file.expect("a file");
+        fs::copy(file.path(), snapshot.join(file.file_name())).expect("room");
+    }
+    node = start(&items);
+    eventually(PATIENCE, "it is warm", || expect_hits(&first, KEYS));
+    assert_eq!(Client::connect(first.addr()).ask("delete user:0"), "DELETED");
+    stop(&mut first);
+    stop(&mut node);
+
+    let _node = start(&snapshot);
+    let second = router(&state, &args);
+    assert_eq!(Client::connect(second.addr()).get("user:0"), None);
+    await_metric(&second, "router_server_distrusted_total", 1.0);
+    await_metric(&second, "router_invalidations_pending", 0.0);
+    assert_eq!(hits(&second), 0);
+}
