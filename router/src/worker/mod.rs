@@ -407,10 +407,10 @@ impl Worker {
             touched
         };
         let nearest = nearer(nearest, self.accept_again);
-        if let Some(nearest) = nearest
+        // The timer only moves to an earlier time. Otherwise each turn of a busy worker would put it off again.
+        if let Some(nearest) = nearest.map(|nearest| nearest.max(self.core.now.after(TICK_MIN)))
             && self.timer_at.is_none_or(|at| nearest < at)
         {
-            let nearest = nearest.max(self.core.now.after(TICK_MIN));
             self.timer_at = Some(nearest);
             self.timer
                 .ring_at(self.started + Duration::from_micros(nearest.0));
