@@ -40,6 +40,11 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if let Some(renamed) = want.and_then(|want| renamed(record, want)) {
         return round.write(("ring", pool), seen.revision, &renamed);
     }
+    if want.is_some_and(|want| want.force) && !record.unproven.is_empty() {
+        let mut proven = record.clone();
+        proven.ring.unproven.clear();
+        return round.write(("ring", pool), seen.revision, &proven);
+    }
     let wanted = want.map(|want| addresses(&want.servers)).unwrap_or_default();
     let mut cleaner = record.ring.clone();
     let mut is_busy = false;

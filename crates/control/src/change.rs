@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, addresses};
-use coordination::records::{PoolRecord, Seen, Want};
+use coordination::records::{PoolRecord, Router, Seen, Want};
 
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
@@ -80,6 +80,16 @@ fn copy(
     }
     if !confirmed {
         return false;
+    }
+    // New routes have taken the pool away from all routers, or have made it a replicated one.
+    let has_same_routes = |router: &Router| {
+        router
+            .routes
+            .as_ref()
+            .is_some_and(|routes| routes.shape == round.seen.routes.shape)
+    };
+    if !round.seen.pools.contains_key(pool) && round.view.routers().all(has_same_routes) {
+        return true;
     }
     let is_awaited = want.is_some_and(|want| differs(want, record));
     let mut is_complete = true;

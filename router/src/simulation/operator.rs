@@ -8,7 +8,7 @@ use host::simulation::{Dice, elapsed};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::plan::{Edit, Event, Plan, Pool, Way, What};
+use super::plan::{Edit, Event, Plan, Pool, Way, Weather, What};
 use super::router::{File, POOL};
 use super::world::World;
 use crate::control::ListChange;
@@ -113,20 +113,34 @@ impl Operator {
         }
     }
 
-    /// Asks for all servers, after the faults. `is_at_rest` is whether the routers have finished their changes.
-    pub(super) async fn restore(&self, is_at_rest: bool) -> bool {
-        let (servers, now) = (self.world.list(None), Duration::ZERO);
-        if self.needs_files && self.file.borrow().servers != servers {
-            self.file.borrow_mut().servers.clone_from(&servers);
-            self.roll_out(now, Dice(0)).await;
-            return false;
+    /// Gives all routers a file with all servers, if they need one. An abort may have taken back the last.
+    pub(super) async fn restore_files(&self) {
+        if self.needs_files {
+            let mut file = self.file.borrow().clone();
+            (file.servers, file.edits) = (self.world.list(None), file.edits + 1);
+            self.file.replace(file);
+            self.roll_out(Duration::ZERO, Dice(0)).await;
         }
-        let has_no_record = self.needs_files && self.file.borrow().pool == Pool::Replicated;
-        let request = async {
-            has_no_record || (is_at_rest || !self.needs_files) && self.post(0, servers.clone(), true).await
+    }
+
+    /// Asks for all servers, after the faults. Returns whether the request was accepted.
+    pub(super) async fn restore(&self) -> bool {
+        let (world, servers) = (&self.world, self.world.list(None));
+        let is_sharded = |router| {
+            let running = world.running(router);
+            running.is_some_and(|running| running.shared.config.load().replicated.is_empty())
         };
-        self.last.borrow_mut().quiet_from = now;
-        self.wish(&servers, now, request).await;
+        let is_replicated = self.file.borrow().pool == Pool::Replicated;
+        let request = async {
+            match (self.needs_files, is_replicated) {
+                (true, true) => true,
+                // Force would make one router switch its routes without the others.
+                (true, false) if !(0..world.cluster.routers).all(is_sharded) => false,
+                _ => self.post(0, servers.clone(), true).await,
+            }
+        };
+        self.last.borrow_mut().quiet_from = Duration::ZERO;
+        self.wish(&servers, Duration::ZERO, request).await;
         self.wanted().is_some()
     }
 
@@ -190,6 +204,11 @@ impl Operator {
 
 /// Replaces a router's file. A router that is starting or paused reads it as soon as it can.
 async fn copy_file(world: &World, router: usize, file: File) -> bool {
+    // A router without a coordinator that starts with another list uses it at once, without copies.
+    let must_keep_items = matches!(world.cluster.weather, Weather::Calm | Weather::Bumpy);
+    while must_keep_items && world.cluster.keeper().is_none() && world.running(router).is_none() {
+        sleep(AT_ONCE).await;
+    }
     world.routers[router].file.replace(file);
     while world.running(router).is_none() && world.routers[router].machine.is_alive() {
         sleep(AT_ONCE).await;

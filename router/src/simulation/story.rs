@@ -310,11 +310,12 @@ impl Story {
         }
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
+            self.operator.restore_files().await;
             // Requests at different routers are ordered by their clocks.
             sleep(Duration::from_millis(world.cluster.clocks_differ_ms)).await;
             let is_accepted = async || {
                 let unrest = routers().find_map(|router| unrest(world, router));
-                let is_accepted = self.operator.restore(unrest.is_none()).await;
+                let is_accepted = self.operator.restore().await;
                 (!is_accepted).then(|| unrest.unwrap_or_else(|| "router 0 accepts no list".to_owned()))
             };
             eventually(world, Broken::NoRecovery, patience, is_accepted).await;
