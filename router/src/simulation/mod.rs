@@ -10,6 +10,7 @@ mod cache_server;
 mod coordinator;
 
 mod router;
+mod rules;
 
 mod impossible;
 

@@ -5,7 +5,8 @@ use std::env;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::plan::{Edit, Extra, Plan, Process, ServerKind, Weather, What};
+use super::plan::{Plan, Weather};
+use super::rules::RULES;
 use super::runner::Runner;
 use super::story::Verdict;
 
@@ -85,80 +86,6 @@ fn a_seed_repeats_exactly() {
         assert!(first.hits > 0, "seed {seed}");
         assert_eq!(first, second, "seed {seed}");
     }
-}
-
-type CanMatter = fn(&Plan) -> bool;
-
-/// Each switch of `host::without`, and the seeds in which it can matter.
-const RULES: [(&str, CanMatter); 19] = [
-    ("contents", |plan| {
-        plan.cluster.server_kind == ServerKind::SavingNode && is_stormy(plan)
-    }),
-    ("serve only by the record", |plan| {
-        has_coordinator(plan) && has_restart(plan) && has_list(plan)
-    }),
-    ("routes switch together", |plan| {
-        plan.cluster.routers > 1 && has(plan, |what| *what == What::Routes(Edit::OtherKindOfPool))
-    }),
-    ("known", |plan| {
-        plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
-    }),
-    ("notices on the servers", |plan| {
-        plan.cluster.routers > 1 && has_coordinator(plan) && plan.cluster.weather != Weather::Calm
-    }),
-    ("epochs", |plan| {
-        plan.cluster.server_kind != ServerKind::Memcached && has_list(plan)
-    }),
-    ("late writes", |plan| {
-        has(plan, |what| matches!(what, What::Stick(..)))
-    }),
-    ("doubts are saved", |plan| has_restart(plan) && is_stormy(plan)),
-    ("narrow doubt", |plan| {
-        matches!(plan.cluster.weather, Weather::SickRouter(_))
-    }),
-    ("doubts hold keys", |plan| {
-        plan.cluster.extra == Extra::Ejection
-            || has(plan, |what| *what == What::Routes(Edit::OtherKindOfPool))
-    }),
-    ("copy again", |plan| plan.cluster.weather == Weather::Bumpy),
-    ("a restart continues", |plan| has_restart(plan) && has_list(plan)),
-    ("last list wins", |plan| {
-        plan.cluster.routers > 1 && has_list(plan)
-    }),
-    ("guard", |plan| has(plan, |what| *what == What::NewAddresses)),
-    ("stale items are not copied", has_list),
-    ("a reload remembers writes", |plan| {
-        plan.cluster.extra == Extra::NearCache
-    }),
-    ("a failover deletes at the first child", |plan| {
-        plan.cluster.extra == Extra::Failover
-    }),
-    ("no route drops own deletes", |plan| {
-        plan.cluster.extra == Extra::RowsAndRateLimit
-    }),
-    ("a truncate follows changed keys", |plan| {
-        plan.cluster.extra == Extra::Rows
-    }),
-];
-
-fn has(plan: &Plan, is_it: fn(&What) -> bool) -> bool {
-    plan.events.iter().any(|event| is_it(&event.what))
-}
-
-fn has_list(plan: &Plan) -> bool {
-    has(plan, |what| matches!(what, What::List { .. }))
-}
-
-fn has_restart(plan: &Plan) -> bool {
-    has(plan, |what| matches!(what, What::Restart(Process::Router(_), ..)))
-}
-
-fn has_coordinator(plan: &Plan) -> bool {
-    plan.cluster.keeper().is_some()
-}
-
-fn is_stormy(plan: &Plan) -> bool {
-    plan.cluster.weather == Weather::Storm
 }
 
 /// A seed counts only if it keeps that promise with the rule.

@@ -1,0 +1,117 @@
+//! The rules that `host::without` can take out, each with the plans in which it can matter. Other plans are skipped,
+//! which only shortens the search.
+
+use std::time::Duration;
+
+use super::plan::{Edit, Event, Extra, Folder, Plan, Process, ServerKind, Weather, What};
+
+type CanMatter = fn(&Plan) -> bool;
+
+pub(super) const RULES: [(&str, CanMatter); 19] = [
+    ("contents", |plan| {
+        plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
+    }),
+    ("serve only by the record", |plan| {
+        has(plan, lists) && overlap(plan, parts_from_coordinator, restarts_router)
+    }),
+    ("routes switch together", |plan| {
+        plan.cluster.routers > 1 && has(plan, moves_keys)
+    }),
+    ("known", |plan| {
+        plan.cluster.routers > 1 && plan.cluster.weather != Weather::Calm
+    }),
+    ("notices on the servers", |plan| {
+        plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
+    }),
+    ("epochs", |plan| {
+        plan.cluster.server_kind != ServerKind::Memcached && overlap(plan, sticks, lists)
+    }),
+    ("late writes", |plan| has(plan, sticks)),
+    ("doubts are saved", |plan| {
+        plan.cluster.keeper().is_none() && overlap(plan, sticks, restarts_router)
+    }),
+    ("narrow doubt", |plan| {
+        matches!(plan.cluster.weather, Weather::SickRouter(_))
+    }),
+    ("doubts hold keys", |plan| {
+        plan.cluster.extra == Extra::Ejection || has(plan, moves_keys)
+    }),
+    ("copy again", |plan| {
+        plan.cluster.weather == Weather::Bumpy && overlap(plan, |what| matches!(what, What::Cut(..)), lists)
+    }),
+    ("a restart continues", |plan| {
+        has(plan, restarts_router) && has(plan, lists)
+    }),
+    ("last list wins", |plan| {
+        plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, lists)
+    }),
+    ("guard", |plan| {
+        plan.events.len() <= 3 && has(plan, |what| *what == What::NewAddresses)
+    }),
+    ("stale items are not copied", |plan| has(plan, lists)),
+    ("a reload remembers writes", |plan| {
+        plan.cluster.extra == Extra::NearCache && overlap(plan, sticks, reloads)
+    }),
+    ("a failover deletes at the first child", |plan| {
+        plan.cluster.extra == Extra::Failover
+    }),
+    ("no route drops own deletes", |plan| {
+        plan.cluster.extra == Extra::RowsAndRateLimit
+    }),
+    ("a truncate follows changed keys", |plan| {
+        plan.cluster.extra == Extra::Rows
+    }),
+];
+
+type Kind = fn(&What) -> bool;
+
+fn has(plan: &Plan, kind: Kind) -> bool {
+    plan.events.iter().any(|event| kind(&event.what))
+}
+
+/// Whether an event of the kind `inner` begins during a long one of the kind `outer`.
+fn overlap(plan: &Plan, outer: Kind, inner: Kind) -> bool {
+    let of = |kind: Kind| plan.events.iter().filter(move |event| kind(&event.what));
+    let has_inner =
+        |outer: &Event| of(inner).any(|inner| (outer.at..outer.at + outer.lasts).contains(&inner.at));
+    of(outer).any(|outer| outer.lasts > Duration::from_millis(500) && has_inner(outer))
+}
+
+fn restores_snapshot(what: &What) -> bool {
+    matches!(what, What::Restart(Process::Server(_), _, Folder::Older))
+}
+
+fn restarts_router(what: &What) -> bool {
+    matches!(what, What::Restart(Process::Router(_), ..))
+}
+
+fn lists(what: &What) -> bool {
+    matches!(what, What::List { .. })
+}
+
+fn reloads(what: &What) -> bool {
+    matches!(what, What::List { .. } | What::Routes(_))
+}
+
+fn moves_keys(what: &What) -> bool {
+    *what == What::Routes(Edit::OtherKindOfPool)
+}
+
+fn sticks(what: &What) -> bool {
+    matches!(what, What::Stick(_, Process::Server(_), ..))
+}
+
+fn parts_from_server(what: &What) -> bool {
+    matches!(what, What::Links(_, Process::Server(_), ..))
+}
+
+fn parts_from_coordinator(what: &What) -> bool {
+    use Process::{Coordinator, Router};
+    matches!(
+        what,
+        What::Links(_, Coordinator | Router(_), ..)
+            | What::Pause(Coordinator)
+            | What::Isolate(Coordinator, _)
+            | What::Restart(Coordinator, ..)
+    )
+}
