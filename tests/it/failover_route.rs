@@ -56,7 +56,10 @@ fn a_hanging_server_gets_one_request_and_costs_one_timeout() {
     client.exchange("get a\r\n", "VALUE a 0 1\r\nA\r\nEND\r\n");
     let waited = asked.elapsed();
     assert!(waited >= TIMEOUT && waited < 2 * TIMEOUT, "{waited:?}");
-    assert_eq!(hung.asked(), ["get a"]);
+    let mut asked = hung.asked();
+    // The router asks for the kind of server on a connection of its own.
+    asked.retain(|line| line != "stats");
+    assert_eq!(asked, ["get a"]);
 }
 
 #[test]

@@ -156,7 +156,10 @@ impl Deleter {
 
     /// Works over one connection, until it fails, the server's settings change, or nothing is left.
     async fn serve(&self, server: &Arc<Server>, failures: &mut u32) -> io::Result<()> {
-        let patience = server.server_timeout.max(PATIENCE_MIN);
+        // A server that is only slow must get its deletes too, and must not get ever more connections.
+        let patience = server
+            .server_timeout
+            .max(PATIENCE_MIN * (1 << (*failures).min(2)));
         let (mut connection, _) = self.ledger.open_connection(server, patience).await?;
         let mut is_proxy = None;
         while self.server().as_ref() == Some(server) {

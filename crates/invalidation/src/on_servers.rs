@@ -31,8 +31,9 @@ const LOOK_PAUSE_MIN: Duration = Duration::from_millis(40);
 const TICK: Duration = Duration::from_millis(100);
 /// A look that has taken so many ticks counts as failed. Ticks are counted because a paused process has none.
 const TICKS_UNTIL_OVERDUE: usize = 3;
-/// The read timeout of the lookout's connections.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The read timeout of the lookout's connections. It is long so that a slow server does not get ever more
+/// connections. The lease does not depend on it, because a slow look counts as failed much earlier.
+const PATIENCE: Duration = Duration::from_secs(3);
 const ITEM_MAX_BYTES: usize = 512 * 1024;
 /// The item expires when nobody has written it for this long.
 const ITEM_SECONDS: i64 = 60;
