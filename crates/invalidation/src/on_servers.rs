@@ -32,8 +32,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// A poll that has taken this many timer ticks counts as failed. Counting ticks leaves out the time in which
 /// the process was paused.
 const TICKS_UNTIL_OVERDUE: usize = 3;
-/// The read timeout of the connections that poll the routers' shared item.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The read timeout of the lookout's connections. It is long so that a slow server does not get ever more
+/// connections. The lease does not depend on it, because a slow look counts as failed much earlier.
+const PATIENCE: Duration = Duration::from_secs(3);
 const ITEM_MAX_BYTES: usize = 512 * 1024;
 /// The item expires when nobody has written it for this long.
 const ITEM_SECONDS: i64 = 60;
