@@ -17,6 +17,11 @@ fn settings(args: &[&str]) -> String {
 
 #[test]
 fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
+    let volume = tempfile::tempdir().unwrap();
+    let extstore = format!(
+        "--extended=modern,track_sizes,ext_path={}/file:64M,ext_wbuf_size=16",
+        volume.path().display()
+    );
     for (args, found) in [
         // The memcached arguments of the Loki, Mimir and Tempo Helm charts.
         (
@@ -31,14 +36,7 @@ fn the_arguments_of_popular_charts_mean_what_they_mean_to_memcached() {
             &["item_size_max 5242880", "maxconns 16", "maxbytes 67108864"][..],
         ),
         // The Loki, Mimir and Tempo arguments with extstore.
-        (
-            &[
-                "-m 64",
-                "--extended=modern,track_sizes,ext_path=/data/file:90G,ext_wbuf_size=16",
-                "-I 5m",
-            ],
-            &["item_size_max 5242880"],
-        ),
+        (&["-m 64", &extstore, "-I 5m"], &["item_size_max 5242880"]),
         // The arguments of the old Helm chart `stable/memcached`, which include an empty one.
         (&["-m 64", "-o", "modern", "-v", ""], &["maxbytes 67108864"]),
         // The arguments of Bitnami's memcached chart.

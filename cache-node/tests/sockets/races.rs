@@ -89,10 +89,10 @@ fn a_cas_unique_never_comes_again_not_even_after_eviction() {
     assert_eq!(distinct.len(), all.len());
     // The cas unique of an evicted item must not match its successor.
     let mut client = BufReader::new(node.connect());
-    // The item is never read, so it is evicted early.
-    let reply = said(&mut client, "ms old 1 c\r\nx\r\n");
-    let token: u64 = reply.strip_prefix("HD c").unwrap().parse().unwrap();
+    // The item is never read and as large as the others, so it is evicted early.
     let filler = "f".repeat(20_000);
+    let reply = said(&mut client, &format!("ms old 20000 c\r\n{filler}\r\n"));
+    let token: u64 = reply.strip_prefix("HD c").unwrap().parse().unwrap();
     let mut fillers = 0;
     eventually("the old item is evicted", || {
         for _ in 0..200 {

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,8 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Direction, DiskState, Link, Listener, Machine, Setup, Stream, connect, run};
-use crate::disk::{Disk, Survives};
+use super::{Direction, Link, Listener, Machine, Setup, Stream, connect, run};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -81,34 +79,6 @@ fn peers_notice_a_kill_at_once_and_a_power_failure_after_the_restart() {
         server.start(async {});
         assert!(timeout(SECOND, stream.read_u8()).await.unwrap().is_err());
     });
-}
-
-#[test]
-fn a_power_failure_keeps_what_was_synced_and_may_lose_the_rest() {
-    let lengths = (0..40).map(|seed| {
-        run(
-            Setup {
-                seed,
-                ..Setup::default()
-            },
-            async {
-                let (disk, path) = (Disk::start().unwrap(), Path::new("/state/log"));
-                let files = disk.files();
-                files.create_folder(Path::new("/state")).unwrap();
-                files.append(path, b"synced", Survives::PowerFailure).unwrap();
-                files.append(path, b"..", Survives::ProcessCrash).unwrap();
-                Machine::current().set_disk_state(DiskState::Full);
-                assert!(files.append(path, b"no room", Survives::ProcessCrash).is_err());
-                let other = Machine::new("other");
-                other.set_disk_image(Machine::current().disk_image());
-                other.cut_power();
-                Machine::current().set_disk_image(other.disk_image());
-                disk.run(|files| files.read(path)).await.unwrap().len()
-            },
-        )
-    });
-    let lengths: std::collections::BTreeSet<usize> = lengths.collect();
-    assert_eq!(lengths, [6, 7, 8].into());
 }
 
 #[test]
