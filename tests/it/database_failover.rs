@@ -129,7 +129,9 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
     lead_to(&primary, &first);
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let more = ["--sharded", &node.addr().to_string()];
-    let running = router(folder.path(), 0, RULES, &more, &url(Kind::Postgres, &primary));
+    // A repeated delete of the whole table would remove the keys of the last step.
+    let rules = "repeat_after = '0s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
+    let running = router(folder.path(), 0, rules, &more, &url(Kind::Postgres, &primary));
     wait_for_a_reader(std::slice::from_ref(&running));
     fill(&running);
     sql.query("UPDATE users SET mail = 'x' WHERE id = 1");
@@ -143,6 +145,11 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
 
     // The router now reads changes from the promoted replica.
     wait_for_a_reader(std::slice::from_ref(&running));
+    eventually(PATIENCE, "the table's keys are cached again", || {
+        fill(&running);
+        let found = Client::connect(running.addr()).get("user:1");
+        found.map(drop).ok_or_else(|| running.stderr())
+    });
     fill(&running);
     second.client().query("UPDATE users SET mail = 'y' WHERE id = 3");
     expect_left(&running, &["user:3"], &["user:2", "other:1"]);
