@@ -313,10 +313,12 @@ impl History<'_> {
 }
 
 /// Set `HEARTH_FLASH_SEEDS` to run more seeds.
+/// They start at `HEARTH_FLASH_FIRST_SEED`, or at 0.
 #[test]
 fn no_client_reads_an_old_value_whatever_drives_folders_and_clocks_do() {
     let seeds = std::env::var("HEARTH_FLASH_SEEDS").map_or(5, |seeds| seeds.parse().unwrap());
-    for seed in 0..seeds {
+    let first = std::env::var("HEARTH_FLASH_FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + seeds {
         let scratch = tempfile::tempdir().unwrap();
         let folder = scratch.path();
         ["ssd", "other"]

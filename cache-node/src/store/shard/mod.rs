@@ -392,6 +392,8 @@ impl Shard {
 
     /// Schedules a flush for time `at`, replacing any pending one.
     pub(super) fn flush(&mut self, at: u32, now: u32) {
+        // A flush that is due has happened for the clients, even if this shard has not applied it yet.
+        self.flush_if_due(now);
         self.flush_at = Some(at);
         self.flush_if_due(now);
     }

@@ -133,6 +133,16 @@ fn a_pending_flush_is_replaced_by_a_later_one() {
 }
 
 #[test]
+fn a_flush_that_is_due_is_not_replaced_by_a_later_one() {
+    let store = store(4 << 20);
+    let now = now(&store);
+    set(&store, b"key", b"value", now).unwrap();
+    store.flush(later(now, 10), now);
+    store.flush(later(now, 20), later(now, 10));
+    assert_eq!(get(&store, b"key", later(now, 10)), None);
+}
+
+#[test]
 fn the_last_access_is_that_before_the_visit() {
     let store = store(4 << 20);
     let now = now(&store);
