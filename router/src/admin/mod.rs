@@ -224,7 +224,7 @@ fn config_json(shared: &Shared) -> Value {
 /// invalid.
 async fn reload(State(admin): State<Admin>) -> Answer {
     admin.control.reread(ReloadMode::Always).await;
-    // Ignore the timeout. A change of servers that is still queued behind another one is applied later.
+    // Answer even if the reload's change of servers still waits behind another one. It is applied later.
     let _ = tokio::time::timeout(change::CHANGE_PATIENCE, admin.control.applied()).await;
     let document = config_json(&admin.shared);
     match document["last_error"].as_str() {

@@ -1,7 +1,6 @@
 //! Opens the ledger of what servers must forget, and runs it on a thread of its own.
 
 use std::sync::{Arc, mpsc};
-use std::thread::JoinHandle;
 
 use host::disk::Disk;
 use invalidation::{BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys};
@@ -10,7 +9,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
 use super::error::StartError;
-use super::running::Vital;
+use super::running::{LedgerThread, Vital};
 use crate::args::{Coordinator, Options};
 
 /// Opens the ledger of pending deletes. With a state folder, it locks the folder and loads the saved entries.
@@ -33,12 +32,6 @@ pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk) -> Result<Arc<Ledg
         folder: options.spool.clone(),
         disk: disk.clone(),
     })?)
-}
-
-/// The thread that runs the ledger of pending deletes. It ends when `ended` becomes true or is dropped.
-pub(crate) struct LedgerThread {
-    pub ended: watch::Sender<bool>,
-    pub thread: JoinHandle<()>,
 }
 
 /// Starts the thread that handles pending deletes, and waits until it has checked once for pending deletes

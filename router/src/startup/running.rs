@@ -72,6 +72,12 @@ impl Vital {
     }
 }
 
+/// The thread that runs the ledger of pending deletes. It ends when `ended` becomes true or is dropped.
+pub(crate) struct LedgerThread {
+    pub ended: watch::Sender<bool>,
+    pub thread: JoinHandle<()>,
+}
+
 /// A running router: its listening addresses and the handles of its threads.
 pub(crate) struct Running {
     pub addr: SocketAddr,
@@ -83,7 +89,7 @@ pub(crate) struct Running {
     pub vital: Vital,
     pub workers: Vec<JoinHandle<()>>,
     pub background: Option<JoinHandle<()>>,
-    pub ledger: Option<super::ledger::LedgerThread>,
+    pub ledger: Option<LedgerThread>,
     /// Embedded nodes outlive the workers that send them requests.
     pub nodes: Vec<cache_node::embedded::Handle>,
 }

@@ -298,7 +298,7 @@ impl<S: Socket> Connection<'_, S> {
         self.serve_up_to(self.node.config.requests_per_turn, scratch)
     }
 
-    /// Executes one request and records its latency. Later requests run in the next batch.
+    /// Executes only the first of the pipelined requests, so that its latency can be sampled.
     #[cold]
     fn serve_timed(&mut self, scratch: &mut Buffers) -> ServeOutcome {
         let (batches, since) = scratch.last_sample;

@@ -230,8 +230,8 @@ impl Connection {
             method => method,
         };
         let password = url.password.as_bytes();
-        // If we do not know this method, send an empty response. The server then asks again with the user's
-        // method.
+        // Send an empty response to an unknown authentication method. MySQL then asks again with the method of
+        // the account.
         let answer = proof(&method, password, &salt).unwrap_or_default();
         let mut out = BytesMut::new();
         let tls = if self.sequence == 2 { SSL } else { 0 };

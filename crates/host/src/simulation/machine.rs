@@ -161,7 +161,7 @@ impl Machine {
         self.state(|state| state.disk_state = disk_state);
     }
 
-    /// A copy of all files.
+    /// A snapshot of all files on the simulated machine's disk.
     pub fn disk_image(self) -> DiskImage {
         self.state(|state| state.disk.clone())
     }

@@ -100,8 +100,8 @@ pub(crate) struct Driver {
     /// The earliest time for the next control action after one has failed.
     pub(super) rests_until: Option<Instant>,
 
-    /// Whether the router has pool records to route by, from this run or from its saved state. Always true
-    /// without a coordinator.
+    /// Whether the router knows its cluster's lists of servers, from the coordinator or from its state folder.
+    /// Always true without a coordinator.
     pub(super) has_records: bool,
     /// Whether the configuration in use must be rebuilt, because DNS results, ejected servers or the router's
     /// own configuration have changed.
