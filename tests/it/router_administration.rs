@@ -140,20 +140,15 @@ fn a_config_map_that_is_swapped_under_load_costs_no_request() {
     let file = path.display().to_string();
     let router = Process::start(Program::Router, &["-c", &file, "--config-poll", "50ms"]);
     let load = Load::start(router.addr(), &Plan::default());
-    let epoch = || -> f64 {
-        let metrics = scrape::metrics(router.admin());
-        scrape::sum(&metrics, "router_config_epoch", &[])
-    };
     for round in 2..8 {
-        let before = epoch();
         let servers: &[&Process] = if round % 2 == 0 { &[&one, &two] } else { &[&one] };
         publish(folder.path(), &format!("..{round}"), &config(servers));
         eventually(PATIENCE, "the swap is seen", || {
-            let seen = epoch();
-            if seen > before {
+            let (_, topology) = scrape::get(router.admin(), "/topology");
+            if topology.contains(&two.addr().to_string()) == (servers.len() == 2) {
                 Ok(())
             } else {
-                Err(seen.to_string())
+                Err(topology)
             }
         });
         load.run_for(200);

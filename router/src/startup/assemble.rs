@@ -110,12 +110,15 @@ impl Checked {
             name: options.cluster.clone(),
             ..Cluster::default()
         });
+        // No worker uses this configuration. The driver builds the first one from it.
+        let mut config = self.config;
+        config.epoch = 0;
         let shared = Arc::new(Shared {
             settings: self.settings,
             live: self.live,
             registry: Arc::default(),
             users: self.users,
-            config: ArcSwap::from_pointee(self.config),
+            config: ArcSwap::from_pointee(config),
             status: Mutex::new(self.status),
             gate: Arc::default(),
             drained: Mutex::default(),

@@ -3,10 +3,15 @@
 //! A machine runs one process at a time, which is a set of tasks. Time stands still while any task can run, and
 //! then jumps to the next timer. The seed chooses which process runs next. Other threads are not affected.
 
+mod dice;
 mod disk;
+mod disk_image;
 mod machine;
+mod machine_state;
 mod network;
+mod sockets;
 mod stream;
+mod wakeups;
 mod world;
 
 #[cfg(test)]
@@ -23,13 +28,16 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
+pub use dice::Dice;
 pub(crate) use disk::serve_disk;
-pub use disk::{DiskImage, DiskState};
-pub use machine::Machine;
-pub use network::{Connection, Direction, Link};
+pub use disk_image::{DiskImage, DiskState};
+pub use machine_state::Machine;
+pub use network::{Connection, Direction};
+pub use sockets::Link;
 pub use stream::{Listener, Stream, connect};
-use world::{Deferred, Event, World, with};
-pub use world::{Dice, is_running};
+use wakeups::Deferred;
+pub use world::is_running;
+use world::{Event, World, with};
 
 /// The Unix time at which every simulation begins.
 const BEGINNING: Duration = Duration::from_secs(1_800_000_000);

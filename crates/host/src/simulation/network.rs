@@ -1,28 +1,15 @@
 //! Links between machines, and the bytes on their way. Connections keep their order, as TCP does.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::Hash;
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::machine::Machine;
+use super::machine_state::Machine;
+use super::sockets::{End, Link, Segment};
 use super::world::{Event, World, with};
 
 /// One write in this many arrives in two pieces.
 const SPLIT_ONE_IN: usize = 32;
-
-/// What happens to the bytes that one machine sends to another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Link {
-    #[default]
-    Open,
-    /// The bytes arrive with this extra delay.
-    Slow(Duration),
-    /// The bytes wait at the sender until the link opens again.
-    Holds,
-    /// Connections between the two machines are reset, and new ones are refused.
-    Refuses,
-}
 
 /// A direction of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,102 +21,6 @@ pub enum Direction {
 /// An open connection, as the target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connection(usize);
-
-/// One end of a connection: its number, and 0 for the client or 1 for the server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct End(pub(super) usize, pub(super) usize);
-
-impl End {
-    pub(super) const fn other(self) -> Self {
-        Self(self.0, 1 - self.1)
-    }
-}
-
-#[derive(Debug, Hash)]
-pub(super) enum Segment {
-    Bytes(Vec<u8>),
-    Finish,
-    Reset,
-}
-
-/// The state of one end.
-pub(super) struct Socket {
-    pub(super) machine: Machine,
-    pub(super) is_open: bool,
-    pub(super) received: VecDeque<u8>,
-    pub(super) is_finished: bool,
-    pub(super) is_reset: bool,
-    pub(super) reader: Option<Waker>,
-    /// What this end has sent, and when it can arrive.
-    sent: VecDeque<(Instant, Segment)>,
-    stuck_until: Option<Instant>,
-    cut_after_bytes: Option<usize>,
-}
-
-impl Socket {
-    pub(super) const fn new(machine: Machine) -> Self {
-        Self {
-            machine,
-            is_open: true,
-            received: VecDeque::new(),
-            is_finished: false,
-            is_reset: false,
-            reader: None,
-            sent: VecDeque::new(),
-            stuck_until: None,
-            cut_after_bytes: None,
-        }
-    }
-
-    fn wake(&mut self) {
-        if let Some(reader) = self.reader.take() {
-            reader.wake();
-        }
-    }
-}
-
-/// The connections that a listener has not accepted yet.
-#[derive(Default)]
-pub(super) struct Backlog {
-    pub(super) waiting: VecDeque<End>,
-    pub(super) acceptor: Option<Waker>,
-}
-
-#[derive(Default)]
-pub(super) struct Network {
-    pub(super) connections: Vec<[Socket; 2]>,
-    pub(super) listeners: BTreeMap<(Machine, u16), Backlog>,
-    /// Tasks that wait for a link before they can connect.
-    pub(super) connecting: Vec<Waker>,
-    links: BTreeMap<(Machine, Machine), Link>,
-    traffic: DefaultHasher,
-}
-
-impl Network {
-    pub(super) fn fingerprint(&self) -> u64 {
-        self.traffic.finish()
-    }
-
-    pub(super) fn socket(&mut self, end: End) -> &mut Socket {
-        &mut self.connections[end.0][end.1]
-    }
-
-    fn between(&self, client: Machine, server: Machine) -> Vec<usize> {
-        let is_it = |number: &usize| {
-            let [near, far] = &self.connections[*number];
-            (near.machine, far.machine) == (client, server) && (near.is_open || far.is_open)
-        };
-        (0..self.connections.len()).filter(is_it).collect()
-    }
-
-    fn cut(&mut self, connection: usize) {
-        for socket in &mut self.connections[connection] {
-            socket.sent.clear();
-            socket.is_reset = true;
-            socket.wake();
-        }
-    }
-}
 
 impl Machine {
     /// Sets the link from this machine to `other`. The way back is a link of its own.

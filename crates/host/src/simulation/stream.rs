@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::machine::Machine;
-use super::network::{Backlog, End, Link, Segment, Socket};
+use super::machine_state::Machine;
+use super::sockets::{Backlog, End, Link, Segment, Socket};
 use super::world::{is_running, with};
 
 /// One end of a simulated TCP connection. Its send buffer never fills.

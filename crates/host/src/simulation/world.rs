@@ -2,16 +2,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Wake, Waker};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use tokio::task::LocalSet;
 
 use super::Setup;
-use super::machine::{Machine, MachineState};
-use super::network::Network;
+use super::dice::Dice;
+use super::machine_state::{Machine, MachineState};
+use super::sockets::Network;
+use super::wakeups::{Deferred, Wakeups};
 
 thread_local! {
     static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
@@ -26,37 +28,6 @@ pub fn is_running() -> bool {
 
 pub(super) fn with<T>(work: impl FnOnce(&mut World) -> T) -> T {
     WORLD.with_borrow_mut(|world| work(world.as_mut().expect("a simulation runs on this thread")))
-}
-
-/// Seeded random numbers (SplitMix64). The sequence never changes, so a seed keeps its meaning.
-#[derive(Debug, Clone)]
-pub struct Dice(pub u64);
-
-impl Dice {
-    pub const fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number from 0 up to, but not including, `n`.
-    pub fn below(&mut self, n: usize) -> usize {
-        usize::try_from(self.roll() % n.max(1) as u64).unwrap_or(0)
-    }
-
-    pub fn one_in(&mut self, n: usize) -> bool {
-        self.below(n) == 0
-    }
-
-    pub fn pick<T: Clone>(&mut self, among: &[T]) -> T {
-        among[self.below(among.len())].clone()
-    }
-
-    /// A time from zero up to and including `ms` milliseconds.
-    pub const fn millis_up_to(&mut self, ms: u64) -> Duration {
-        Duration::from_millis(self.roll() % (ms + 1))
-    }
 }
 
 pub(super) enum Event {
@@ -193,71 +164,12 @@ impl World {
     }
 }
 
-/// The state that wakers share with the scheduler. It is separate because wakers run while the simulation's
-/// main state is borrowed.
-#[derive(Default)]
-pub(super) struct Wakeups {
-    /// The scheduler will look for work before it sleeps.
-    is_awake: AtomicBool,
-    state: Mutex<Woken>,
-}
-
-#[derive(Default)]
-struct Woken {
-    scheduler: Option<Waker>,
-    deferred: Vec<Arc<Deferred>>,
-}
-
-impl Wakeups {
-    fn lock(&self) -> MutexGuard<'_, Woken> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn wake_scheduler(&self) {
-        if !self.is_awake.swap(true, Ordering::Relaxed)
-            && let Some(scheduler) = &self.lock().scheduler
-        {
-            scheduler.wake_by_ref();
-        }
-    }
-}
-
-/// The waker of a process.
-pub(super) struct Signal {
-    pub(super) is_set: AtomicBool,
-    pub(super) wakeups: Arc<Wakeups>,
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Self>) {
-        self.is_set.store(true, Ordering::Relaxed);
-        self.wakeups.wake_scheduler();
-    }
-}
-
-/// A waker that delays its wake-up until the running process yields. Such tasks are then woken in the order in
-/// which they were created.
-pub(super) struct Deferred {
-    serial: u64,
-    waker: Waker,
-    wakeups: std::sync::Weak<Wakeups>,
-}
-
 impl Deferred {
     pub(super) fn new(world: &mut World, waker: Waker) -> Self {
         Self {
             serial: world.next_serial(),
             waker,
             wakeups: Arc::downgrade(&world.wakeups),
-        }
-    }
-}
-
-impl Wake for Deferred {
-    fn wake(self: Arc<Self>) {
-        if let Some(wakeups) = self.wakeups.upgrade() {
-            wakeups.lock().deferred.push(self);
-            wakeups.wake_scheduler();
         }
     }
 }

@@ -194,7 +194,6 @@ impl Driver {
                 .ask(&config.queries, crate::route::tree::NAMES_PATIENCE);
             config = self.builder.build(&base, &self.layout, &self.seen.followed)?;
         }
-        config.epoch = 1;
         Ok(config)
     }
 }

@@ -79,8 +79,9 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         },
         max_bytes,
     });
-    checker.live.near_caches.add(&store);
+    let in_use = Arc::clone(&checker.live.near_caches);
     Ok(Blueprint::new(move |builder| {
+        in_use.add(&store);
         Rc::new(NearCacheRoute {
             target: builder.once(&settings.target),
             store: Arc::clone(&store),
