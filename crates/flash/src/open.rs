@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
 
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use tracing::warn;
 
@@ -311,7 +310,7 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
         TryLockError::Error(cause) => failed(cause),
     })?;
     let size_bytes = slots_of(settings) * SEGMENT_BYTES as u64;
-    match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, size_bytes) {
+    match reserve(&file, size_bytes) {
         Ok(()) => {}
         Err(Errno::NOSPC | Errno::DQUOT) => {
             // Give back what was reserved until the file system was full.
@@ -327,6 +326,17 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
         Err(errno) => return Err(failed(errno.into())),
     }
     Ok(file)
+}
+
+/// Reserves disk space for `file` without changing its length.
+#[cfg(target_os = "linux")]
+fn reserve(file: &File, size_bytes: u64) -> Result<(), Errno> {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, size_bytes)
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn reserve(_file: &File, _size_bytes: u64) -> Result<(), Errno> {
+    Err(Errno::NOTSUP)
 }
 
 /// Loads the saved index and deletes its file, which would be stale after a crash of this process.

@@ -116,7 +116,7 @@ impl About {
         recorded.map(&of).sum::<f64>() / self.sum(&of)
     }
 
-    /// Inserts the comment lines into a text of [`trace`](super::trace).
+    /// Inserts the comment lines into a text of [`trace`](super::trace()).
     #[must_use]
     pub fn added_to(&self, trace: &str) -> String {
         let hash = self
