@@ -336,7 +336,7 @@ fn reserve(file: &File, size_bytes: u64) -> Result<(), Errno> {
 
 #[cfg(not(target_os = "linux"))]
 const fn reserve(_file: &File, _size_bytes: u64) -> Result<(), Errno> {
-    Err(Errno::NOTSUP)
+    Err(Errno::NOSYS)
 }
 
 /// Loads the saved index and deletes its file, which would be stale after a crash of this process.
