@@ -226,7 +226,7 @@ impl Exchange {
         self.apply_reports(books);
         predecessors
             .iter()
-            .for_each(|process| self.take_over(books, process, now));
+            .for_each(|process| self.take_over(books, process, true, now));
         books.wakers.statement_changed();
     }
 
@@ -362,13 +362,22 @@ impl Exchange {
         } else {
             patience + STAND_IN_AFTER
         };
+        // A router may see the last announcement of an ended process late, or see one that its successor never saw.
+        let succeeded: BTreeSet<String> = self
+            .others
+            .keys()
+            .filter(|process| self.has_notices_of(process) && self.has_successor(process, sessions))
+            .cloned()
+            .collect();
         let mut gone = BTreeSet::new();
         for (process, other) in &mut self.others {
             other.missing_since = other
                 .missing_since
                 .or(Some(now))
                 .filter(|_| !sessions.contains(process));
-            let is_overdue = other.missing_since.is_some_and(|since| since + patience <= now);
+            let is_overdue = other
+                .missing_since
+                .is_some_and(|since| succeeded.contains(process) || since + patience <= now);
             let is_replaced = self
                 .replaces
                 .get(process)
@@ -377,21 +386,30 @@ impl Exchange {
                 gone.insert(process.clone());
             }
         }
-        gone.iter()
-            .for_each(|process| self.take_over(books, process, now));
+        for process in &gone {
+            self.take_over(books, process, succeeded.contains(process), now);
+        }
         gone
     }
 
-    /// Takes over the unfinished pending deletes of a router process that has ended.
-    fn take_over(&mut self, books: &mut Books, process: &String, now: Instant) {
+    /// Whether a running process other than `process` has the same state folder, and has announced its pending
+    /// deletes.
+    fn has_successor(&self, process: &str, sessions: &BTreeSet<&String>) -> bool {
+        let router_of = |process: &str| self.others.get(process).map(|other| &other.statement.router);
+        router_of(process).is_some_and(|router| {
+            let is_successor = |running: &&String| *running != process && router_of(running) == Some(router);
+            !router.is_empty() && (*router == self.own.router || sessions.iter().any(is_successor))
+        })
+    }
+
+    /// Takes over the unfinished pending deletes of a router process that has ended. If it has a successor, that
+    /// one's state files hold the keys that were not announced.
+    fn take_over(&mut self, books: &mut Books, process: &String, has_successor: bool, now: Instant) {
         let Some(other) = self.others.get_mut(process).filter(|other| other.has_notices()) else {
             return;
         };
         other.replaced = other.statement.version;
         self.replaces.insert(process.clone(), (other.replaced, now));
-        // If the ended process was an earlier run of this router, the state files already hold the keys that it
-        // did not announce.
-        let is_predecessor = !self.own.router.is_empty() && other.statement.router == self.own.router;
         let now_unix = clock::unix().as_secs();
         for number in 0..books.accounts.len() {
             let Some(foreign) = books.accounts[number].foreign.remove(process) else {
@@ -400,7 +418,7 @@ impl Exchange {
             for key in foreign.notice.keys.iter().filter(|_| foreign.has_keys()) {
                 books.carry_over(number, &key.0);
             }
-            if foreign.notice.whole && !is_predecessor {
+            if foreign.notice.whole && !has_successor {
                 warn!(
                     server = books.accounts[number].name,
                     "a router with pending deletes for this server has disappeared: the server is emptied"

@@ -193,3 +193,25 @@ fn a_restarted_router_replaces_its_statement_and_empties_nothing() {
     b.hears(&second.says());
     assert_eq!([&second, &b].map(Router::refuses), ["a", "a"]);
 }
+
+#[test]
+fn a_late_statement_of_a_restarted_router_closes_the_server_only_until_its_session_ends() {
+    for hearer in [0, 1] {
+        let [mut first, second, b] = ["a-1", "a-2", "b"].map(Router::new);
+        let mut running = [second, b];
+        first.books.add(0, b"b");
+        running[0].hears(&first.says());
+        let successor = running[0].says();
+        running[1].hears(&successor);
+        let router = &mut running[hearer];
+        router.hears(&first.closes_the_server());
+        let processes = ["a-1", "a-2", "b"].map(String::from);
+        for (sessions, refused) in [(&processes[..], "abc"), (&processes[1..], "ab")] {
+            let sessions = sessions.iter().collect();
+            router
+                .exchange
+                .bury(&mut router.books, &sessions, DEAD_AFTER, router.now);
+            assert_eq!(router.refuses(), refused, "router {hearer}");
+        }
+    }
+}
