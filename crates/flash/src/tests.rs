@@ -239,22 +239,33 @@ fn a_scan_visits_every_item_that_can_be_found_once() {
             settle(&flash);
         }
     }
-    let mut seen: HashMap<Vec<u8>, u32> = HashMap::new();
-    let mut next = Some(0);
-    while let Some(from) = next {
-        next = flash
-            .scan(from, |record| {
-                *seen.entry(record.key().to_vec()).or_default() += 1
-            })
-            .unwrap();
-    }
-    let known = (0..6_000)
-        .filter(|number| get(&flash, format!("key:{number}").as_bytes()).is_some())
-        .count();
+    // The cleaner may still move or drop items, and a scan visits a moved item twice. Scan while it rests.
+    let state = || {
+        let head = flash.shared.log.lock().head();
+        (head, flash.figures().items)
+    };
+    let (seen, known, items) = loop {
+        let before = state();
+        let mut seen: HashMap<Vec<u8>, u32> = HashMap::new();
+        let mut next = Some(0);
+        while let Some(from) = next {
+            next = flash
+                .scan(from, |record| {
+                    *seen.entry(record.key().to_vec()).or_default() += 1
+                })
+                .unwrap();
+        }
+        let known = (0..6_000)
+            .filter(|number| get(&flash, format!("key:{number}").as_bytes()).is_some())
+            .count();
+        if state() == before {
+            break (seen, known, before.1);
+        }
+    };
     assert!(known > 1_000, "{known}");
     assert_eq!(seen.len(), known);
     assert!(seen.values().all(|times| *times == 1));
-    assert_eq!(flash.figures().items, known as u64);
+    assert_eq!(items, known as u64);
 }
 
 #[test]
