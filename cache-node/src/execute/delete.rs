@@ -65,8 +65,8 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
     outcome
 }
 
-/// Deletes an item, and does not take it back into memory if it is on flash. Only its record tells whether it has
-/// expired, and whether the entry of the index belongs to this key at all.
+/// Deletes an item without moving it from flash back into memory. The flash index holds neither the key nor the
+/// expiry time, so the reply depends on the item's record on the drive.
 fn remove(cx: &Context<'_>, lookup: Lookup<'_>, is_silent: bool) -> Result<Updated<Outcome>, Failure> {
     let store = cx.store();
     let done = store.update(lookup, cx.at, Read::Peek, b"", |item| {

@@ -1,7 +1,7 @@
 //! The folders in which a node's items survive a restart (`--persist`, `--flash`), and the identity of these items.
 //!
 //! The **contents id** is new whenever the node starts without its former items. The **generation** grows at each
-//! start and each orderly stop. Routers read both in `stats`, to tell the same contents from a snapshot.
+//! start and each orderly stop. Routers read both in `stats`, to detect a node restored from an old snapshot.
 
 mod absence;
 mod away;

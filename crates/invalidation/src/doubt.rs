@@ -16,8 +16,8 @@ use crate::statement::LateWrites;
 
 /// A write that has not arrived after this time counts as lost.
 pub(crate) const LATE_MAX: Duration = Duration::from_secs(300);
-/// How long the router waits for late replies on an open connection before it tells the server to cut that
-/// connection off (fence it).
+/// How long the router waits for the reply to a timed-out write. It then asks the server to close that
+/// connection, so that the write can no longer run.
 pub(crate) const FENCE_AFTER: Duration = Duration::from_secs(1);
 
 /// The state of the connection that carried the writes.

@@ -38,7 +38,7 @@ impl<'a> Real<'a> {
         }
     }
 
-    /// Runs gets and returns their hit rate. `hear` gets the time, server, key and result of each.
+    /// Runs gets and returns their hit rate. Calls `hear` with each get's time, server, key and result.
     fn run(&mut self, gets: u64, mut hear: impl FnMut(u64, usize, &str, bool)) -> f64 {
         let servers = self.members.iter().map(|member| Server::new(&member.name));
         let placement = Placement::new(&Topology::new(HashKind::Rendezvous, servers)).unwrap();

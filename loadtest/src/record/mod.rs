@@ -23,7 +23,7 @@ use crate::workload::trace::{self, Op};
 
 /// The header line of a recording. It has two columns more than other traces, for [`Seen`].
 pub const HEADER: &str = "time_s,key,size,op,ttl,status,group\n";
-/// Number of prefixes that are told apart while a server is watched, and in the trace.
+/// The most key prefixes that `record` counts separately, and the most that it names in the trace.
 const PREFIXES_MAX: usize = 1_000;
 const GROUPS_MAX: usize = 12;
 

@@ -90,7 +90,7 @@ impl History {
             .push(number);
     }
 
-    /// Judges a hit. It is an error if nobody wrote this value for this key.
+    /// Checks the value that a get returned. Fails if no client wrote this value for this key.
     pub(super) fn read(
         &mut self,
         key: &str,
