@@ -172,7 +172,11 @@ fn one_shot_output(options: &Options) -> Option<Result<String, String>> {
         check_places(options)?;
         let config = configuration(options)?;
         let ignored = config.ignored.iter().map(|what| format!("ignored: {what}\n"));
-        Ok(ignored.chain(["config ok\n".to_owned(), cold(&config)]).collect())
+        let advice = config.advice.iter().map(|what| format!("advice: {what}\n"));
+        Ok(ignored
+            .chain(["config ok\n".to_owned(), cold(&config)])
+            .chain(advice)
+            .collect())
     };
     options.check_config.then(checked)
 }
@@ -234,12 +238,20 @@ fn writable(folder: &Path) -> std::io::Result<()> {
 
 /// Returns a warning line for each pool in which a change of servers causes misses.
 fn cold(config: &Config) -> String {
-    let hashed = config.pools.iter().filter(|view| view.hashed.is_some());
+    let hashed = config
+        .pools
+        .iter()
+        .filter(|view| view.hashed.is_some() || view.is_replicated());
     let cold = hashed.filter(|view| view.ring().is_none() || !config.is_alone(view));
     let line = |view: &PoolView| {
         let why = "its keys are placed in more than one way";
+        let also = if view.copies() > 1 {
+            " and its copies are not refilled"
+        } else {
+            ""
+        };
         format!(
-            "pool {}: a change of its servers causes misses, because {why}\n",
+            "pool {}: a change of its servers causes misses{also}, because {why}\n",
             view.pool.name
         )
     };

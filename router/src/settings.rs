@@ -108,6 +108,7 @@ fn defaults(options: &Options, tls: &Tls) -> Defaults {
         connect_timeout: options.connect_timeout,
         timeouts_until_tko: options.timeouts_until_tko,
         host_id: host_id(),
+        zone: options.zone.clone(),
         connections: options.connections_per_server,
         tls: ServerTls {
             name: options.tls_server_name.clone(),

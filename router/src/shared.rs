@@ -65,6 +65,18 @@ pub(crate) struct Progress {
     pub unclean: usize,
     /// Warnings about the last change.
     pub notes: BTreeSet<String>,
+    /// The copies of each pool that has several, by pool name.
+    pub copies: BTreeMap<String, PoolCopies>,
+}
+
+/// How many copies a pool should have of each key, and how many it has.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub(crate) struct PoolCopies {
+    pub wanted: usize,
+    /// The fewest copies that any key has on servers that answer and lack nothing.
+    pub full: usize,
+    /// The names of the servers that are being refilled.
+    pub filling: Vec<String>,
 }
 
 impl Default for Progress {
@@ -81,6 +93,7 @@ impl Default for Progress {
             withheld: BTreeSet::new(),
             unclean: 0,
             notes: BTreeSet::new(),
+            copies: BTreeMap::new(),
         }
     }
 }

@@ -21,6 +21,7 @@
 //! same owner for a key. No hash uses a per-process seed.
 
 mod server;
+mod spread;
 
 mod hash;
 
@@ -34,8 +35,10 @@ pub use hash::error::PlacementError;
 pub use hash::hash_stop::hashed_part;
 pub use hash::key_hash::KeyHash;
 pub use hash::kind::{HashKind, UnknownHash};
+pub use hash::owners::Owners;
 pub use hash::placement::Placement;
 pub use hash::preference::Preference;
 pub use hash::spooky::spooky64;
 pub use hash::topology::Topology;
 pub use server::{Server, Weight, WeightError};
+pub use spread::Spread;

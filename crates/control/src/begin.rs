@@ -6,16 +6,13 @@ use std::time::Duration;
 use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
 use coordination::records::{PoolRecord, Seen, Want};
 
-use crate::change::differs;
+use crate::change::{FENCES_MAX, differs, has_copies};
 use crate::decision::{Cleaning, Items, Outcome};
 use crate::observed::Move;
 use crate::round::Round;
 use crate::vetting::{self, Probes};
-use crate::{cleaning, wishes};
+use crate::{cleaning, copies, wishes};
 
-/// After this many aborted attempts, a server list change runs without copying items. It then does not have to
-/// wait for requests in flight.
-pub(crate) const FENCES_MAX: u32 = 3;
 /// The delay before an aborted server list change is retried, for a single router and for a cluster.
 const REST_ALONE: Duration = Duration::from_secs(1);
 const REST_IN_CLUSTER: Duration = Duration::from_secs(5);
@@ -78,6 +75,9 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
 fn fulfil(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, want: &Seen<Want>) {
     let mut next = wishes::granted(seen.record.clone(), &want.record);
     next.withdrawn = 0;
+    if !want.record.back {
+        next.spread = want.record.spread_after(&seen.record);
+    }
     if want.record.force && !want.record.back {
         next.ring.unproven.clear();
     }
@@ -181,7 +181,8 @@ fn prepare(
         }
         *cleaner = cleaner.cleaned(&server.address);
     }
-    if !(may_begin(round, pool, record) && are_clean) {
+    let is_understood = !has_copies(record, want) || copies::are_understood(round);
+    if !(may_begin(round, pool, record) && are_clean && is_understood) {
         return None;
     }
     round.decision.notes.extend(notes);
@@ -267,13 +268,16 @@ fn fence(round: &Round<'_>, record: &PoolRecord, want: &Want, probes: &Probes<'_
     let mut ring = record.fence(hash, want.servers.clone(), want.from.clone());
     ring.found.clone_from(&want.found);
     // Proxies may lead to the same servers, so that a key has nowhere to move.
-    ring.cold = want.cold || record.withdrawn >= FENCES_MAX || probes.have_proxy();
+    let is_stuck = record.withdrawn >= FENCES_MAX && !has_copies(record, want);
+    ring.cold = want.cold || is_stuck || probes.have_proxy();
     if changes(round) > 0 {
         ring.format = FORMAT_OF_SEVERAL;
     }
     let old = addresses(&record.new).into_iter();
     let next = PoolRecord {
         old_hash: (ring.hash != record.hash).then(|| record.hash.clone()),
+        spread: want.spread_after(record),
+        old_spread: record.spread.clone(),
         silent: old.filter(|address| probes.is_silent(address)).collect(),
         ..record.with(ring)
     };

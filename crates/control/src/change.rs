@@ -4,11 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, addresses};
-use coordination::records::{PoolRecord, Router, Seen, Want};
+use coordination::records::{PoolRecord, Seen, Want};
 
+use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
+use crate::routes;
 
+/// After this many aborted attempts, a change of servers is not aborted again. With one copy it runs without copying
+/// items, and then need not wait for requests in flight. With several copies it waits for them.
+pub(crate) const FENCES_MAX: u32 = 3;
 /// The delay before a failed copy of items to their new servers is retried.
 const COPY_REST: Duration = Duration::from_secs(1);
 /// How long a copy may keep failing while another change waits.
@@ -16,28 +21,55 @@ const FAILING_MAX: Duration = Duration::from_secs(10);
 /// How long the copy phase (`pull`) lasts if a server cannot list its keys or accept copies. Meanwhile, items
 /// are copied when clients read them.
 const STAYS_OPEN: Duration = Duration::from_secs(60);
+const GO_ON_COLD: &str = r#"To go on without these items, send the same list with "how": "cold""#;
 
-/// Whether the request `want` has another server list or hash than the pool's record.
+/// Whether the request `want` places keys in another way than the pool's record.
 pub fn differs(want: &Want, record: &PoolRecord) -> bool {
-    want.servers != record.new || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
+    want.servers != record.new
+        || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
+        || !want.spread_after(record).places_like(&record.spread)
 }
 
-pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+/// Whether a key has several owners, now or after `want`.
+pub(crate) fn has_copies(record: &PoolRecord, want: &Want) -> bool {
+    record.has_copies() || want.spread_after(record).copies > 1
+}
+
+/// How far the items of a change are copied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Copied {
+    NotYet,
+    /// The change goes on, although items are left.
+    Partly,
+    All,
+}
+
+/// Takes the next step of a change. `is_watched` says whether the record knows what each server holds.
+pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, is_watched: bool) {
     let (record, view) = (&seen.record, round.view);
     let want = view.wants.get(pool).map(|want| &want.record);
     if want.is_some_and(|want| want.back && want.servers == record.old)
         && let Some(back) = record.taken_back()
     {
-        return enter(round, pool, seen, back, record.withdrawn);
+        return enter(round, pool, seen, back, (record.withdrawn, Copied::NotYet));
     }
     let began = round.since(format!("phase/{pool}/{}", record.epoch));
     let are_listed = !round.has_unlisted_router();
     let confirmed = are_listed && view.unconfirmed(seen.revision).next().is_none();
+    let copied = match record.phase {
+        Phase::Pull => copy(round, pool, record, want, confirmed && is_watched),
+        _ => Copied::NotYet,
+    };
+    let is_patient = record.has_copies() && record.withdrawn >= FENCES_MAX;
     let progress = Progress {
-        heard: are_listed && view.is_heard(seen.revision),
+        // With copies, an unfinished request could leave an old value that a read then copies to a new owner.
+        heard: are_listed && view.is_heard(seen.revision) && (confirmed || !record.has_copies()),
         confirmed,
-        copied: record.phase == Phase::Pull && copy(round, pool, record, want, confirmed),
-        lasted: round.now.saturating_duration_since(began),
+        copied: copied != Copied::NotYet,
+        lasted: match is_patient {
+            true => Duration::ZERO,
+            false => round.now.saturating_duration_since(began),
+        },
     };
     if record.phase == Phase::Fence {
         round.has_come(began + FENCE_MAX);
@@ -47,17 +79,39 @@ pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) 
     };
     let is_withdrawn = !confirmed && next.phase == Phase::Steady;
     let withdrawn = if is_withdrawn { record.withdrawn + 1 } else { 0 };
-    enter(round, pool, seen, next, withdrawn);
+    enter(round, pool, seen, next, (withdrawn, copied));
 }
 
-fn enter(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, ring: ResizeRecord, withdrawn: u32) {
+fn enter(
+    round: &mut Round<'_>,
+    pool: &str,
+    seen: &Seen<PoolRecord>,
+    ring: ResizeRecord,
+    (withdrawn, copied): (u32, Copied),
+) {
     let mut next = seen.record.with(ring);
     next.withdrawn = withdrawn;
+    if next.phase == Phase::Settle {
+        for contents in next.contents.values_mut() {
+            contents.is_full = copied == Copied::All && !contents.is_silent;
+        }
+    }
     if next.phase == Phase::Steady {
         next.silent.clear();
         let goes_back = seen.record.phase == Phase::Fence;
         if let Some(hash) = next.old_hash.take().filter(|_| goes_back) {
             next.ring.hash = hash;
+        }
+        let old_spread = std::mem::take(&mut next.old_spread);
+        if goes_back {
+            next.spread = old_spread;
+        }
+        if seen.record.has_copies() {
+            // The former lists do not say which copies a server had.
+            next.ring.former = None;
+        }
+        if !next.has_copies() {
+            next.contents.clear();
         }
         if round.is_alone() {
             // A single router tracks stale keys itself, also across changes of the hash and the routes. The
@@ -68,42 +122,53 @@ fn enter(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, ring: Resiz
     round.write(("ring", pool), seen.revision, &next);
 }
 
-/// Keeps copying items from the old servers. Returns whether each copy has finished or has been given up.
+/// Keeps copying items from the old servers, if it `may_begin`.
 fn copy(
     round: &mut Round<'_>,
     pool: &str,
     record: &PoolRecord,
     want: Option<&Want>,
-    confirmed: bool,
-) -> bool {
+    may_begin: bool,
+) -> Copied {
     let timer = |what: &str| format!("{what}/{pool}/{}", record.epoch);
-    if round.has_lasted(timer("pull"), round.terms.copy_timeout) || want.is_some_and(|want| want.cold) {
-        return true;
+    let is_needed = leaving_with_the_only_copy(record);
+    let is_late = round.has_lasted(timer("pull"), round.terms.copy_timeout) && is_needed.is_empty();
+    if is_late || want.is_some_and(|want| want.cold) {
+        return Copied::Partly;
     }
-    if !confirmed {
-        return false;
+    if !may_begin {
+        return Copied::NotYet;
     }
-    // New routes have taken the pool away from all routers, or have made it a replicated one.
-    let has_same_routes = |router: &Router| {
-        router
-            .routes
-            .as_ref()
-            .is_some_and(|routes| routes.shape == round.seen.routes.shape)
-    };
-    if !round.seen.pools.contains_key(pool) && round.view.routers().all(has_same_routes) {
-        return true;
+    // New routes have taken the pool away from all routers.
+    if !round.seen.pools.contains_key(pool) && routes::are_same_everywhere(round) {
+        return Copied::Partly;
+    }
+    let targets = copies::targets(record);
+    if record.is_replicated() && targets.filling.is_empty() {
+        return Copied::All;
     }
     let is_awaited = want.is_some_and(|want| differs(want, record));
-    let mut is_complete = true;
+    let (mut done, mut is_over, mut is_busy) = (BTreeSet::new(), true, false);
     for source in addresses(&record.old) {
         let job = Job::Copy {
             pool: pool.to_owned(),
             epoch: record.epoch,
             source: source.clone(),
+            targets: targets.clone(),
         };
         let rest = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_)).then_some(COPY_REST);
-        is_complete &= match round.need(job, rest) {
+        let outcome = round.need(job, rest);
+        is_busy |= outcome.is_none();
+        is_over &= match outcome {
             None => false,
+            Some(Outcome::Failed(why) | Outcome::Refused(why)) if is_needed.contains(&source) => {
+                if round.has_lasted(timer(&source), FAILING_MAX) {
+                    round.delay(format!(
+                        "a server that leaves holds the only full copy: {why}. {GO_ON_COLD}"
+                    ));
+                }
+                false
+            }
             Some(Outcome::Refused(_)) => round.has_lasted(timer("open"), STAYS_OPEN) || is_awaited,
             Some(Outcome::Failed(_)) if record.silent.contains(&source) || host::without("copy again") => {
                 true
@@ -111,14 +176,52 @@ fn copy(
             Some(Outcome::Failed(why)) => {
                 let gives_up = round.has_lasted(timer(&source), FAILING_MAX);
                 if gives_up {
-                    round.delay(format!(
-                        "items are still to be copied: {why}. To go on without them, send the same list with \"how\": \"cold\""
-                    ));
+                    round.delay(format!("items are still to be copied: {why}. {GO_ON_COLD}"));
                 }
                 gives_up && is_awaited
             }
-            Some(_) => true,
+            Some(_) => {
+                done.insert(source);
+                true
+            }
         };
     }
-    is_complete
+    // The items of a server that leaves must not depend on a target that is down.
+    let is_stranded = !is_needed.is_empty() && !survives(record, &targets.silent);
+    if is_stranded {
+        round.delay(format!(
+            "a server that leaves holds the only full copy, and other servers do not answer. {GO_ON_COLD}"
+        ));
+        Copied::NotYet
+    } else if !is_busy && copies::are_enough(record, &record.old, &done) {
+        Copied::All
+    } else if is_over {
+        Copied::Partly
+    } else {
+        Copied::NotYet
+    }
+}
+
+/// The full servers that leave, if the servers that stay do not hold a full copy.
+fn leaving_with_the_only_copy(record: &PoolRecord) -> BTreeSet<String> {
+    let staying = addresses(&record.new);
+    let had_copies = record.is_replicated() || record.old_spread.copies > 1;
+    if !had_copies || Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
+        return BTreeSet::new();
+    }
+    let leaving = &addresses(&record.old) - &staying;
+    let full = leaving
+        .into_iter()
+        .filter(|address| copies::is_full(record, address));
+    full.collect()
+}
+
+/// Whether every key has a new owner that is not `silent`.
+fn survives(record: &PoolRecord, silent: &BTreeSet<String>) -> bool {
+    let mut filled = record.with(record.advanced());
+    filled
+        .contents
+        .values_mut()
+        .for_each(|contents| contents.is_full = true);
+    Copies::of(&filled, |server| !silent.contains(&server.address)).full > 0
 }

@@ -1,8 +1,9 @@
 //! What the router is asked to do, and how jobs end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use coordination::contents::Run;
 use coordination::records::Delay;
 use coordination::store::Swap;
 
@@ -33,13 +34,19 @@ pub enum Action {
     /// Write the next pool record that marks all its servers as possibly stale. When none is left, clear
     /// `Observed::is_suspicious`.
     Distrust(Option<Swap>),
+    /// Write the record that has a server refilled as a whole. Then remove the server from `Observed::gaps`.
+    Refill {
+        pool: String,
+        address: String,
+        swap: Swap,
+    },
     /// Route new requests by the records. Then set `Observed::heard`, and `confirmed` once older requests have ended.
     Follow,
     /// Switch to the new routes that this router has loaded and proposed.
     SwitchRoutes,
 }
 
-/// A background job of a server list change: a probe, a cleanup or a copy. Each run is a single attempt.
+/// A background job that looks at a server, cleans it or copies items. Each run is a single attempt.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {
     /// Ask whether a server answers, and how many items it has.
@@ -53,7 +60,43 @@ pub enum Job {
         pool: String,
         epoch: u64,
         source: String,
+        targets: Targets,
     },
+    /// Poll a server of a pool with copies, until the outcome differs from the last one.
+    Watch {
+        pool: String,
+        address: String,
+    },
+    /// Copy the items of the server `source` to those of their other owners that are filling.
+    Fill {
+        pool: String,
+        source: String,
+        filling: BTreeMap<String, Run>,
+    },
+    /// Copy the keys whose writes through this router have missed a server.
+    Mend {
+        pool: String,
+        address: String,
+    },
+}
+
+impl Job {
+    /// The pool in which this job copies items, if it does.
+    pub const fn copies_in(&self) -> Option<&String> {
+        match self {
+            Self::Copy { pool, .. } | Self::Fill { pool, .. } | Self::Mend { pool, .. } => Some(pool),
+            Self::Probe { .. } | Self::Clean(_) | Self::Watch { .. } => None,
+        }
+    }
+}
+
+/// In a pool with copies, the servers that a copy treats in a special way, by address.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Targets {
+    /// These get all keys that they own, not only the new ones. After a restart, the job is another one.
+    pub filling: BTreeMap<String, Run>,
+    /// These do not answer, and are refilled later.
+    pub silent: BTreeSet<String>,
 }
 
 /// A job that deletes stale items from one server.
@@ -93,6 +136,8 @@ pub enum Outcome {
         count: u64,
         are_saved: bool,
     },
+    /// The watched server answers.
+    Runs(Run),
     /// The probed server is a proxy, so its items belong to other servers.
     Proxy,
     /// The server answers, but cannot or must not do the job.

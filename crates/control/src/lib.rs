@@ -24,13 +24,18 @@ mod observed;
 
 mod round;
 
-mod change;
+mod copies;
+
 mod cleaning;
 mod vetting;
+
+mod routes;
+
+mod change;
+
 mod wishes;
 
 mod begin;
-mod routes;
 
 mod member;
 
@@ -38,7 +43,8 @@ mod member;
 mod tests;
 
 pub use change::differs;
-pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome};
+pub use copies::Copies;
+pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
 pub use member::{LEAVE_MAX, next};
 pub use observed::{Mode, Move, Observed, Offer, Pool, Terms};
 pub use round::Timers;

@@ -7,14 +7,14 @@
 use std::time::{Duration, Instant};
 
 use cluster::transition::Phase;
-use coordination::records::{KNOWS, OnPartition, Router, View};
+use coordination::records::{KNOWS, OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
 use crate::observed::{Observed, Terms};
 use crate::round::{Round, Timers};
 pub use crate::wishes::LEAVE_MAX;
-use crate::{begin, change, cleaning, routes, wishes};
+use crate::{begin, change, cleaning, copies, routes, wishes};
 
 /// Decides what the router does next. Without a live coordinator session, it only deletes the stale items that
 /// it tracks itself.
@@ -55,6 +55,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
             round.act(Action::Distrust(distrust(round)));
         }
         wishes::submit(round);
+        copies::mend(round);
     }
     let before = round.decision.action.take();
     if !seen.is_astray {
@@ -91,6 +92,8 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
         .pools
         .iter()
         .filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
+    let pools = seen.pools.iter();
+    let copies = pools.filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
     Router {
         name: round.terms.name.clone(),
         knows: KNOWS,
@@ -100,6 +103,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
         confirmed: if seen.is_astray { 0 } else { seen.confirmed },
         on_partition: round.terms.on_partition,
         finds: finds.collect(),
+        copies: copies.collect(),
         waits: Vec::new(),
         waits_for_force: Vec::new(),
         routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),
@@ -155,10 +159,10 @@ fn lead(round: &mut Round<'_>) {
     for (pool, seen) in &round.view.rings {
         if round.is_alone() && !round.seen.pools.contains_key(pool) {
             round.delete(("ring", pool), seen.revision);
-        } else if seen.record.phase == Phase::Steady {
-            begin::steady(round, pool, seen);
+        } else if let Some(other) = routes::record_of_new_kind(round, pool, &seen.record) {
+            round.write(("ring", pool), seen.revision, &other);
         } else {
-            change::go_on(round, pool, seen);
+            lead_pool(round, pool, seen);
         }
     }
     for (pool, want) in &round.view.wants {
@@ -166,6 +170,21 @@ fn lead(round: &mut Round<'_>) {
             round.delete(("want", pool), want.revision);
         }
     }
+}
+
+fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+    let has_copies = seen.record.has_copies() && round.seen.pools.contains_key(pool);
+    let is_watched = has_copies && copies::are_all_current(round) && copies::watch(round, pool, seen);
+    if seen.record.phase != Phase::Steady {
+        return change::go_on(round, pool, seen, is_watched || !has_copies);
+    }
+    if !round.is_alone() {
+        wishes::follow_configured_copies(round, pool, seen);
+    }
+    if is_watched {
+        copies::refill(round, pool, seen);
+    }
+    begin::steady(round, pool, seen);
 }
 
 /// Removes routers that are gone, so that changes no longer wait for them.

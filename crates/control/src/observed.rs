@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use cluster::Spread;
 use cluster::transition::{ResizeRecord, Server};
-use coordination::records::{OnPartition, PoolRecord, Routes, Want, fingerprint};
+use coordination::records::{OnPartition, PoolRecord, REPLICATED, Routes, Want, fingerprint};
 use coordination::store::{Revision, SessionId};
 
 use crate::decision::{Cleaning, Job, Outcome};
@@ -47,6 +48,7 @@ pub struct Terms {
 pub struct Pool {
     pub hash: String,
     pub servers: Vec<Server>,
+    pub spread: Spread,
     /// The servers come from discovery. In a cluster they take effect once most routers find the same list.
     pub is_discovered: bool,
 }
@@ -57,11 +59,20 @@ impl Pool {
         let (hash, servers) = (self.hash.clone(), self.servers.clone());
         let mut ring = ResizeRecord::first(terms.first_epoch, hash, servers, terms.name.clone());
         ring.found = self.found();
-        if terms.mode == Mode::Alone {
+        if terms.mode == Mode::Alone || self.hash == REPLICATED {
             ring.unclean.clear();
             ring.unproven.clear();
         }
-        ring.into()
+        PoolRecord {
+            spread: self.spread.clone(),
+            configured_copies: self.several_copies(),
+            ..ring.into()
+        }
+    }
+
+    /// The number of copies, if there are several.
+    pub fn several_copies(&self) -> Option<usize> {
+        Some(self.spread.copies).filter(|copies| *copies > 1)
     }
 
     /// A fingerprint of the server list, if it comes from discovery.
@@ -128,6 +139,9 @@ pub struct Observed {
     /// The pools for which other routers already use a record. They announce that in an item on the cache
     /// servers.
     pub used_by_others: BTreeSet<String>,
+    /// The servers that lack copies because writes through this router have missed them, by pool and address. The
+    /// value says whether the router knows the keys.
+    pub gaps: BTreeMap<(String, String), bool>,
     /// The last outcome of each job, and when it ended.
     pub outcomes: BTreeMap<Job, (Outcome, Instant)>,
 }

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use cluster::transition::FENCE_MAX;
-use coordination::records::{Router, Routes, Switch};
+use cluster::transition::{FENCE_MAX, addresses};
+use coordination::records::{PoolRecord, Router, Routes, Switch};
 
 use crate::decision::{Action, Cleaning, Items, Outcome};
 use crate::observed::Offer;
@@ -112,6 +112,29 @@ fn is_vetted(round: &mut Round<'_>, offer: &Offer) -> bool {
         }
     }
     are_fit
+}
+
+/// Whether all routers place keys by the same routes as this one.
+pub(crate) fn are_same_everywhere(round: &Round<'_>) -> bool {
+    let mut routes = round.view.routers().map(|router| router.routes.as_ref());
+    routes.all(|routes| routes.is_some_and(|routes| routes.shape == round.seen.routes.shape))
+}
+
+/// The record of a pool that the routes of all routers have turned from sharded to replicated, or back.
+pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
+    let own = round.seen.pools.get(pool)?;
+    let mut other = record.of_other_kind(&own.hash, own.spread.copies)?;
+    if other.is_replicated() {
+        // Each router has taken over the old values that the record listed.
+        other
+            .ring
+            .unclean
+            .retain(|address| !addresses(&record.new).contains(address));
+        other.ring.unproven.clear();
+    } else if !round.is_alone() {
+        other.ring = other.ring.distrusted();
+    }
+    are_same_everywhere(round).then_some(other)
 }
 
 /// Removes the records of switches that are over, or that not all routers have confirmed in time.

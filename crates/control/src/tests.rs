@@ -9,7 +9,7 @@ use coordination::own::table::Table;
 use coordination::records::{OnPartition, PoolShape, Shape, View, Want};
 use coordination::store::{SESSION_TTL, SessionId, Swapped};
 
-use crate::begin::FENCES_MAX;
+use crate::change::FENCES_MAX;
 use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Terms, Timers, next};
 
 const PREFIX: &str = "/hearth/test/";

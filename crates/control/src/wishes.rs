@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use coordination::records::{PoolRecord, Want};
+use cluster::Spread;
+use cluster::transition::Phase;
+use coordination::records::{PoolRecord, Seen, Want};
 
+use crate::change::{differs, has_copies};
+use crate::copies;
 use crate::decision::Action;
 use crate::round::Round;
 
@@ -25,6 +29,12 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let Some((pool, want)) = round.seen.wants.first_key_value() else {
         return;
     };
+    // A leader of an earlier release would begin the change, and no router of its release would follow it.
+    let record = round.view.rings.get(pool).map(|ring| &ring.record);
+    let moves_copies = record.is_some_and(|record| has_copies(record, want) && differs(want, record));
+    if moves_copies && !copies::are_understood(round) {
+        return;
+    }
     let stored = round.view.wants.get(pool);
     let merged = round.view.rings.get(pool).and_then(|ring| {
         let stored = stored.map(|stored| &stored.record);
@@ -58,7 +68,9 @@ fn is_outdated(round: &Round<'_>, want: &Want, ring: &PoolRecord, stored: Option
 /// Combines a new server list request with the stored one. Returns `None` if the stored request needs no
 /// update.
 fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
-    let is_same = |stored: &&Want| (&stored.servers, &stored.hash) == (&want.servers, &want.hash);
+    let is_same = |stored: &&Want| {
+        (&stored.servers, &stored.hash, &stored.spread) == (&want.servers, &want.hash, &want.spread)
+    };
     let Some(stored) = stored.filter(is_same) else {
         return Some(want.clone());
     };
@@ -107,8 +119,21 @@ pub(crate) fn discover(round: &mut Round<'_>) {
         // A server that was told to leave is still discovered for a while.
         let is_early = ring.record.found.is_none()
             && !round.has_lasted(format!("left/{name}/{}", ring.record.epoch), LEAVE_MAX);
-        if view.found(name) == Some(&found) && !is_known && !is_early {
+        // Records of earlier releases have no zones.
+        let lacks_zones = pool.servers == ring.record.new
+            && ring.record.phase == Phase::Steady
+            && stored.is_none()
+            && ring.record.spread.zones.is_empty()
+            && !pool.spread.zones.is_empty()
+            && copies::are_all_current(round);
+        let is_news = view.found(name) == Some(&found) && !is_known && !is_early;
+        if lacks_zones || is_news && (!ring.record.has_copies() || copies::are_understood(round)) {
+            let wanted = stored.and_then(|stored| stored.record.spread.as_ref());
             let want = Want {
+                spread: Some(Spread {
+                    copies: wanted.unwrap_or(&ring.record.spread).copies,
+                    zones: pool.spread.zones.clone(),
+                }),
                 found: Some(found),
                 unix_ms: round.seen.unix_ms,
                 ..Want::nothing_but(pool.servers.clone(), "discovery")
@@ -116,4 +141,44 @@ pub(crate) fn discover(round: &mut Round<'_>) {
             round.write(("want", name), stored.map_or(0, |want| want.revision), &want);
         }
     }
+}
+
+/// Requests another number of copies once every router has it in its own configuration, after an edit or a restart.
+/// A number that an operator has requested since then stays.
+pub(crate) fn follow_configured_copies(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+    let (view, record) = (round.view, &seen.record);
+    let Some(own) = round
+        .seen
+        .pools
+        .get(pool)
+        .filter(|_| !view.wants.contains_key(pool))
+    else {
+        return;
+    };
+    let configured_copies = own.several_copies();
+    let is_everywhere = view
+        .routers()
+        .all(|router| router.copies.get(pool).copied() == configured_copies);
+    if configured_copies == record.configured_copies || !is_everywhere || view.is_partial {
+        return;
+    }
+    if own.spread.copies == record.spread.copies {
+        let next = PoolRecord {
+            configured_copies,
+            ..record.clone()
+        };
+        return round.write(("ring", pool), seen.revision, &next);
+    }
+    let mut spread = record.spread.clone();
+    spread.copies = own.spread.copies;
+    if spread.zones.is_empty() {
+        spread.zones.clone_from(&own.spread.zones);
+    }
+    let want = Want {
+        spread: Some(spread),
+        found: record.found.clone(),
+        unix_ms: round.seen.unix_ms,
+        ..Want::nothing_but(record.new.clone(), "configuration")
+    };
+    round.write(("want", pool), 0, &want);
 }

@@ -15,6 +15,7 @@
 //! }
 //! ```
 
+pub mod contents;
 pub mod store;
 
 pub mod records;

@@ -13,10 +13,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
+use cluster::Spread;
 use cluster::transition::{AlarmingLoss, FORMAT_OF_SEVERAL, ResizeRecord, Server, addresses};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::contents::Contents;
 use super::store::{Revision, SessionId, Snapshot};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -38,6 +40,9 @@ pub struct Want {
     /// The hash scheme to change to, if any. Only a router without a coordinator can change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
+    /// The copies and zones to change to. Without this, the pool keeps those that it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<Spread>,
     /// When the list was requested, in Unix milliseconds.
     #[serde(default)]
     pub unix_ms: u64,
@@ -53,6 +58,9 @@ pub struct Want {
     pub renames: BTreeMap<String, String>,
 }
 
+/// What the record of a replicated pool has in the place of a hash.
+pub const REPLICATED: &str = "replicated";
+
 /// The record of one pool: its servers, the phase of a change, and what a restart must know to continue it.
 /// Routers of feature level 2 read `ring` alone, and drop the other fields when they write.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -62,6 +70,17 @@ pub struct PoolRecord {
     /// The hash scheme of the old server list, if the change also switches the scheme.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_hash: Option<String>,
+    /// The copies and zones of the new server list, and those of the old one during a change.
+    #[serde(default, skip_serializing_if = "Spread::is_default")]
+    pub spread: Spread,
+    #[serde(default, skip_serializing_if = "Spread::is_default")]
+    pub old_spread: Spread,
+    /// The number of copies that all routers last had in their own configurations. `None` means 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configured_copies: Option<usize>,
+    /// In a pool with copies: what each server holds, by address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub contents: BTreeMap<String, Contents>,
     /// The addresses of old servers that did not answer when the change began.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub silent: BTreeSet<String>,
@@ -83,6 +102,10 @@ impl From<ResizeRecord> for PoolRecord {
         Self {
             ring,
             old_hash: None,
+            spread: Spread::default(),
+            old_spread: Spread::default(),
+            configured_copies: None,
+            contents: BTreeMap::new(),
             silent: BTreeSet::new(),
             withdrawn: 0,
             wanted_unix_ms: 0,
@@ -96,6 +119,30 @@ impl PoolRecord {
     #[must_use]
     pub fn with(&self, ring: ResizeRecord) -> Self {
         Self { ring, ..self.clone() }
+    }
+
+    pub fn is_replicated(&self) -> bool {
+        self.hash == REPLICATED
+    }
+
+    /// Whether a key has several owners, before or after the change that is in progress.
+    pub fn has_copies(&self) -> bool {
+        self.is_replicated() || self.spread.copies > 1 || self.old_spread.copies > 1
+    }
+
+    /// The record after the routes have turned a sharded pool into a replicated one, or back. `hash` and `copies`
+    /// are those of the routes. `None` if the record fits them already.
+    pub fn of_other_kind(&self, hash: &str, copies: usize) -> Option<Self> {
+        if self.is_replicated() == (hash == REPLICATED) {
+            return None;
+        }
+        let mut other = self.clone();
+        hash.clone_into(&mut other.ring.hash);
+        (other.old_hash, other.ring.former) = (None, None);
+        other.spread.copies = copies;
+        other.old_spread.copies = if self.old.is_empty() { 1 } else { copies };
+        other.contents.clear();
+        Some(other)
     }
 }
 
@@ -170,16 +217,28 @@ impl Want {
             from: from.to_owned(),
             found: None,
             hash: None,
+            spread: None,
             unix_ms: 0,
             edit: None,
             leaving: BTreeSet::new(),
             renames: BTreeMap::new(),
         }
     }
+
+    /// The copies and zones that the pool has once this request has taken effect.
+    pub fn spread_after(&self, record: &PoolRecord) -> Spread {
+        let mut spread = self.spread.as_ref().unwrap_or(&record.spread).clone();
+        let is_listed = |name: &String| self.servers.iter().any(|server| server.name == *name);
+        spread.zones.retain(|name, _| is_listed(name));
+        spread
+    }
 }
 
 /// The feature level of this release, see [`Router::knows`].
-pub const KNOWS: u32 = 3;
+pub const KNOWS: u32 = 4;
+
+/// The feature level from which a leader reports the changes that need `force`.
+const KNOWS_FORCE: u32 = 3;
 
 const fn known_at_first() -> u32 {
     1
@@ -189,7 +248,7 @@ const fn known_at_first() -> u32 {
 pub struct Router {
     pub name: String,
     /// The router's feature level. 1: one pool changes at a time. 2: several pools can. 3: routes switch together,
-    /// and the leader reports which changes need `force`.
+    /// and the leader reports which changes need `force`. 4: pools have copies, and replicated pools have records.
     #[serde(default = "known_at_first")]
     pub knows: u32,
     pub session: SessionId,
@@ -201,6 +260,9 @@ pub struct Router {
     /// For each pool that uses discovery, a fingerprint of the servers that this router has discovered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub finds: BTreeMap<String, String>,
+    /// The number of copies in the router's own configuration, for each pool that has several.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, usize>,
     /// Why the router, as leader, cannot continue a server change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
@@ -328,7 +390,7 @@ impl View {
         let waits = leader.waits.iter().cloned().map(delay(false));
         // A leader of an older release does not report that a change removes too many servers. Compute that
         // here as it does, counting all servers.
-        let guarded = self.wants.keys().filter(|_| leader.knows < KNOWS);
+        let guarded = self.wants.keys().filter(|_| leader.knows < KNOWS_FORCE);
         let guarded = guarded.filter_map(|pool| Some(format!("pool {pool}: {}", self.loss(pool)?)));
         let for_force = leader.waits_for_force.iter().cloned().chain(guarded);
         waits.chain(for_force.map(delay(true))).collect()

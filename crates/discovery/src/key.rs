@@ -46,7 +46,7 @@ impl Keys {
     }
 }
 
-/// Parses a JSON server list of the form `["[NAME=]HOST:PORT", …]`.
+/// Parses a JSON server list of the form `["[NAME=]HOST:PORT[@ZONE]", …]`.
 fn members(list: &str) -> Result<Answer, String> {
     let list: Vec<String> =
         serde_json::from_str(list).map_err(|error| format!("no list of servers in JSON: {error}"))?;
@@ -55,8 +55,10 @@ fn members(list: &str) -> Result<Answer, String> {
             name,
             address: Address::Tcp(address),
             tls: None,
+            zone,
         } => Ok(DiscoveredServer {
             name,
+            zone,
             ..DiscoveredServer::at(address)
         }),
         _ => Err(format!("{written:?} is not [NAME=]HOST:PORT")),

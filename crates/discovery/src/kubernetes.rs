@@ -9,7 +9,7 @@ use std::time::Duration;
 use coordination::http::{Question, Secured, Servers};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use servers::server::Source;
+use servers::server::{Source, read_zone};
 use servers::tls::{ServerFiles, Tls};
 use url::Url;
 
@@ -59,6 +59,7 @@ struct Endpoint {
     conditions: Conditions,
     hostname: Option<String>,
     target_ref: Option<TargetRef>,
+    zone: Option<String>,
 }
 
 /// An endpoint's conditions. Missing ones default to ready and not terminating.
@@ -200,6 +201,7 @@ struct Serving<'l> {
     address_type: &'l str,
     hostname: Option<&'l str>,
     pod: Option<&'l str>,
+    zone: Option<&'l str>,
     is_leaving: bool,
 }
 
@@ -232,6 +234,7 @@ fn serving<'l>(list: &'l List, port: &str) -> Vec<Serving<'l>> {
                     .target_ref
                     .as_ref()
                     .and_then(|target| target.name.as_deref()),
+                zone: endpoint.zone.as_deref(),
                 is_leaving: terminating.unwrap_or(false),
             });
         }
@@ -268,6 +271,7 @@ fn members(list: &List, port: &str) -> Answer {
         let member = DiscoveredServer {
             name: name.clone(),
             is_leaving: endpoint.is_leaving,
+            zone: endpoint.zone.and_then(|zone| read_zone(zone).ok()),
             ..DiscoveredServer::at(endpoint.address)
         };
         let known = members.entry(name).or_insert_with(|| member.clone());

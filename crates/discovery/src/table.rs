@@ -61,6 +61,8 @@ pub struct DiscoveredServer {
     pub address: String,
     /// The server's relative weight, if the source provides one.
     pub weight: Option<u16>,
+    /// The server's zone, if the source provides one.
+    pub zone: Option<String>,
     /// The server will stop soon, so its items should be moved.
     pub is_leaving: bool,
 }
@@ -72,6 +74,7 @@ impl DiscoveredServer {
             name: address.clone(),
             address,
             weight: None,
+            zone: None,
             is_leaving: false,
         }
     }

@@ -10,6 +10,7 @@ use crate::backlog::Backlog;
 use crate::contents::{Contents, Kind};
 use crate::doubt::{Doubt, FENCE_AFTER};
 use crate::foreign::Foreign;
+use crate::gaps::Gaps;
 use crate::gate::ServerBacklog;
 use crate::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::scope::{Pattern, Rings};
@@ -110,6 +111,8 @@ pub(crate) struct Account {
     pub lacks_mark: bool,
     pub outgoing: Outgoing,
     pub flagged: Option<Flagged>,
+    /// The keys that the server has missed. `None` unless it is in a pool with copies.
+    pub gaps: Option<Gaps>,
     /// Whether the last attempt to apply pending deletes reached the server.
     pub reaches: bool,
     /// Which program the server runs. `None` before the first contact.
@@ -141,6 +144,7 @@ impl Account {
             lacks_mark: false,
             outgoing: Outgoing::default(),
             flagged: None,
+            gaps: None,
             reaches: true,
             kind: None,
             to_identify: None,

@@ -259,6 +259,9 @@ impl Books {
         let since_unix = clock::unix().as_secs();
         let room_bytes = self.limit_bytes.saturating_sub(self.bytes);
         let was_empty = self.accounts[account].backlog.is_empty();
+        if let Some(gaps) = &mut self.accounts[account].gaps {
+            gaps.add(key);
+        }
         let added = self.with_backlog(account, |account| {
             account.backlog.add(key, since_unix, room_bytes)
         });

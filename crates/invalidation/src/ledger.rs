@@ -22,6 +22,7 @@ use crate::account::{Account, Flagged, Totals, Wide};
 use crate::ack::{Ack, AckOutcome};
 use crate::backlog::EVERYTHING;
 use crate::books::{Books, Need, Standing, Wakers};
+use crate::gaps::Gaps;
 use crate::gate::ServerBacklog;
 use crate::gutter_keys::GutterKeys;
 use crate::scope::{OwnKeys, Rings, Scope};
@@ -260,16 +261,23 @@ impl Ledger {
         let is_first = !all.is_empty() && books.accounts.iter().all(|account| account.server.is_none());
         let numbers: Vec<usize> = all.values().map(|server| books.number(&server.address)).collect();
         for account in &mut books.accounts {
+            let was_read = account.server.is_some();
             account.server = all.remove(&account.name).cloned();
             account.is_dismissed &= account.server.is_none();
-            let is_flagged = self.limits.lease.is_some()
-                && replicas().any(|server| server.address == account.gate.address);
-            if is_flagged != account.flagged.is_some() {
-                account.flagged = is_flagged.then(Flagged::default);
-                account
-                    .gate
-                    .readable_until
-                    .store(if is_flagged { 0 } else { u64::MAX }, Ordering::Release);
+            let has_copies = replicas().any(|server| server.address == account.gate.address);
+            if has_copies != account.gaps.is_some() {
+                account.gaps = has_copies.then(Gaps::default);
+                if let Some(gaps) = &mut account.gaps {
+                    account.backlog.iter().for_each(|(_, key)| gaps.add(key));
+                }
+            }
+            let lease = self.limits.lease.filter(|_| has_copies);
+            if lease.is_some() != account.flagged.is_some() {
+                account.flagged = lease.map(|_| Flagged::default());
+                // A server that has just been read stays readable until its first poll is due.
+                let first = |lease: Duration| u64::try_from(lease.as_micros()).unwrap_or(0) + clock::micros();
+                let until = lease.map_or(u64::MAX, |lease| if was_read { first(lease) } else { 0 });
+                account.gate.readable_until.store(until, Ordering::Release);
             }
         }
         if let Some(standing) = books.standing.as_mut().filter(|_| is_first) {
@@ -510,6 +518,16 @@ impl Ledger {
             }
             changed.await;
         }
+    }
+
+    /// Takes the keys that a server with copies has missed, once this router has nothing left to delete there.
+    pub fn take_gaps(&self, server: &Server) -> Gaps {
+        let mut books = self.books.lock();
+        let number = books.number(&server.address);
+        let account = &mut books.accounts[number];
+        let is_clean = account.is_clean();
+        let gaps = account.gaps.as_mut().filter(|_| is_clean);
+        gaps.map(std::mem::take).unwrap_or_default()
     }
 
     /// Blocks reads of the keys that the server no longer owns, until the result is dropped. The block is

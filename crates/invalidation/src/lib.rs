@@ -27,6 +27,7 @@ mod shared_item;
 mod stale_flags;
 mod task;
 
+mod gaps;
 mod spool;
 mod statement;
 mod sweep;
@@ -61,6 +62,7 @@ pub use account::Totals;
 pub use ack::{Ack, AckOutcome};
 pub use cluster::Membership;
 pub use connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection};
+pub use gaps::Gaps;
 pub use gate::ServerBacklog;
 pub use ledger::{
     BacklogConfig, Entries, Hold, Ledger, LedgerConfig, Marks, NotSaved, Peers, PendingStatus, Recipients,

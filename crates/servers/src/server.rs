@@ -112,14 +112,15 @@ impl Server {
     }
 }
 
-/// A server as written in the configuration: `[NAME=]HOST:PORT` or `[NAME=]unix:/PATH`. mcrouter's
-/// `:ascii:plain` may follow.
+/// A server as written in the configuration: `[NAME=]HOST:PORT[@ZONE]` or `[NAME=]unix:/PATH`. mcrouter's
+/// `:ascii:plain` may follow the port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedAddress {
     pub name: String,
     pub address: Address,
     /// Whether to use TLS, if the entry specifies it.
     pub tls: Option<bool>,
+    pub zone: Option<String>,
 }
 
 impl NamedAddress {
@@ -138,13 +139,41 @@ impl NamedAddress {
             return Err(format!("{text:?} has an empty name before its '='"));
         }
         check_name(text)?;
+        let (written, zone) = split_zone(written);
         let (address, tls) = read_address(written).map_err(|why| format!("{text:?}: {why}"))?;
         Ok(Self {
             name: name.map_or_else(|| address.to_string(), str::to_owned),
             address,
             tls,
+            zone,
         })
     }
+}
+
+/// The longest name of a zone, as for a label in Kubernetes.
+const ZONE_MAX_BYTES: usize = 63;
+
+/// Reads the name of a zone. Letter case does not matter.
+///
+/// # Errors
+/// A message for the user.
+pub fn read_zone(text: &str) -> Result<String, String> {
+    let zone = text.trim();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    match (1..=ZONE_MAX_BYTES).contains(&zone.len()) && zone.bytes().all(is_allowed) {
+        true => Ok(zone.to_ascii_lowercase()),
+        false => Err(format!(
+            "a zone has 1 to {ZONE_MAX_BYTES} letters, digits, dots, dashes or underscores, such as eu-west-1a"
+        )),
+    }
+}
+
+/// Splits `@ZONE` off an address. In a path or a key of etcd, `@` is an ordinary character.
+fn split_zone(text: &str) -> (&str, Option<String>) {
+    let may_have_zone = !text.starts_with("unix:") && !text.starts_with("etcd+");
+    let parts = text.rsplit_once('@').filter(|_| may_have_zone);
+    let parts = parts.and_then(|(address, zone)| Some((address.trim_end(), read_zone(zone).ok()?)));
+    parts.map_or((text, None), |(address, zone)| (address, Some(zone)))
 }
 
 /// An entry in a pool's server list: one server, or a discovery source for several.
@@ -152,8 +181,12 @@ impl NamedAddress {
 pub enum Listed {
     /// `[NAME=]HOST:PORT`, `[NAME=]unix:/PATH`: one server.
     One(NamedAddress),
-    /// All servers that a discovery source currently lists.
-    Several { source: Source, tls: Option<bool> },
+    /// All servers that a discovery source currently lists. `zone` overrides the zones that the source reports.
+    Several {
+        source: Source,
+        tls: Option<bool>,
+        zone: Option<String>,
+    },
 }
 
 /// A source for server discovery.
@@ -281,8 +314,9 @@ impl Listed {
         {
             return Err(format!("{text:?}: several servers cannot all be called {name:?}"));
         }
-        match Source::read(text) {
-            Some(Ok((source, tls))) => Ok(Self::Several { source, tls }),
+        let (source, zone) = split_zone(text);
+        match Source::read(source) {
+            Some(Ok((source, tls))) => Ok(Self::Several { source, tls, zone }),
             Some(Err(why)) => Err(format!("{text:?}: {why}")),
             None => NamedAddress::read(text).map(Self::One),
         }
@@ -369,6 +403,11 @@ fn read_address(text: &str) -> Result<(Address, Option<bool>), String> {
     match port.parse::<u16>() {
         Ok(port) if port > 0 => {}
         _ if port.is_empty() => return Err(format!("expected HOST:PORT, such as {host}:11211")),
+        _ if let Some((_, zone)) = port.split_once('@') => {
+            return Err(read_zone(zone)
+                .err()
+                .unwrap_or_else(|| "a server has only one zone".to_owned()));
+        }
         _ => return Err(format!("port {port:?} is not a number from 1 to 65535")),
     }
     let tls = read_security(parts)?;

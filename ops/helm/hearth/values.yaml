@@ -24,7 +24,10 @@ router:
   cpu: 500m
   # Memory limit of the container. Incomplete requests and unread replies of clients may use half of it.
   memory: 512Mi
-  # false: each key is on one node. true: each key is on all of them.
+  # How many nodes hold each key. The copies lie in different zones, and each router reads in its own zone first.
+  # You can change this at any time without losing hits.
+  copies: 1
+  # true: each key is on all nodes.
   replicated: false
   # The hash that assigns keys to nodes: rendezvous, or the name of the client library that you used before. Do not change it later.
   hash: rendezvous

@@ -173,6 +173,14 @@ groups:
           summary: "Router {{ $labels.instance }} cannot complete a TLS handshake with a server."
           description: "Gets of its keys are misses and writes are errors. Common causes: an expired certificate, an unknown CA, or a CA certificate used for the server (CaUsedAsEndEntity)."
           runbook_url: ops/runbook/TlsHandshakesFail.md
+      - alert: CopiesMissing
+        expr: min by (cluster, pool) (router_pool_full_copies < router_pool_copies)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Pool {{ $labels.pool }} has only {{ $value }} full copies."
+          description: "A server does not answer, or is still being refilled. Do not restart or remove another one."
+          runbook_url: ops/runbook/CopiesMissing.md
       - alert: InvalidationsSpooled
         expr: sum by (cluster, pool, server) (router_invalidations_pending) > 0
         for: 1m

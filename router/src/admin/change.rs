@@ -64,6 +64,7 @@ pub(super) fn to_json(admin: &Admin) -> Value {
         "withheld": progress.withheld,
         "unclean": progress.unclean,
         "notes": progress.notes,
+        "copies": progress.copies,
         "differing_lists": shared.server_lists.differing(&shared.config.load()),
     });
     if let (Some(document), Value::Object(more)) = (document.as_object_mut(), more) {
@@ -90,6 +91,8 @@ pub(super) struct TopologyChange {
     /// Defaults to the only pool, or to `main` if there are several.
     pool: Option<String>,
     hash: Option<String>,
+    /// How many servers hold each key. Without `servers`, only this number changes.
+    copies: Option<usize>,
     /// The pool's new server list. An empty list together with `force` forces the change that is already
     /// waiting.
     #[serde(default)]
@@ -117,6 +120,7 @@ struct LongServerInput {
     name: Option<String>,
     address: String,
     weight: Option<f64>,
+    zone: Option<String>,
 }
 
 impl TryFrom<Value> for ServerInput {
@@ -145,10 +149,12 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
             name,
             address,
             weight,
-        }) => match name {
-            Some(name) => (format!("{name}={address}"), weight),
-            None => (address, weight),
-        },
+            zone,
+        }) => {
+            let name = name.map(|name| format!("{name}=")).unwrap_or_default();
+            let zone = zone.map(|zone| format!("@{zone}")).unwrap_or_default();
+            (format!("{name}{address}{zone}"), weight)
+        }
     };
     let (servers, weights): (Vec<String>, Vec<Option<f64>>) = servers.into_iter().map(written).unzip();
     let has_weights = weights.iter().any(Option::is_some);
@@ -228,17 +234,21 @@ fn reach(admin: &Admin, pool: &str) -> Reach {
     let view = config.pools.iter().find(|view| view.pool.name == pool);
     let cluster = admin.shared.cluster.as_ref();
     let agreed = cluster.map(|cluster| cluster.rings.lock().contains_key(pool));
-    Reach::of(agreed, view.is_some_and(|view| view.topology.is_none()))
+    Reach::of(
+        agreed,
+        view.is_some_and(|view| view.is_replicated() || view.copies() > 1),
+    )
 }
 
 pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
     let change: TopologyChange = body.read()?;
     let accepted = || Ok(answer(StatusCode::ACCEPTED, &to_json(&admin)));
-    if change.servers.is_empty() && change.force {
+    let is_empty = change.servers.is_empty() && change.copies.is_none();
+    if is_empty && change.force {
         admin.control.force().await?;
         return accepted();
     }
-    if change.servers.is_empty() {
+    if is_empty {
         return Err(bad("servers: a pool needs at least one server"));
     }
     let config = admin.shared.config.load_full();
@@ -251,6 +261,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         pool: pool.clone(),
         list: list(change.servers),
         hash: change.hash,
+        copies: change.copies,
         force: change.force,
         how: change.how,
     });

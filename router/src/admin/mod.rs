@@ -185,6 +185,7 @@ fn pool(view: &PoolView, shared: &Shared) -> Value {
                 "name": server.name,
                 "address": server.address.to_string(),
                 "weight": weight,
+                "zone": view.pool.zones.get(index),
                 "state": shared.registry.state(&server.name).name(),
                 "ejected": out.as_ref().is_some_and(|out| out.contains(&server.name)),
             })
@@ -194,7 +195,7 @@ fn pool(view: &PoolView, shared: &Shared) -> Value {
         .topology
         .as_ref()
         .map_or_else(|| "replicated".to_owned(), |topology| topology.hash.to_string());
-    json!({"name": view.pool.name, "hash": hash, "servers": servers})
+    json!({"name": view.pool.name, "hash": hash, "copies": view.copies(), "servers": servers})
 }
 
 /// Returns the configuration in use, its source files and the result of the last reload.

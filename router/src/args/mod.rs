@@ -5,6 +5,7 @@ pub(crate) mod log;
 mod logins;
 mod mcrouter;
 mod values;
+mod zone;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -24,11 +25,14 @@ use service::amount;
 use values::{
     admin, bytes, connections, moment, octal, param, port, resolver, route_prefix, threads, timeout,
 };
+pub use zone::OwnZone;
 
 /// The default port of DNS servers.
 pub(crate) const DNS_PORT: u16 = 53;
 /// Maximum number of connections from one worker to one server.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
+/// The most copies that a pool keeps of each key.
+pub(crate) const COPIES_MAX: usize = 16;
 
 /// The section headings of `--help`, in the order in which they appear.
 mod heading {
@@ -134,11 +138,28 @@ pub struct Options {
     /// Store each key on one of these servers
     ///
     /// Each server is HOST:PORT or NAME=HOST:PORT. With a name, a server keeps its keys when its address changes.
-    /// The servers form the pool `main`.
+    /// @ZONE may follow, for --copies. The servers form the pool `main`.
     ///
     /// Example: --sharded 10.0.0.1:11211,10.0.0.2:11211
     #[arg(long, value_name = "SERVERS", value_delimiter = ',', help_heading = heading::SERVERS)]
     pub sharded: Vec<String>,
+    /// Servers that hold each key
+    ///
+    /// With several copies, a lost server costs no keys. A new or restarted one is refilled from the others. If the
+    /// servers of --sharded have zones, the copies lie in different zones.
+    ///
+    /// Example: --sharded 10.0.1.1:11211@a,10.0.2.1:11211@b --copies 2
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = values::copies, help_heading = heading::SERVERS)]
+    #[arg(conflicts_with_all = ["replicated", "config"])]
+    pub copies: usize,
+    /// Read the copies in this zone first
+    ///
+    /// In Kubernetes, name the routers' own service instead: k8s+NAMESPACE/SERVICE:PORT. The router then takes the zone
+    /// of its pod.
+    ///
+    /// Example: --zone eu-west-1a
+    #[arg(long, value_name = "ZONE", help_heading = heading::SERVERS)]
+    pub zone: Option<OwnZone>,
     /// Store each key on all of these servers
     ///
     /// Servers are written as for --sharded. They form the pool `main`.

@@ -9,7 +9,7 @@ use control::Mode;
 use coordination::records::PoolRecord;
 
 use super::error::ChangeError;
-use super::layout::{Layout, Placement};
+use super::layout::{Layout, Placement, REPLICATED};
 use crate::route::config::check::ConfigError;
 use crate::route::config::definition::Definition;
 use crate::route::config::live_state::{LiveState, Pinned};
@@ -107,12 +107,8 @@ impl Builder {
             return Some(placed.clone());
         }
         let definitions = [base].into_iter().chain(self.earlier.iter().rev());
-        let mut definitions = definitions.flat_map(|written| {
-            [
-                written.clone().with_agreed(pool, &placement.servers),
-                written.clone(),
-            ]
-        });
+        let mut definitions =
+            definitions.flat_map(|written| [placement.put_into(written.clone(), pool), written.clone()]);
         let (view, definition) = definitions.find_map(|definition| {
             let view = self.check(&definition).ok()?.pool(pool)?.clone();
             self.fits(&view, placement).then_some((view, definition))
@@ -126,7 +122,10 @@ impl Builder {
         let addresses = |placement: &Placement| cluster::transition::addresses(&placement.servers);
         // In a cluster, compare only the addresses. Weights may be set in each router's own routes, and are
         // then the same on all routers.
-        found == *placement || self.mode == Mode::Cluster && addresses(&found) == addresses(placement)
+        let is_same_kind = (found.hash == REPLICATED) == (placement.hash == REPLICATED);
+        let is_alike =
+            addresses(&found) == addresses(placement) && found.spread == placement.spread && is_same_kind;
+        found == *placement || self.mode == Mode::Cluster && is_alike
     }
 
     /// Builds the configuration for the workers: the routes of `base`, with the server lists from `layout` and
@@ -150,12 +149,12 @@ impl Builder {
             let (name, found) = (&view.pool.name, Placement::of(view, self.mode));
             let listed = layout.shape.0.get(name).map(|shape| &shape.servers);
             if let Some(placement) = recorded(name).filter(|placement| *placement != found) {
-                patched = patched.with_agreed(name, &placement.servers);
+                patched = placement.put_into(patched, name);
                 differing.push((name.clone(), Some(placement)));
             } else if let Some(listed) =
                 listed.filter(|listed| !listed.is_empty() && **listed != found.servers)
             {
-                patched = patched.with_agreed(name, listed);
+                patched = patched.with_agreed(name, listed, &found.spread);
                 differing.push((name.clone(), None));
             }
         }
@@ -236,10 +235,9 @@ pub(super) fn expect_same_hashes(layout: &Layout, records: &Records) -> Result<(
         .pools
         .iter()
         .filter_map(|(name, pool)| Some((name, pool, records.get(name)?)));
-    match pairs
-        .into_iter()
-        .find(|(_, pool, record)| record.hash != pool.hash)
-    {
+    match pairs.into_iter().find(|(_, pool, record)| {
+        record.hash != pool.hash && !record.is_replicated() && pool.hash != REPLICATED
+    }) {
         Some((name, pool, record)) => Err(ChangeError::OtherHash {
             pool: name.clone(),
             agreed: record.hash.clone(),

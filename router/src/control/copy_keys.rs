@@ -1,9 +1,8 @@
-//! Copies the keys that move away from one server in the background, so that a change can finish before clients have
-//! read every key. It talks to the servers directly, with the same claims as a get that misses (see
-//! `route::pool::transition`).
+//! Copies the items of one server in the background, to their new owners and to owners that lack them. It talks to the
+//! servers directly, with the same claims as a get that misses (see `route::pool::copy`).
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,15 +24,18 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::route::engine::task::{join_all, unix};
+use crate::route::pool::copies::LAST_SECONDS;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::transition::Moving;
 use crate::shared::Shared;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{Op, OwnedRequest};
+use crate::wire::request::{CopiedItem, Op, OwnedRequest};
 
 /// Batch limits per source server: keys, and approximate bytes.
 const BATCH: usize = 500;
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+/// The batch size for keys whose sizes are unknown.
+const KEYS_BATCH: usize = 100;
 /// Concurrent batches per source server when a copy rate is configured.
 const COPIES_AT_ONCE: u32 = 3;
 /// By default, copying runs 30 % of the time, so that clients barely notice it.
@@ -96,16 +98,26 @@ impl Copying {
     }
 }
 
+/// What a server needs from the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Nothing,
+    /// The items of the keys that it did not own before the change.
+    NewKeys,
+    AllKeys,
+}
+
 /// A server that keys are copied from, to their owners in the ring `after`.
 pub(super) struct Source {
     pub shared: Arc<Shared>,
     pub server: Arc<Server>,
     pub moving: Arc<Moving>,
     pub after: Arc<KeyRing>,
-    pub targets: Vec<Arc<Server>>,
+    /// The servers of `after`, in its order.
+    pub targets: Vec<(Arc<Server>, Need)>,
     /// The scope and epoch number of this change of servers. A destination `cache-node` that receives it
     /// rejects work from earlier epochs.
-    pub epoch: (String, u64),
+    pub epoch: Option<(String, u64)>,
     pub copying: Arc<Copying>,
 }
 
@@ -137,7 +149,7 @@ impl Source {
                 if !self.copying.is_stopped() {
                     info!(
                         server = name,
-                        copied, "all items that moved to other servers are copied"
+                        copied, "all items that other servers need from this one are copied"
                     );
                     self.copying.is_complete.store(true, Relaxed);
                 }
@@ -152,6 +164,33 @@ impl Source {
                 Outcome::Failed(format!("{name} does not answer"))
             }
         }
+    }
+
+    /// Copies only these keys, as far as this server has them.
+    async fn copy_keys(&self, keys: &BTreeSet<Arc<[u8]>>) -> Result<(), Missed> {
+        let connect = self.shared.invalidations.connect(&self.server, None);
+        let mut from = connect.await.map_err(|_| Missed::Closed)?;
+        for (place, (server, _)) in self.targets.iter().enumerate() {
+            let needed = keys.iter().filter(|key| self.targets_of(key).contains(&place));
+            let needed: Vec<_> = needed.collect();
+            if needed.is_empty() {
+                continue;
+            }
+            let mut to = NewOwner::open(self, server).await.map_err(|_| Missed::NewOwner)?;
+            for batch in needed.chunks(KEYS_BATCH) {
+                if self.copying.is_stopped() || !to.holds_claims {
+                    break;
+                }
+                let items = batch.iter().map(|key| Listed {
+                    request: OwnedRequest::sample(Op::Get, key),
+                    class: None,
+                    idle: None,
+                });
+                let copied = self.copy_items(&mut from, &mut to, items.collect()).await;
+                copied.map_err(|_| Missed::Closed)??;
+            }
+        }
+        Ok(())
     }
 
     async fn copy_lists(&self) -> Result<Copies, InspectError> {
@@ -243,7 +282,7 @@ impl Source {
             for (target, items) in batch {
                 let count = items.len();
                 all.new += count;
-                let target = (target, &self.targets[target]);
+                let target = (target, &self.targets[target].0);
                 let stored = match to.entry(target.0) {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(new) => new.insert(NewOwner::open(self, target.1).await.ok()),
@@ -303,25 +342,42 @@ impl Source {
             self.copying.examined.fetch_add(1, Relaxed);
             if let Some(key) = listed_key(line)
                 && !is_routers_item(&key)
-                && let Some(target) = self.target(&key)
+                && let targets = self.targets_of(&key)
+                && !targets.is_empty()
                 && list.is_new(&key)
             {
                 (count, bytes) = (count + 1, bytes + listed_number(line, b" size=").unwrap_or(0));
-                batch.entry(target).or_default().push(Listed {
-                    request: OwnedRequest::sample(Op::Get, &key),
-                    class: listed_number(line, b" cls="),
-                    idle: listed_number(line, b" la=")
-                        .map(|last_used| list.its_time.saturating_sub(last_used)),
-                });
+                for target in targets {
+                    batch.entry(target).or_default().push(Listed {
+                        request: OwnedRequest::sample(Op::Get, &key),
+                        class: listed_number(line, b" cls="),
+                        idle: listed_number(line, b" la=")
+                            .map(|last_used| list.its_time.saturating_sub(last_used)),
+                    });
+                }
             }
         }
         Ok(batch)
     }
 
-    /// The index of the key's new owner, if the key moves away from this server.
-    fn target(&self, key: &[u8]) -> Option<usize> {
-        let old = self.moving.old_owner(key, &self.after)?;
-        (self.moving.servers[old].address == self.server.address).then(|| self.after.placing().owner(key))
+    /// The positions of the owners that need the key from this server.
+    fn targets_of(&self, key: &[u8]) -> Vec<usize> {
+        let before = self.moving.before.owners(key, key);
+        let had = |server: &Server| {
+            before
+                .iter()
+                .any(|old| self.moving.servers[*old].address == server.address)
+        };
+        if !had(&self.server) {
+            return Vec::new();
+        }
+        let mut owners = self.after.owners(key, key);
+        owners.retain(|owner| match &self.targets[*owner] {
+            (_, Need::Nothing) => false,
+            (server, Need::NewKeys) => !had(server),
+            (server, Need::AllKeys) => server.address != self.server.address,
+        });
+        owners
     }
 
     /// Copies a batch: claims the keys on their new server, reads them from the old one, and stores them.
@@ -379,6 +435,8 @@ impl Source {
         // End every claim on the new server: store the copied value, or release the claim if there is none.
         let ends = claimed.iter().map(|(key, claim)| {
             let item = found.next().flatten().and_then(|reply| reply.item());
+            let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
+            let item = item.filter(|item| !(self.after.has_copies() && is_ending(item)));
             let value = item.and_then(|item| Some((item.flags, item.exptime(unix())?, item.data)));
             let copy = value.and_then(|value| key.store_under(*claim, &value));
             copy.or_else(|| key.give_back(*claim))
@@ -418,10 +476,26 @@ impl Source {
     }
 }
 
-/// Why items of a batch were not copied, although their old server answers.
+/// Copies `keys` from those of `sources` that answer. A key's other owners have the same item, so one is enough.
+pub(super) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Outcome {
+    let mut is_any_read = sources.is_empty();
+    for source in sources.iter().filter(|source| !source.copying.is_stopped()) {
+        match source.copy_keys(&keys).await {
+            Ok(()) => is_any_read = true,
+            Err(Missed::Closed) => {}
+            Err(Missed::NewOwner) => return Outcome::Failed("the server does not answer".to_owned()),
+        }
+    }
+    match is_any_read {
+        true => Outcome::Done,
+        false => Outcome::Failed("no other copy can be read".to_owned()),
+    }
+}
+
+/// Why items of a batch were not copied.
 enum Missed {
     NewOwner,
-    /// Reads from the old server are blocked until its pending deletes are applied.
+    /// The old server cannot be read, for example until its pending deletes are applied.
     Closed,
 }
 
@@ -470,12 +544,11 @@ struct Evictions {
 
 impl NewOwner {
     async fn open(source: &Source, server: &Server) -> io::Result<Self> {
-        let (scope, epoch) = &source.epoch;
-        let mut connection = source
-            .shared
-            .invalidations
-            .connect(server, Some((scope, *epoch)))
-            .await?;
+        let epoch = source
+            .epoch
+            .as_ref()
+            .map(|(scope, epoch)| (scope.as_str(), *epoch));
+        let mut connection = source.shared.invalidations.connect(server, epoch).await?;
         let has_meta = connection
             .version()
             .await?

@@ -27,7 +27,7 @@ const LEFT_MAX: usize = 256;
 pub(super) enum Share {
     /// The server owns the keys that this hash ring assigns to it.
     Of(Arc<KeyRing>),
-    /// The server may hold any key, as in a replicated pool.
+    /// The server may hold any key.
     Any,
 }
 
@@ -36,6 +36,7 @@ impl Share {
     fn is_within(&self, other: &Self) -> bool {
         match (self, other) {
             (_, Self::Any) => true,
+            (_, Self::Of(other)) if other.is_replicated() => true,
             (Self::Of(this), Self::Of(other)) => this.only_takes_from(other),
             (Self::Any, Self::Of(_)) => false,
         }
@@ -43,7 +44,7 @@ impl Share {
 
     fn has(&self, server: &Address, key: &[u8]) -> bool {
         match self {
-            Self::Of(ring) => ring.owner(key) == server,
+            Self::Of(ring) => ring.is_owner(server, key),
             Self::Any => true,
         }
     }

@@ -1,4 +1,4 @@
-//! Probes and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
+//! Probes, watches and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
 
 use std::io;
 use std::sync::Arc;
@@ -6,12 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use control::Outcome;
+use coordination::contents::Run;
 use invalidation::{Pace, Rings, SweepOrder, Swept};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
+use servers::plain::connection;
 use servers::proxy::{self, ServerKind};
 use servers::server::Server;
 use servers::tls::Tls;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::doubts::Doubt;
@@ -20,6 +22,11 @@ use crate::shared::Shared;
 
 /// Minimum timeout for probing a server, in addition to the connect timeout.
 const PROBE_MIN: Duration = Duration::from_secs(1);
+/// How often a server with copies is asked whether it has restarted or was flushed.
+const WATCH_TICK: Duration = Duration::from_millis(500);
+/// How long a server that did not answer, or a proxy, is left alone.
+const SILENT_TICK: Duration = Duration::from_secs(1);
+const PROXY_TICK: Duration = Duration::from_secs(60);
 
 pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
     let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
@@ -42,6 +49,45 @@ async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
     }
     let are_saved = number("contents_restored") == Some(1);
     Ok(Outcome::Items { count, are_saved })
+}
+
+/// Polls a server until the outcome differs from the `last` one.
+pub(super) async fn watch(server: &Server, tls: &Tls, last: Option<Outcome>) -> Outcome {
+    match &last {
+        Some(Outcome::Proxy) => sleep(PROXY_TICK).await,
+        Some(Outcome::Failed(_)) => sleep(SILENT_TICK).await,
+        _ => {}
+    }
+    let patience = server.server_timeout.max(PROBE_MIN);
+    let poll = async {
+        if timeout(server.connect_timeout + patience, proxy::kind(server, tls)).await?? == ServerKind::Proxy {
+            return Ok(Outcome::Proxy);
+        }
+        let mut connection = connection(server, tls, patience).await?;
+        loop {
+            let stats = connection.stats().await?;
+            let text = |name: &str| stats.get(name).map_or("", String::as_str);
+            let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
+            let run = match text("contents_id") {
+                "" => Run {
+                    id: text("pid").to_owned(),
+                    started: number("time").saturating_sub(number("uptime")),
+                    flushes: number("cmd_flush"),
+                },
+                id => Run {
+                    id: format!("{id}/{}", text("contents_generation")),
+                    started: 0,
+                    flushes: number("cmd_flush"),
+                },
+            };
+            if !matches!(&last, Some(Outcome::Runs(known)) if known.is_same(&run)) {
+                return io::Result::Ok(Outcome::Runs(run));
+            }
+            sleep(WATCH_TICK).await;
+        }
+    };
+    poll.await
+        .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
 }
 
 /// Deletes the possibly stale keys that `doubt` describes from the server.

@@ -2,24 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use cluster::Weight;
 use cluster::transition::Server;
+use cluster::{Spread, Weight};
 use control::{Mode, Pool};
+pub(super) use coordination::records::REPLICATED;
 use coordination::records::{PoolRecord, PoolShape, Shape, fingerprint};
+use invalidation::ReplicatedPool;
 
+use crate::route::config::definition::Definition;
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
-/// The names of two pool kinds. A pool must not be sharded on one router of a cluster and replicated on
-/// another.
+/// The kind of a pool that is hashed. A pool must not be sharded on one router of a cluster and replicated on another.
 pub(super) const SHARDED: &str = "sharded";
-pub(super) const REPLICATED: &str = "replicated";
 
-/// A pool's hash and servers, which decide the owner of every key.
+/// A pool's hash, servers, copies and zones, which decide the owners of every key.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Placement {
     pub hash: String,
     pub servers: Vec<Server>,
+    pub spread: Spread,
 }
 
 impl Placement {
@@ -45,8 +47,17 @@ impl Placement {
                 address: server.address.to_string(),
                 weight: placed.get(place).map_or(Weight::ONE, |placed| placed.weight),
             });
+        let zones = view.pool.servers.iter().zip(&view.pool.zones);
+        let zones = zones.filter_map(|(server, zone)| Some((server.name.clone(), zone.clone()?)));
         Self {
-            hash: kind.unwrap_or_default() + &detail.unwrap_or_default(),
+            hash: match view.is_replicated() {
+                true => REPLICATED.to_owned(),
+                false => kind.unwrap_or_default() + &detail.unwrap_or_default(),
+            },
+            spread: Spread {
+                copies: view.pool.copies,
+                zones: zones.collect(),
+            },
             servers: servers.collect(),
         }
     }
@@ -56,6 +67,7 @@ impl Placement {
         Self {
             hash: record.hash.clone(),
             servers: record.new.clone(),
+            spread: record.spread.clone(),
         }
     }
 
@@ -64,6 +76,7 @@ impl Placement {
         Self {
             hash: record.old_hash.as_ref().unwrap_or(&record.hash).clone(),
             servers: record.old.clone(),
+            spread: record.old_spread.clone(),
         }
     }
 
@@ -71,14 +84,20 @@ impl Placement {
         Self {
             hash: pool.hash.clone(),
             servers: pool.servers.clone(),
+            spread: pool.spread.clone(),
         }
+    }
+
+    /// Writes the servers, copies and zones into the definition of `pool`.
+    pub(super) fn put_into(&self, definition: Definition, pool: &str) -> Definition {
+        definition.with_agreed(pool, &self.servers, &self.spread)
     }
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Layout {
-    /// The sharded pools, whose server lists are tracked in records. Each key has one owner, and no other pool
-    /// hashes keys differently to the same servers.
+    /// The pools whose server lists are tracked in records. The owners of each key are known, and no other pool
+    /// places keys differently on the same servers.
     pub pools: BTreeMap<String, Pool>,
     /// Maps each pool that has the same hash ring as another pool to that pool, whose record it shares.
     pub twins: BTreeMap<String, String>,
@@ -93,16 +112,20 @@ impl Layout {
         views.sort_by_key(|view| &view.pool.name);
         for view in views {
             let name = &view.pool.name;
-            let Placement { hash, mut servers } = Placement::of(view, mode);
+            let Placement {
+                hash,
+                mut servers,
+                spread,
+            } = Placement::of(view, mode);
             let list = config.definition.servers(name);
-            let is_replicated = config.replicated.iter().any(|pool| pool.name == *name);
+            let is_empty = |pool: &ReplicatedPool| pool.name == *name && pool.servers.is_empty();
+            let is_replicated = view.is_replicated() || config.replicated.iter().any(is_empty);
+            let recorded_kind = if is_replicated { REPLICATED } else { SHARDED };
             // In a cluster, a pool needs its own plain server list to get a record, because other routers must
             // be able to adopt the list.
             let can_have_record = view.pool.eject.is_none() && (list.is_some() || mode == Mode::Alone);
-            let kind = if is_replicated {
-                REPLICATED.to_owned()
-            } else if can_have_record && servers.is_empty() {
-                SHARDED.to_owned()
+            let kind = if can_have_record && servers.is_empty() {
+                recorded_kind.to_owned()
             } else if can_have_record && config.is_alone(view) {
                 let servers = std::mem::take(&mut servers);
                 let is_twin =
@@ -114,13 +137,18 @@ impl Layout {
                         let pool = Pool {
                             hash,
                             servers,
+                            spread,
                             is_discovered,
                         };
                         layout.pools.insert(name.clone(), pool);
                         recorded.push(view);
                     }
                 }
-                SHARDED.to_owned()
+                recorded_kind.to_owned()
+            } else if is_replicated {
+                REPLICATED.to_owned()
+            } else if spread.copies > 1 {
+                format!("listed {hash} with copies {}", fingerprint(&spread))
             } else {
                 format!("listed {hash}")
             };
@@ -129,9 +157,26 @@ impl Layout {
         layout
     }
 
-    /// The name of the record that holds the server list of `pool`. `None` if the pool is not sharded.
+    /// The name of the record that holds the server list of `pool`. `None` if the list is part of the routes.
     pub(super) fn record_of<'l>(&'l self, pool: &'l str) -> Option<&'l str> {
-        let is_sharded = self.shape.0.get(pool).is_some_and(|shape| shape.kind == SHARDED);
-        is_sharded.then(|| self.twins.get(pool).map_or(pool, String::as_str))
+        let shape = self.shape.0.get(pool)?;
+        let has_record = shape.kind == SHARDED || shape.kind == REPLICATED && shape.servers.is_empty();
+        has_record.then(|| self.twins.get(pool).map_or(pool, String::as_str))
+    }
+
+    pub(super) fn kind_of(&self, pool: &str) -> Option<&str> {
+        Some(&self.shape.0.get(pool)?.kind)
+    }
+
+    /// The records as these routes use them. After a pool has turned from sharded to replicated or back, its record
+    /// keeps the former kind until all routers have switched.
+    pub(super) fn adapted(&self, mut records: BTreeMap<String, PoolRecord>) -> BTreeMap<String, PoolRecord> {
+        for (name, record) in &mut records {
+            let pool = self.pools.get(name);
+            if let Some(other) = pool.and_then(|pool| record.of_other_kind(&pool.hash, pool.spread.copies)) {
+                *record = other;
+            }
+        }
+        records
     }
 }

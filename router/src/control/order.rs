@@ -24,8 +24,10 @@ pub(crate) enum KeyMigration {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListChange {
     pub pool: String,
+    /// An empty list keeps the servers.
     pub list: ServerList,
     pub hash: Option<String>,
+    pub copies: Option<usize>,
     /// Skips the safety checks: many servers may be removed at once, and new servers are flushed.
     pub force: bool,
     pub how: KeyMigration,

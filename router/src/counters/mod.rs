@@ -191,6 +191,7 @@ pub(crate) struct ServerCounters {
     more_misses: Counter,
     pub errors: ByError,
     pub bytes_read: Counter,
+    pub bytes_written: Counter,
     pub tkos: Counter,
     /// Timeouts, broken connections, and failed connects and probes. Simultaneous timeouts count once.
     pub failures: Counter,

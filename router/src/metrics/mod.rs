@@ -4,6 +4,7 @@
 mod by;
 mod clients;
 mod cluster;
+mod copies;
 mod database;
 mod gossip;
 mod invalidations;
@@ -69,6 +70,7 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
     pools::pools(&mut page, shared, &destinations);
     servers::servers(&mut page, shared, &servers);
     invalidations::invalidations(&mut page, shared);
+    copies::copies(&mut page, shared);
     cluster::cluster(&mut page, shared);
     database::database(&mut page, shared);
     gossip::gossip(&mut page, shared);

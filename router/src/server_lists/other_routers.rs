@@ -64,9 +64,7 @@ pub(crate) struct Line {
 
 /// A fingerprint of a pool's key placement: its hash function, servers and weights.
 fn servers(view: &PoolView) -> u64 {
-    let placed = view.topology.as_ref().zip(view.hashed.as_ref());
-    let placed = placed.map(|(topology, hashed)| topology.checksum() ^ hashed.checksum());
-    placed.unwrap_or_else(|| {
+    view.checksum().unwrap_or_else(|| {
         // In a replicated pool every server has every key, so the order of the servers does not matter.
         let names: BTreeSet<&str> = view
             .pool

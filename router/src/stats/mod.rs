@@ -1,6 +1,7 @@
 //! Replies to `stats`, with memcached's and mcrouter's names where they apply to a router.
 
 pub(crate) mod process;
+pub(crate) mod zones;
 
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ use crate::counters::ServerCounters;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{MultigetId, ReplyTo, Watcher};
+use crate::wire::ids::{Attempt, MultigetId, ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};
 
 /// The error text for a connection that the server rejected at its connection limit.
@@ -116,6 +116,9 @@ pub(crate) struct ServerConnection {
     /// Whether any request on this connection was ever watched. If not, the check for watched misses is
     /// skipped.
     pub(super) has_watchers: bool,
+    /// When the next attempt is late, and when the newest late one was queued: see [`super::late`].
+    pub(super) next_attempt_late: Option<Micros>,
+    pub(super) newest_late: Option<Micros>,
     /// Whether replies can no longer be matched to requests.
     pub(super) lost_count: bool,
     /// The socket that was just abandoned, kept until its in-flight requests have been examined.
@@ -165,6 +168,7 @@ pub(crate) struct OpenLine {
     pub part: u32,
     /// The offset in the send buffer at which the keys of this get line begin.
     pub keys_at: usize,
+    pub attempt: Attempt,
 }
 
 impl ServerConnection {
@@ -192,6 +196,8 @@ impl ServerConnection {
             refused_key: Vec::new(),
             watched_keys: Vec::new(),
             has_watchers: false,
+            next_attempt_late: None,
+            newest_late: None,
             lost_count: false,
             parting: None,
             health: Health::new(limits.timeouts_until_tko),
@@ -265,7 +271,10 @@ impl ServerConnection {
     /// necessary.
     #[inline]
     pub(crate) fn commit(&mut self, asked: PendingRequest, now: Micros) {
-        self.has_watchers |= asked.watcher != Watcher::NONE;
+        if asked.watcher != Watcher::NONE || asked.attempt != Attempt::NONE {
+            self.has_watchers |= asked.is_watched();
+            self.next_attempt_late = self.next_attempt_late.or_else(|| asked.attempt.late_at(now));
+        }
         self.flight.push(asked, now);
         self.counters.requests.add(1);
         if matches!(self.link, ConnectionState::Idle) {
@@ -311,6 +320,7 @@ impl ServerConnection {
         match socket.write(&mut cx, &self.out[self.sent..]) {
             Ok(written) => {
                 self.sent += written;
+                self.counters.bytes_written.add(written as u64);
                 if self.sent == self.out.len() {
                     self.keep_sent(now);
                     self.out.clear();
@@ -386,6 +396,7 @@ impl ServerConnection {
                     expect: ReplyFormat::Version,
                     quiet: false,
                     watcher: Watcher::NONE,
+                    attempt: Attempt::NONE,
                     keys: 0,
                 };
                 self.flight.push(probe, now);

@@ -4,6 +4,7 @@ mod closing;
 pub(crate) mod connection;
 mod greet;
 mod idle;
+mod late;
 mod open;
 mod receive;
 mod timeouts;
@@ -14,7 +15,7 @@ pub(crate) use receive::Received;
 use client::Tag;
 use servers::clock::Micros;
 
-use crate::wire::ids::{ReplyTo, Watcher};
+use crate::wire::ids::{Attempt, PoolId, ReplyTo, Watcher};
 use crate::wire::request::{Op, ReplyFormat};
 
 /// The state of a sent request that is needed to handle its reply.
@@ -27,8 +28,17 @@ pub(crate) struct PendingRequest {
     pub quiet: bool,
     /// The handle to notify of misses.
     pub watcher: Watcher,
+    pub attempt: Attempt,
     /// Number of keys in the request line.
     pub keys: u16,
+}
+
+impl PendingRequest {
+    /// Whether a handle must learn which keys the reply lacks.
+    #[inline]
+    fn is_watched(&self) -> bool {
+        self.watcher != Watcher::NONE || self.attempt.pool != PoolId::NONE
+    }
 }
 
 impl Tag for PendingRequest {

@@ -13,7 +13,7 @@ use super::connection::{ConnectionState, FULL, ServerConnection};
 use super::{Entry, PendingRequest};
 use crate::net::socket::Read;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ReplyTo, Watcher};
+use crate::wire::ids::{PoolId, ReplyTo};
 use crate::wire::reply::Kind;
 use crate::wire::request::{Op, ReplyFormat};
 
@@ -194,7 +194,9 @@ impl ServerConnection {
         // A single-key hit has no misses to report.
         let may_lack = |asked: &PendingRequest| {
             let is_single = asked.keys == 1 && !matches!(asked.to, ReplyTo::Line { .. });
-            asked.watcher != Watcher::NONE && !(is_single && input.first() == Some(&b'V'))
+            // For an attempt, a hit may still turn out to be a claim.
+            let is_hit = is_single && input.first() == Some(&b'V') && asked.attempt.pool == PoolId::NONE;
+            asked.is_watched() && !is_hit
         };
         if self.flight.head_tag().is_some_and(may_lack)
             && let Some((_, keys)) = self.flight.head()

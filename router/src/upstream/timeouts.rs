@@ -29,6 +29,15 @@ impl ServerConnection {
     /// The next time at which [`ServerConnection::on_time`] must be called.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
+        let timeout = self.next_timeout();
+        match self.next_attempt_late {
+            Some(late) if !self.flight.is_empty() => Some(timeout.map_or(late, |timeout| timeout.min(late))),
+            _ => timeout,
+        }
+    }
+
+    #[inline]
+    fn next_timeout(&self) -> Option<Micros> {
         match &self.link {
             ConnectionState::Connecting(_, by) | ConnectionState::Greeting(_, by) => {
                 Some(self.next_late().map_or(*by, |late| late.min(*by)))
@@ -44,6 +53,7 @@ impl ServerConnection {
 
     /// Handles the timeouts that are due at `now`.
     pub(crate) fn on_time(&mut self, now: Micros) {
+        self.pass_over(now);
         match &self.link {
             ConnectionState::Idle => {}
             ConnectionState::Connecting(_, by) => {

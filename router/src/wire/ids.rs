@@ -40,6 +40,8 @@ pub(crate) enum ReplyTo {
     Call(CallId),
     /// The reply is discarded.
     Nobody,
+    /// The reply was late, and another server has been asked instead.
+    Superseded,
     /// The health probe of a TKO server.
     Probe,
 }
@@ -51,4 +53,28 @@ pub(crate) struct Watcher(pub u8);
 impl Watcher {
     /// No handle watches the request.
     pub(crate) const NONE: Self = Self(0);
+}
+
+/// The id of a pool with copies. It stays the same when the configuration changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct PoolId(pub u8);
+
+impl PoolId {
+    pub(crate) const NONE: Self = Self(0);
+}
+
+/// The terms of a get that another server could answer too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Attempt {
+    /// The pool whose route takes the keys that are not found. `NONE` if a suspended request waits for the reply.
+    pub pool: PoolId,
+    /// After this time the request fails as late. 0 means no limit.
+    pub patience_ms: u8,
+}
+
+impl Attempt {
+    pub(crate) const NONE: Self = Self {
+        pool: PoolId::NONE,
+        patience_ms: 0,
+    };
 }

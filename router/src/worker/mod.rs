@@ -6,6 +6,7 @@
 //! therefore sent together.
 
 mod acks;
+mod attempts;
 mod backpressure;
 mod batch_delay;
 mod clients;

@@ -18,7 +18,7 @@ use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId};
+use crate::wire::ids::{Attempt, ClientId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -59,6 +59,10 @@ impl RequestSink for Core {
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
+        let attempt = self.calls.worker.attempt.get();
+        if attempt.patience_ms > 0 && upstream.is_late() {
+            return Err((UpstreamError::Late, upstream.destination.get_errors));
+        }
         if let Some(batch) = self.batch
             && request.shares_a_line()
         {
@@ -87,6 +91,7 @@ impl RequestSink for Core {
             expect: request.expect,
             quiet,
             watcher: self.calls.worker.watcher.get(),
+            attempt,
             keys: 1,
         };
         upstream.commit(asked, self.now);
@@ -106,7 +111,11 @@ impl RequestSink for Core {
             ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
             ReplyTo::Nobody => self.sessions.count_discarded_reply(target, reply),
-            ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
+            ReplyTo::Line { .. }
+            | ReplyTo::Task { .. }
+            | ReplyTo::Call(_)
+            | ReplyTo::Superseded
+            | ReplyTo::Probe => {}
         }
     }
 
@@ -128,7 +137,7 @@ impl RequestSink for Core {
                 self.sessions.multigets.get(id).map(|retrieval| retrieval.client)
             }
             ReplyTo::Nobody => self.serving,
-            ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => None,
+            ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Superseded | ReplyTo::Probe => None,
         }
     }
 
@@ -148,7 +157,11 @@ impl RequestSink for Core {
                 }
             }
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => self.abandon_retrieval(id),
-            ReplyTo::Call(_) | ReplyTo::Task { .. } | ReplyTo::Nobody | ReplyTo::Probe => {}
+            ReplyTo::Call(_)
+            | ReplyTo::Task { .. }
+            | ReplyTo::Nobody
+            | ReplyTo::Superseded
+            | ReplyTo::Probe => {}
         }
     }
 
@@ -340,9 +353,11 @@ impl Core {
                         upstream.one_reply_done().1
                     } else if upstream.has_watched_keys() {
                         let (values, keys) = (upstream.take_values(), upstream.take_watched());
-                        if !given_up {
+                        if !given_up && !self.attempt_replied((id, entry.tag), (kind, body), (&keys, &values))
+                        {
                             let is_line = matches!(entry.tag.to, ReplyTo::Line { .. });
-                            let shown = upstream.shown(entry.tag.expect, body).filter(|_| !is_line);
+                            let upstream = self.servers.get(id).filter(|_| !is_line);
+                            let shown = upstream.and_then(|upstream| upstream.shown(entry.tag.expect, body));
                             let reply = shown.as_ref().map_or((kind, body), |(kind, body)| (*kind, body));
                             self.watched_replied(&entry, reply, &values, (&keys, gets));
                         }
@@ -379,10 +394,39 @@ impl Core {
         Some((*used, 0))
     }
 
+    /// Handles the reply to an attempt whose route takes the missing keys. Returns false for any other request, and
+    /// for a single key that was found.
+    #[inline]
+    fn attempt_replied(
+        &mut self,
+        (server, asked): (ServerId, PendingRequest),
+        (kind, body): (Kind, &[u8]),
+        (keys, values): (&[u8], &[ValueAt]),
+    ) -> bool {
+        if asked.attempt.pool == PoolId::NONE {
+            return false;
+        }
+        let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
+        let (kind, bytes) = match is_answer {
+            true => (Kind::Miss, protocol::encode::response::END),
+            false => (kind, body),
+        };
+        let is_whole = values.len() == usize::from(asked.keys);
+        let is_taken =
+            !is_whole && self.try_elsewhere((server, asked), (keys, values), ReplyRef::Said { kind, bytes });
+        match asked.to {
+            ReplyTo::Line { id, part } if is_answer || is_taken => {
+                self.line_replied((id, part), (Kind::Hit, body), values, (&[], FailureReply::Miss));
+                true
+            }
+            _ => is_taken,
+        }
+    }
+
     /// Delivers one reply. `hits` is the number of values in it.
     #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
-        if hits > 1 {
+        if hits > 1 && !matches!(entry.tag.to, ReplyTo::Superseded) {
             // This is a multiget whose keys all went to one server.
             self.sessions.counters.get_hits.add(hits as u64 - 1);
             self.sessions.usual_value.learn(body.len() / hits);
@@ -451,6 +495,7 @@ impl Core {
             expect: ReplyFormat::Retrieval,
             quiet: false,
             watcher: retrieval.watcher,
+            attempt: Attempt::NONE,
             keys: 0,
         };
         let Some(key) = missing.first() else { return };
@@ -557,7 +602,14 @@ impl Core {
                     core.shared.invalidations.miss(&server, note);
                     core.write_failed(id, (entry.tag.op, to), error);
                 }
-                if let ReplyTo::Line { id, part } = to {
+                let failure = ReplyRef::Failed { error, gets };
+                if entry.tag.attempt.pool != PoolId::NONE
+                    && core.try_elsewhere((id, entry.tag), (note, &[]), failure)
+                {
+                    if let ReplyTo::Line { id, part } = to {
+                        core.line_replied((id, part), (Kind::Miss, &[]), &[], (&[], gets));
+                    }
+                } else if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
                 } else {
                     let gets = match entry.tag.op {

@@ -318,6 +318,16 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.entries.get(self.given_up).map(|entry| entry.sent_at)
     }
 
+    /// Calls `each` with the entry and note of every request that has not timed out, oldest first.
+    pub fn for_each_awaited(&mut self, mut each: impl FnMut(&mut Entry<T, At>, &[u8])) {
+        let mut start = self.given_up_notes;
+        for entry in self.entries.iter_mut().skip(self.given_up) {
+            let length = entry.note_len;
+            each(entry, self.notes.slice(start, length));
+            start += length as usize;
+        }
+    }
+
     /// Times out the oldest live request if it was queued at or before `before`. Its late reply will be
     /// discarded. Returns the request's queue position, entry and note.
     pub fn give_up(&mut self, before: At) -> Option<(usize, Entry<T, At>, &[u8])> {

@@ -17,6 +17,7 @@ mod mcrouter_rendezvous;
 mod modulo;
 mod murmur64a;
 mod natural;
+pub(crate) mod owners;
 pub(crate) mod placement;
 pub(crate) mod preference;
 mod rendezvous;

@@ -11,7 +11,7 @@ use crate::server::Server;
 
 /// The per-server inputs to the rendezvous score.
 #[derive(Debug, Clone, Copy)]
-struct Contender {
+pub(super) struct Contender {
     /// XXH3-64 of the server's name.
     seed: u64,
     /// 1 / weight. It is infinite for a server of weight 0, so that server never wins a key.
@@ -28,13 +28,7 @@ pub(super) struct Rendezvous {
 
 impl Rendezvous {
     pub(super) fn new(servers: &[Server]) -> Self {
-        let contenders: Box<[Contender]> = servers
-            .iter()
-            .map(|server| Contender {
-                seed: xxh3_64(server.name.as_bytes()),
-                inverse_weight: server.weight.get().recip(),
-            })
-            .collect();
+        let contenders: Box<[Contender]> = servers.iter().map(Contender::new).collect();
         let equal = servers.windows(2).all(|pair| pair[0].weight == pair[1].weight);
         Self { contenders, equal }
     }
@@ -101,7 +95,15 @@ impl Rendezvous {
 }
 
 impl Contender {
-    fn draw(&self, key: u64) -> u64 {
+    pub(super) fn new(server: &Server) -> Self {
+        Self {
+            seed: xxh3_64(server.name.as_bytes()),
+            inverse_weight: server.weight.get().recip(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn draw(&self, key: u64) -> u64 {
         mix(key ^ self.seed)
     }
 
@@ -122,7 +124,7 @@ impl Contender {
         x * (1.0 + x * (0.5 + x / (3.0 * (1.0 - x)))) * self.inverse_weight * MARGIN
     }
 
-    fn time(&self, key: u64) -> f64 {
+    pub(super) fn time(&self, key: u64) -> f64 {
         -ln(fraction(self.draw(key))) * self.inverse_weight
     }
 }

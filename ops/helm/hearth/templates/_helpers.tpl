@@ -158,6 +158,7 @@ spec: {{ include "hearth.pod" .root | replace "automountServiceAccountToken: fal
         - --coordinator={{ .coordinator }}
         - --cluster={{ .root.Release.Namespace }}-{{ $name }}
         - --state=/var/lib/hearth
+        - --zone=k8s+{{ .root.Release.Namespace }}/{{ $name }}-router-admin:9311
         {{- if not (contains "--client-memory" (join " " $values.router.extraArgs)) }}
         - --client-memory={{ include "hearth.clientMemory" $values.router.memory }}
         {{- end }}

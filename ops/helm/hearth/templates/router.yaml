@@ -13,10 +13,11 @@ data:
         {{- with .Values.router.warmFrom }}
         "former": { "servers": {{ toJson . }} },
         {{- end }}
-        "main": { "servers": [ {{ $servers | quote }} ] }
+        "main": { "servers": [ {{ $servers | quote }} ]{{ if gt (int .Values.router.copies) 1 }}, "copies": {{ int .Values.router.copies }}{{ end }} }
       },
       {{- $route := dict "type" "PoolRoute" "pool" "main" "hash" .Values.router.hash }}
       {{- if .Values.router.replicated }}
+      {{- if gt (int .Values.router.copies) 1 }}{{ fail "router.replicated keeps a copy on every node: remove router.copies, or router.replicated" }}{{ end }}
       {{- $route = dict "type" "ReplicatedPoolRoute" "pool" "main" }}
       {{- end }}
       {{- if .Values.router.warmFrom }}

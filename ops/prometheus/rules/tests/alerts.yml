@@ -423,6 +423,30 @@ tests:
               description: "The server missed these deletes. The router does not read these keys there until the deletes are done. It does not read a replica at all."
               runbook_url: "ops/runbook/InvalidationsSpooled.md"
 
+  # One of three copies stays away. A short refill in another pool is no alert.
+  - interval: 1m
+    input_series:
+      - series: 'router_pool_copies{cluster="main", instance="r:1", pool="main"}'
+        values: '3x20'
+      - series: 'router_pool_full_copies{cluster="main", instance="r:1", pool="main"}'
+        values: '3 2x19'
+      - series: 'router_pool_copies{cluster="main", instance="r:1", pool="other"}'
+        values: '2x20'
+      - series: 'router_pool_full_copies{cluster="main", instance="r:1", pool="other"}'
+        values: '2 1x3 2x15'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: CopiesMissing
+        exp_alerts: []
+      - eval_time: 18m
+        alertname: CopiesMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: main, pool: main }
+            exp_annotations:
+              summary: "Pool main has only 2 full copies."
+              description: "A server does not answer, or is still being refilled. Do not restart or remove another one."
+              runbook_url: "ops/runbook/CopiesMissing.md"
+
   # A spool that cannot be written.
   - interval: 15s
     input_series:

@@ -79,6 +79,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
         .collect();
     json!({
         "host": shared.settings.defaults.host_id,
+        "zone": config.zone,
         "version": env!("CARGO_PKG_VERSION"),
         "uptime_seconds": shared.settings.started.elapsed().as_secs(),
         "clients": sum(|worker| worker.connections_open.get()),
@@ -148,6 +149,7 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
                 "address": server.address.to_string(),
                 "state": shared.registry.state(&server.name).name(),
                 "lacks": lacks(&server.name, &limited),
+                "zone": view.pool.zones.get(index),
                 "share": share,
                 "requests": over(&|c| c.counters.by_key().0),
                 "hits": over(&|c| c.counters.by_key().1),
@@ -174,6 +176,7 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
     json!({
         "name": view.pool.name,
         "hash": hash,
+        "zones": stats::zones::Traffic::of(view, &shared.config.load(), &shared.registry),
         "servers": servers,
         "memory": forecast::of_pool(&recorder.estimates(names), keys),
     })

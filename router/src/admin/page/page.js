@@ -14,6 +14,18 @@ const stateOf = (server) => {
   return made;
 };
 
+const fullCopies = ({ full, wanted }) => `${full} of ${wanted} full copies`;
+
+/* How a pool places its keys, and how much of its traffic leaves the router's zone. */
+const placementOf = (pool, status) => {
+  const copies = status.change.copies[pool.name], bytes = pool.zones && pool.zones.same_zone_bytes + pool.zones.cross_zone_bytes;
+  return [
+    pool.hash === "on every server" ? "every server has all keys" : `${plural(pool.servers.length, "server", "servers")}, hash ${pool.hash}`,
+    copies && fullCopies(copies),
+    bytes && `${amount(pool.zones.cross_zone_bytes, "bytes")} (${amount(pool.zones.cross_zone_bytes / bytes, "percent")}) crossed from zone ${status.zone} since the start`,
+  ].filter(Boolean).join(", ");
+};
+
 /* What is wrong: tone, a few words, and what it means. The worst news come first. */
 const problems = (status) => {
   const pools = status.pools.filter((pool) => pool.servers.length), down = (pool) => pool.servers.filter(isDown), found = [];
@@ -23,9 +35,15 @@ const problems = (status) => {
   for (const pool of pools.filter((pool) => down(pool).length && down(pool).length < pool.servers.length)) {
     const names = down(pool).map((server) => server.name), one = names.length === 1;
     const share = down(pool).reduce((sum, server) => sum + (server.share || 0), 0);
-    const meaning = pool.servers.every((server) => server.share === null) ? `The other servers of pool ${pool.name} have the same keys and answer.`
+    const copies = status.change.copies[pool.name];
+    const meaning = copies ? (copies.full ? `Other servers of pool ${pool.name} have copies of all keys and answer.` : `Some keys of pool ${pool.name} may have no other copy. They are misses until then.`)
+      : pool.servers.every((server) => server.share === null) ? `The other servers of pool ${pool.name} have the same keys and answer.`
       : `Until then, ${amount(share, "percent")} of the keys of pool ${pool.name} are misses, or another server answers.`;
     found.push(["bad", names.length > 3 ? `${names.length} servers do not answer` : `${listed(names)} ${one ? "does" : "do"} not answer`, `The router uses ${listed(names)} again when ${one ? "it answers" : "they answer"}. ${meaning}`]);
+  }
+  for (const [name, copies] of Object.entries(status.change.copies).filter(([, copies]) => copies.full < copies.wanted)) {
+    const filling = copies.filling.length ? `${listed(copies.filling)} ${copies.filling.length === 1 ? "is" : "are"} being refilled from the other servers. ` : "";
+    found.push(["warn", `${fullCopies(copies)} of pool ${name}`, `${fullCopies(copies)} of pool ${name}. ${filling}Do not restart or remove another server until all copies are full.`]);
   }
   if (status.config.last_error) found.push(["warn", "The old configuration is in use", `The new configuration has an error. Correct it, and the router uses it:\n${status.config.last_error}`]);
   if (status.change.delays.length) found.push(["warn", "A change of servers waits", `A change of servers waits: ${status.change.delays.map((delay) => delay.why).join("; ")}.`]);
@@ -87,12 +105,13 @@ const drawPools = (status, current) => {
   byId("memories").replaceChildren(...status.pools.filter((pool) => pool.servers.length).map(memoryOf));
   byId("pools").replaceChildren(...status.pools.map((pool) => {
     const card = make("section", null, "card scroll"), head = card.appendChild(make("div", null, "head"));
-    head.append(make("h2", `Pool ${pool.name}`), make("span", pool.hash === "on every server" ? "every server has all keys" : `${plural(pool.servers.length, "server", "servers")}, hash ${pool.hash}`, "dim"));
+    head.append(make("h2", `Pool ${pool.name}`), make("span", placementOf(pool, status), "dim"));
     const rows = pool.servers.map((server) => {
-      const now = current("server", server.name), name = make("span", server.name);
+      const now = current("server", server.name), name = make("span", server.zone ? `${server.name} @${server.zone}` : server.name);
+      const isFilling = status.change.copies[pool.name]?.filling.includes(server.name) && !isDown(server);
       if (server.name !== server.address) name.title = server.address;
       const memory = server.memory_limit_bytes ? `${amount(server.memory_bytes, "bytes")} of ${amount(server.memory_limit_bytes, "bytes")}` : "–";
-      return [name, stateOf(server), amount(now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
+      return [name, isFilling ? make("span", "filling", "state warn") : stateOf(server), amount(now("hit_rate"), "percent"), boxOf(server.name), amount(now("requests_per_second"), "per second"), amount(now("p99_seconds"), "seconds"),
         amount(now("errors_per_second"), "per second"), memory, server.share === null ? "all" : amount(server.share, "percent")];
     });
     card.append(tableOf(["Server", "State", "Hit rate", "Last hour", "Requests", "99 of 100 below", "Errors", "Memory", "Keys"], rows, ["", "text", "", "line"]));

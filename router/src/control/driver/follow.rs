@@ -16,6 +16,7 @@ use servers::server::{Address, Listed};
 use tracing::{info, warn};
 
 use super::state::{Driver, Watched};
+use crate::args::OwnZone;
 use crate::control::builder::{Records, expect_same_hashes};
 use crate::control::doubts::{Doubt, Share, Shares};
 use crate::control::error::ChangeError;
@@ -86,6 +87,7 @@ impl Driver {
             }
         }
         let before = self.seen.followed.clone();
+        let (stored, records) = (records.clone(), self.layout.adapted(records));
         let routing =
             |record: &PoolRecord| (record.phase, Placement::before(record), Placement::after(record));
         let config = self.shared.config.load_full();
@@ -117,7 +119,7 @@ impl Driver {
                 true => SwitchMode::Independent,
                 false => SwitchMode::Barrier,
             };
-            self.adopt(self.layout.clone(), records, mode).await?;
+            self.adopt(self.layout.clone(), stored, mode).await?;
             self.log_phases(&before);
             self.hold_discovered();
         }
@@ -205,7 +207,9 @@ impl Driver {
                 continue;
             };
             let steps = now.epoch.checked_sub(was.epoch).unwrap_or(u64::MAX);
-            let is_same = now.new == was.new && now.old == was.old && steps < EPOCHS_OF_A_CHANGE;
+            let is_same = Placement::after(&now) == Placement::after(was)
+                && now.old == was.old
+                && steps < EPOCHS_OF_A_CHANGE;
             if steps <= 1 || is_same {
                 continue;
             }
@@ -218,7 +222,8 @@ impl Driver {
             let ring = placed.and_then(|placed| placed.view.ring().cloned());
             let ring = ring.filter(|_| steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady);
             for address in &addresses(&now.new) | &addresses(&now.old) {
-                let kept = Vec::from_iter(ring.clone().map(Share::Of));
+                let ring = ring.clone().filter(|_| addresses(&was.new).contains(&address));
+                let kept = Vec::from_iter(ring.map(Share::Of));
                 self.doubts.add(Doubt::new(&address, vec![Share::Any], kept));
                 self.astray.insert(address);
             }
@@ -281,11 +286,18 @@ impl Driver {
             true => self.own.config.definition.clone(),
             false => self.base(),
         };
+        let (stored, records) = (records.clone(), layout.adapted(records));
         let mut config = self.builder.build(&base, &layout, &records)?;
         if resolve(&self.shared, &config.queries).await {
             config = self.builder.build(&base, &layout, &records)?;
         }
         let config = Arc::new(config);
+        for (pool, record) in stored.iter().filter(|_| serves) {
+            let is_replicated = |records: &Records| records.get(pool).is_some_and(PoolRecord::is_replicated);
+            if !record.is_replicated() && is_replicated(&records) && !is_replicated(&self.seen.followed) {
+                self.doubt_unclean(&config, pool, record);
+            }
+        }
         self.take_note(serves, &config, layout, records);
         // Save the state file first, so that no worker uses a pool record that would be lost in a restart.
         self.save_if_needed().await;
@@ -311,26 +323,14 @@ impl Driver {
             let is_recorded = |pool: &str| is_cluster && layout.record_of(pool).is_some();
             let shares = Shares::of(config, self.builder.all_moving());
             self.left.extend(self.doubts.advance(shares, |pool| {
-                is_recorded(pool) && before.record_of(pool).is_some()
+                is_recorded(pool)
+                    && before.record_of(pool).is_some()
+                    && before.kind_of(pool) == layout.kind_of(pool)
             }));
-            let ended = self.seen.followed.iter();
-            let ended = ended
-                .filter(|(pool, _)| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
+            let mut ended = self.seen.followed.clone();
+            ended.retain(|pool, _| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
             for (pool, record) in ended {
-                // The pool no longer has a record, so the leading router will not clean its servers. Treat
-                // every key that a server does not own as stale.
-                let placed = self
-                    .builder
-                    .find(&config.definition, pool, &Placement::after(record));
-                let ring = placed.and_then(|placed| placed.view.ring().cloned());
-                for address in record.unclean.difference(&record.unproven) {
-                    let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
-                    self.doubts.add(Doubt::new(
-                        address,
-                        vec![Share::Any],
-                        Vec::from_iter(owner.map(Share::Of)),
-                    ));
-                }
+                self.doubt_unclean(config, &pool, &record);
             }
             let is_changing = self.builder.all_moving().next().is_some() || !self.view.wants.is_empty();
             let earlier_matter = is_changing || !self.seen.wants.is_empty() || !self.doubts.is_empty();
@@ -351,7 +351,21 @@ impl Driver {
         self.update_offer(config);
     }
 
-    /// Creates a record for each sharded pool and drops the records of other pools. A router without a
+    /// Takes over the old values that a pool's record lists, because the leading router will not delete them any
+    /// more. Every key that a server did not own counts as stale.
+    fn doubt_unclean(&mut self, config: &Config, pool: &str, record: &PoolRecord) {
+        let placed = self
+            .builder
+            .find(&config.definition, pool, &Placement::after(record));
+        let ring = placed.and_then(|placed| placed.view.ring().cloned());
+        for address in record.unclean.difference(&record.unproven) {
+            let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
+            let keeps = Vec::from_iter(owner.map(Share::Of));
+            self.doubts.add(Doubt::new(address, vec![Share::Any], keeps));
+        }
+    }
+
+    /// Creates a record for each pool that can have one, and drops the records of other pools. A router without a
     /// coordinator can do this without consulting the store.
     fn found_own_records(&mut self) {
         let (records, terms) = (&mut self.seen.followed, &self.place.terms);
@@ -387,7 +401,18 @@ impl Driver {
 
     pub(super) fn want_names(&self) {
         let used = &self.shared.config.load().queries | &self.own.config.queries;
-        self.shared.names.want(&(&used | &self.wanted_names));
+        let mut wanted = &used | &self.wanted_names;
+        wanted.extend(self.zone_query());
+        self.shared.names.want(&wanted);
+    }
+
+    /// The query that tells this router its zone. No configuration waits for it, because a pod is listed only once it
+    /// is ready.
+    pub(super) fn zone_query(&self) -> Option<Query> {
+        match self.shared.settings.defaults.zone.as_ref()? {
+            OwnZone::Of(source) => Some(Query::Members(source.clone())),
+            OwnZone::Named(_) => None,
+        }
     }
 
     fn show_records(&self) {
@@ -420,6 +445,14 @@ impl Driver {
     /// agreed on.
     pub(super) fn warn_of_other_list(&self, pool: &str, record: &PoolRecord) {
         let own = self.own.layout.pools.get(pool);
+        if let Some(own) = own.filter(|own| !self.is_alone() && own.spread.copies != record.spread.copies) {
+            warn!(
+                pool,
+                cluster = record.spread.copies,
+                configuration = own.spread.copies,
+                "this router's configuration has another number of copies than its cluster: it uses that of the cluster, until all routers have the new one"
+            );
+        }
         let Some(own) = own.filter(|own| !self.is_alone() && !own.is_discovered && own.servers != record.new)
         else {
             return;
@@ -447,6 +480,7 @@ impl Driver {
             {
                 let members = record.new.iter().map(|server| DiscoveredServer {
                     name: server.name.clone(),
+                    zone: record.spread.zone(&server.name).map(str::to_owned),
                     ..DiscoveredServer::at(server.address.clone())
                 });
                 self.shared.names.hold(source, members);
@@ -467,6 +501,7 @@ impl Driver {
         let pools = pools.filter_map(|pool| {
             own.pools
                 .get_key_value(pool)
+                .filter(|_| own.kind_of(pool) == self.layout.kind_of(pool))
                 .or(self.layout.pools.get_key_value(pool))
         });
         self.seen.pools = pools.map(|(name, pool)| (name.clone(), pool.clone())).collect();
@@ -560,7 +595,7 @@ impl Driver {
                 .followed
                 .get(pool)
                 .is_some_and(|record| record.phase == Phase::Pull);
-            let is_copying = |job: &Job| matches!(job, Job::Copy { pool: of, .. } if of == pool);
+            let is_copying = |job: &Job| job.copies_in() == Some(pool);
             !is_pull && (!moving.claims_are_over() || self.running.keys().any(is_copying))
         };
         if !self.is_confirming || self.is_stale || self.builder.all_moving().any(has_claims) {

@@ -2,6 +2,8 @@
 
 mod state;
 
+mod refill;
+
 mod follow;
 mod progress;
 mod work;
@@ -102,6 +104,7 @@ impl Driver {
         self.run_jobs(&decision);
         self.save_if_needed().await;
         self.set_gate();
+        self.show_filling();
         self.publish(&decision);
         let tick = if is_done_at_once {
             Duration::ZERO
@@ -148,6 +151,9 @@ impl Driver {
                 let want = Box::new(self.seen.wants[&pool].clone());
                 return write(swap, Vec::new(), Written::Want(pool, want));
             }
+            Action::Refill { pool, address, swap } => {
+                return write(swap, Vec::new(), Written::Refill(pool, address));
+            }
             Action::Want { pool, swap: None } => drop(self.seen.wants.remove(&pool)),
             Action::Distrust(None) => self.seen.is_suspicious = false,
             Action::Follow => self.follow().await,
@@ -157,12 +163,12 @@ impl Driver {
     }
 
     fn learn(&mut self, Report { session, view, wrote }: Report) {
-        if let Some(is_made) = wrote
-            && let Some(Written::Want(pool, want)) = self.written.take()
-            && is_made
-            && self.seen.wants.get(&pool) == Some(&*want)
-        {
-            self.seen.wants.remove(&pool);
+        match wrote.and_then(|is_made| self.written.take().filter(|_| is_made)) {
+            Some(Written::Want(pool, want)) if self.seen.wants.get(&pool) == Some(&*want) => {
+                self.seen.wants.remove(&pool);
+            }
+            Some(Written::Refill(pool, address)) => drop(self.gaps.remove(&(pool, address))),
+            _ => {}
         }
         let id = |session: Option<_>| session.map(|(id, _)| id);
         if id(session) != id(self.seen.session) {
@@ -206,5 +212,6 @@ impl Driver {
             seen.rests_until = seen.rests_until.max(Some(clock::now() + TICK));
         }
         self.observe_doubts();
+        self.observe_gaps();
     }
 }

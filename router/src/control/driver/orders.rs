@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use cluster::transition::Phase;
+use cluster::Spread;
+use cluster::transition::{Phase, Server};
 use control::{LEAVE_MAX, Offer, Pool};
 use coordination::records::{Want, fingerprint};
 use servers::clock;
@@ -96,9 +97,14 @@ impl Driver {
             // In a cluster, request a change only if the file's server list was edited. An unchanged list must
             // not undo what the cluster has decided since.
             let is_edited =
-                earlier.is_some_and(|earlier| earlier.servers != pool.servers) && !pool.is_discovered;
+                earlier.is_some_and(|earlier| edition(earlier) != edition(&pool)) && !pool.is_discovered;
             if is_edited || self.is_alone() {
-                let edit = earlier.map(|earlier| (fingerprint(&earlier.servers), fingerprint(&pool.servers)));
+                let edit = earlier.map(|earlier| (edition(earlier), edition(&pool)));
+                let mut pool = pool;
+                if let Some((_, spread)) = self.latest(&name).filter(|_| !self.is_alone()) {
+                    // The number of copies changes when all routers have it.
+                    pool.spread.copies = spread.copies;
+                }
                 let want = Want {
                     edit: edit.filter(|_| !self.is_alone()),
                     ..self.want_of(&name, &pool, "file")
@@ -113,11 +119,29 @@ impl Driver {
         Ok(())
     }
 
+    /// The servers, copies and zones that a pool has once all requests have taken effect.
+    fn latest(&self, pool: &str) -> Option<(Vec<Server>, Spread)> {
+        let record = self.seen.followed.get(pool)?;
+        Some(match self.open_want(pool).filter(|want| !want.back) {
+            Some(want) => (want.servers.clone(), want.spread_after(record)),
+            None => (record.new.clone(), record.spread.clone()),
+        })
+    }
+
+    /// The fingerprint of the discovered servers from which a pool's latest list was made.
+    fn found_by_cluster(&self, pool: &str) -> Option<String> {
+        match self.open_want(pool) {
+            Some(want) => want.found.clone(),
+            None => self.seen.followed.get(pool)?.found.clone(),
+        }
+    }
+
     /// Builds the request to change a pool's servers to those in the router's own configuration.
     pub(super) fn want_of(&mut self, name: &str, pool: &Pool, cause: &str) -> Want {
         let mut want = Want {
             cold: self.shared.settings.warm_for.is_zero(),
             hash: self.is_alone().then(|| pool.hash.clone()),
+            spread: Some(pool.spread.clone()),
             unix_ms: u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX),
             ..Want::nothing_but(pool.servers.clone(), cause)
         };
@@ -148,7 +172,7 @@ impl Driver {
         }
         let record = self.seen.followed.get(pool);
         let is_in_force = record.is_some_and(|record| {
-            record.new == want.servers && want.hash.as_ref().is_none_or(|hash| *hash == record.hash)
+            !control::differs(&want, record) && want.spread_after(record) == record.spread
         });
         if self.is_alone() && is_in_force && self.open_want(pool).is_none() {
             return;
@@ -179,6 +203,20 @@ impl Driver {
     ) -> Result<(String, Option<Placement>), ChangeError> {
         let name = &change.pool;
         let mut definition = self.own.config.with_servers(name, change.list.clone())?;
+        let latest = self.latest(name).filter(|_| !self.is_alone());
+        let keeps_servers = change.list.servers.is_empty();
+        if keeps_servers {
+            definition = self.own.config.definition.clone();
+        }
+        if let Some((servers, spread)) = latest {
+            if keeps_servers {
+                definition = definition.with_agreed(name, &servers, &spread);
+            }
+            definition = definition.with_copies(name, spread.copies);
+        }
+        if let Some(copies) = change.copies {
+            definition = definition.with_copies(name, copies);
+        }
         if let Some(hash) = &change.hash {
             definition = definition.with_hash(name, hash.clone());
         }
@@ -203,7 +241,10 @@ impl Driver {
             let mut want = self.want_of(name, pool, "POST /topology");
             want.force = change.force;
             want.cold |= change.how == KeyMigration::Drop;
-            want.found = self.view.found(name).cloned();
+            want.found = match keeps_servers {
+                true => self.found_by_cluster(name),
+                false => self.view.found(name).cloned(),
+            };
             self.request(name, want);
         } else if self.seen.offer.is_none() {
             self.rebuild().await?;
@@ -237,7 +278,7 @@ impl Driver {
             record.phase == Phase::Steady
                 && self
                     .open_want(pool)
-                    .is_some_and(|want| want.servers != record.new)
+                    .is_some_and(|want| control::differs(want, record))
         });
         let mut back: Vec<_> = waiting
             .map(|(pool, record)| (pool, Placement::after(record), false))
@@ -275,20 +316,14 @@ impl Driver {
                 .filter(|_| self.is_alone() && is_written)
             {
                 match self.own.layout.pools[pool].hash == placement.hash {
-                    true => self.take_own(
-                        &self
-                            .own
-                            .config
-                            .definition
-                            .clone()
-                            .with_agreed(pool, &placement.servers),
-                    ),
+                    true => self.take_own(&placement.put_into(self.own.config.definition.clone(), pool)),
                     false => self.take_own(&placed.definition),
                 }
             }
             let want = Want {
                 back: is_running,
                 hash: self.is_alone().then_some(placement.hash),
+                spread: Some(placement.spread),
                 unix_ms: self.seen.unix_ms,
                 ..Want::nothing_but(placement.servers, "POST /change/abort")
             };
@@ -320,8 +355,7 @@ impl Driver {
             self.update_offer(&used);
         }
         for (pool, record) in self.seen.followed.clone() {
-            let open = self.open_want(&pool).filter(|want| !want.back);
-            let mut servers = open.map_or(&record.new, |want| &want.servers).clone();
+            let (mut servers, spread) = self.latest(&pool).unwrap_or_default();
             if !servers.iter().any(|server| server.name == name) {
                 continue;
             }
@@ -336,6 +370,7 @@ impl Driver {
             let without = own.unwrap_or(Pool {
                 hash: record.hash.clone(),
                 servers,
+                spread,
                 is_discovered: false,
             });
             if !without.servers.is_empty() {
@@ -347,5 +382,13 @@ impl Driver {
             }
         }
         Ok(())
+    }
+}
+
+/// A fingerprint of a pool's servers as a file lists them. Without zones, it is that of earlier releases.
+fn edition(pool: &Pool) -> String {
+    match pool.spread.zones.is_empty() {
+        true => fingerprint(&pool.servers),
+        false => fingerprint(&(&pool.servers, &pool.spread.zones)),
     }
 }

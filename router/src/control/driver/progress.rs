@@ -62,6 +62,7 @@ impl Driver {
             withheld: self.withheld().into_iter().collect(),
             unclean: recorded.chain(self.watched.keys()).collect::<BTreeSet<_>>().len(),
             notes: self.notes.clone(),
+            copies: self.count_copies(&before.copies),
         };
         for delay in progress.delays.difference(&before.delays) {
             warn!(why = delay.why, "a change of servers waits");

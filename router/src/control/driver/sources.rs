@@ -30,7 +30,7 @@ impl Driver {
     /// may now have different servers.
     pub(super) fn names_changed(&mut self) {
         let used = self.shared.config.load_full();
-        if self.own.config.queries.is_empty() && used.queries.is_empty() {
+        if self.own.config.queries.is_empty() && used.queries.is_empty() && self.zone_query().is_none() {
             return;
         }
         let config = match self.builder.check(&self.own.config.definition) {

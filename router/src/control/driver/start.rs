@@ -102,6 +102,7 @@ impl Driver {
             work: JoinSet::new(),
             running: BTreeMap::new(),
             copies: BTreeMap::new(),
+            gaps: BTreeMap::new(),
             wanted_names: BTreeSet::new(),
             waiters: Vec::new(),
             notes: BTreeSet::new(),
@@ -148,6 +149,7 @@ impl Driver {
                 self.layout = Layout::of(&config, mode);
                 self.layout.shape = record.shape;
             }
+            self.seen.followed = self.layout.adapted(std::mem::take(&mut self.seen.followed));
             return;
         }
         let base = self.own.config.definition.clone();

@@ -10,7 +10,7 @@ use coordination::records::{View, Want};
 use coordination::store::{Revision, Store};
 use discovery::table::Query;
 use host::disk::Disk;
-use invalidation::{Hold, Peers};
+use invalidation::{Gaps, Hold, Peers};
 use servers::clock;
 use servers::health::eject::Ejector;
 use tokio::task::{AbortHandle, JoinSet};
@@ -38,10 +38,13 @@ pub(crate) struct Place {
     pub folder: Option<PathBuf>,
 }
 
-/// The write to the record store that is in progress: a record, or a requested server list for a pool.
+/// The write to the record store that is in progress.
 pub(super) enum Written {
     Record,
+    /// A requested server list for a pool.
     Want(String, Box<Want>),
+    /// The order to refill a server, by pool and address.
+    Refill(String, String),
 }
 
 /// The router's own configuration: its file or command line, plus the server lists set through its admin API.
@@ -55,7 +58,7 @@ pub(super) struct Own {
 /// An admin request that waits until a pool's new server list is in use.
 pub(super) struct Waiter {
     pub pool: String,
-    /// The requested hash and servers. `None` if the pool has no record, as with a replicated pool.
+    /// The requested hash and servers. `None` if the pool has no record.
     pub placement: Option<Placement>,
     pub answer: Answer<bool>,
 }
@@ -136,6 +139,8 @@ pub(crate) struct Driver {
     pub(super) running: BTreeMap<Job, Running>,
     /// The progress of each copy in the current phase.
     pub(super) copies: BTreeMap<Job, Arc<Copying>>,
+    /// The keys that servers have missed and that are still to be copied to them, by pool and address.
+    pub(super) gaps: BTreeMap<(String, String), Gaps>,
     /// The DNS names to resolve for servers that appear only in a change that has not started yet.
     pub(super) wanted_names: BTreeSet<Query>,
 

@@ -4,9 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::Spread;
 use cluster::transition::{Phase, addresses};
-use control::{Cleaning, Decision, Items, Job, Outcome};
+use control::{Cleaning, Copies, Decision, Items, Job, Outcome};
 use coordination::link::{LinkError, expect_free};
+use invalidation::Gaps;
 use servers::clock;
 use servers::server::Server;
 use tokio::task::JoinError;
@@ -14,10 +16,11 @@ use tokio::time::sleep_until;
 use tracing::error;
 
 use super::state::{Driver, Running};
-use crate::control::copy_keys::{Copying, Source};
+use crate::control::copy_keys::{Copying, Need, Source, mend};
 use crate::control::doubts::{Doubt, Share};
 use crate::control::jobs;
 use crate::control::layout::Placement;
+use crate::route::pool::transition::Moving;
 
 /// Delay before deleting the keys that a server no longer owns. Routers without a coordinator may still be
 /// copying them.
@@ -58,6 +61,7 @@ impl Driver {
             let placement = Placement {
                 hash: want.record.hash.as_ref().unwrap_or(&record.record.hash).clone(),
                 servers: want.record.servers.clone(),
+                spread: want.record.spread_after(&record.record),
             };
             let placed = self.builder.find(&self.base(), pool, &placement);
             let ring = placed.and_then(|placed| placed.view.ring().cloned());
@@ -92,7 +96,7 @@ impl Driver {
             if self.running.contains_key(job) {
                 continue;
             }
-            let copying = matches!(job, Job::Copy { .. }).then(Arc::<Copying>::default);
+            let copying = job.copies_in().map(|_| Arc::<Copying>::default());
             let work = self.work_for(job, copying.as_ref()).unwrap_or_else(|why| {
                 let failed = std::future::ready(Outcome::Failed(why));
                 Box::pin(failed)
@@ -101,11 +105,14 @@ impl Driver {
             let task = self
                 .work
                 .spawn_local(host::ordered(async move { (name, work.await) }));
-            self.copies
-                .extend(copying.clone().map(|copying| (job.clone(), copying)));
+            if let (Job::Copy { pool, source, .. }, Some(copying)) = (job, &copying) {
+                let is_earlier = |other: &Job| matches!(other, Job::Copy { pool: of, source: from, .. } if (of, from) == (pool, source));
+                self.copies.retain(|other, _| !is_earlier(other));
+                self.copies.insert(job.clone(), Arc::clone(copying));
+            }
             let doubt = match job {
                 Job::Clean(cleaning) => self.doubts.get(&cleaning.address),
-                Job::Probe { .. } | Job::Copy { .. } => None,
+                _ => None,
             };
             let version = doubt.map(|doubt| doubt.version);
             self.running.insert(
@@ -135,12 +142,10 @@ impl Driver {
             let Job::Copy { pool, source, .. } = job else {
                 continue;
             };
-            let is_taken_back = self
-                .seen
-                .followed
-                .get(&pool)
-                .is_some_and(|record| record.given_up);
-            if !copying.is_complete() && !is_taken_back {
+            let record = self.seen.followed.get(&pool);
+            let is_taken_back = record.is_some_and(|record| record.given_up);
+            let had_other_copies = record.is_some_and(|record| Copies::of(record, |_| true).full > 0);
+            if !copying.is_complete() && !is_taken_back && !had_other_copies {
                 let name = self.name_of(&source);
                 self.add_notes([match copying.left() {
                     Some(left) => {
@@ -170,6 +175,17 @@ impl Driver {
         };
         if running.copying.is_some_and(|copying| copying.is_stopped()) {
             return;
+        }
+        match (&job, &outcome) {
+            (Job::Mend { pool, address }, Outcome::Done) => {
+                self.gaps.remove(&(pool.clone(), address.clone()));
+                return;
+            }
+            (Job::Fill { source, .. }, Outcome::Refused(why)) => {
+                let name = self.name_of(source);
+                self.add_notes([format!("other servers cannot be refilled from {name}: {why}")]);
+            }
+            _ => {}
         }
         if let Job::Clean(cleaning) = &job {
             if let Outcome::Refused(note) = &outcome {
@@ -235,10 +251,16 @@ impl Driver {
                     jobs::clean(&shared, &server, doubt, jobs::sweep_order(is_awaited, epoch)).await
                 }))
             }
-            Job::Copy { pool, epoch, source } => {
-                let source = self.source(job, pool, *epoch, source, copying.cloned().unwrap_or_default());
-                let source = source.ok_or_else(|| format!("this router has no pool {pool}"))?;
-                Ok(Box::pin(source.copy()))
+            Job::Watch { pool, address } => {
+                let server = self.server(pool, address)?;
+                let last = self.seen.outcomes.get(job).map(|(outcome, _)| outcome.clone());
+                Ok(Box::pin(async move {
+                    jobs::watch(&server, &shared.settings.tls, last).await
+                }))
+            }
+            Job::Copy { .. } | Job::Fill { .. } | Job::Mend { .. } => {
+                let work = self.copy_work(job, copying.cloned().unwrap_or_default());
+                work.ok_or_else(|| "this router does not have the pool".to_owned())
             }
         }
     }
@@ -258,34 +280,60 @@ impl Driver {
         )
     }
 
-    fn source(
-        &self,
-        job: &Job,
-        pool: &str,
-        epoch: u64,
-        address: &str,
-        copying: Arc<Copying>,
-    ) -> Option<Source> {
-        let (config, moving) = (self.shared.config.load(), self.builder.moving(pool)?);
+    fn copy_work(&self, job: &Job, copying: Arc<Copying>) -> Option<Work> {
+        let (config, pool) = (self.shared.config.load(), job.copies_in()?);
         let view = config.pool(pool)?;
-        let is_first_here = !self.copies.keys().any(|known| known == job);
-        if is_first_here && self.shared.change.progress.borrow().lasted() > TAKEN_OVER_AFTER {
+        let (moving, epoch) = match job {
+            Job::Copy { epoch, .. } => (self.builder.moving(pool)?, Some((self.epoch_scope(pool), *epoch))),
+            _ => (Moving::new(view, &self.shared.change.moving)?, None),
+        };
+        let is_first_here = epoch.is_some() && !self.copies.contains_key(job);
+        let has_failed = epoch.is_none() && self.has_failed(job);
+        if has_failed || is_first_here && self.shared.change.progress.borrow().lasted() > TAKEN_OVER_AFTER {
             moving.expect_claims();
         }
-        Some(Source {
+        let need = |server: Arc<Server>| {
+            let address = server.address.to_string();
+            let need = match job {
+                Job::Copy { targets, .. } if targets.filling.contains_key(&address) => Need::AllKeys,
+                Job::Copy { targets, .. } if !targets.silent.contains(&address) => Need::NewKeys,
+                Job::Fill { filling, .. } if filling.contains_key(&address) => Need::AllKeys,
+                Job::Mend { address: mended, .. } if *mended == address => Need::AllKeys,
+                _ => Need::Nothing,
+            };
+            (server, need)
+        };
+        let targets = view.ring()?.servers_of(&view.pool.servers)?;
+        let (targets, after) = (Vec::from_iter(targets.into_iter().map(need)), view.ring()?);
+        let from = |server: &Arc<Server>| Source {
             shared: Arc::clone(&self.shared),
-            server: Arc::clone(
-                moving
+            server: Arc::clone(server),
+            after: Arc::clone(after),
+            targets: targets.clone(),
+            epoch: epoch.clone(),
+            moving: Arc::clone(&moving),
+            copying: Arc::clone(&copying),
+        };
+        match job {
+            Job::Copy { source, .. } | Job::Fill { source, .. } => {
+                let server = moving
                     .servers
                     .iter()
-                    .find(|server| server.address.to_string() == address)?,
-            ),
-            after: Arc::clone(view.ring()?),
-            targets: view.ring()?.servers_of(&view.pool.servers)?,
-            epoch: (self.epoch_scope(pool), epoch),
-            moving,
-            copying,
-        })
+                    .find(|server| server.address.to_string() == *source);
+                Some(Box::pin(from(server?).copy()))
+            }
+            Job::Mend { address, .. } => {
+                let Gaps::Keys(keys) = self.gaps.get(&(pool.clone(), address.clone()))?.clone() else {
+                    return None;
+                };
+                let others = moving
+                    .servers
+                    .iter()
+                    .filter(|server| server.address.to_string() != *address);
+                Some(Box::pin(mend(others.map(from).collect(), keys)))
+            }
+            _ => None,
+        }
     }
 
     /// Returns the set of keys that a cleanup job must delete from its server.
@@ -305,7 +353,16 @@ impl Driver {
             let lists = ring.record.placed_by(address)?.into_iter();
             let shares = lists.map(|servers| {
                 let (hash, servers) = (ring.record.hash.clone(), servers.to_vec());
-                let placed = self.builder.find(&base, pool, &Placement { hash, servers })?;
+                let spread = Spread::default();
+                let placed = self.builder.find(
+                    &base,
+                    pool,
+                    &Placement {
+                        hash,
+                        servers,
+                        spread,
+                    },
+                )?;
                 placed.view.ring().cloned().map(Share::Of)
             });
             shares.collect()
@@ -332,7 +389,9 @@ impl Driver {
         // The server is not in this router's configuration, so it comes from a server list that was sent to
         // another router.
         let wanted = self.open_want(pool).map(|want| want.servers.clone());
-        let definition = self.base().with_agreed(pool, &wanted.unwrap_or_default());
+        let definition = self
+            .base()
+            .with_agreed(pool, &wanted.unwrap_or_default(), &Spread::default());
         let config = self
             .builder
             .check(&definition)

@@ -64,7 +64,7 @@ pub(crate) struct Checker<'v> {
     definitions: BTreeMap<&'v str, (String, &'v Value)>,
     /// The paths of the definitions being read, used to detect cycles.
     open: Vec<String>,
-    /// The replicated pools, in which every server holds every key.
+    /// The pools in which a key has several owners.
     pub replicated: Vec<ReplicatedPool>,
     /// The hash settings of each pool that a route hashes over.
     pub placed: BTreeMap<String, HashSettings>,
@@ -79,6 +79,8 @@ pub(crate) struct Checker<'v> {
     pub queries: BTreeSet<Query>,
     /// Warnings about ignored settings.
     pub ignored: Vec<String>,
+    /// Suggestions for `--check-config`.
+    pub advice: BTreeSet<String>,
 }
 
 /// mcrouter settings that have no effect here, because they need a Facebook service or a feature that
@@ -152,6 +154,7 @@ impl<'v> Checker<'v> {
             key_changes: KeyChanges::default(),
             queries: BTreeSet::new(),
             ignored: Vec::new(),
+            advice: BTreeSet::new(),
         };
         if !source.is_object() {
             return Err(checker.error("expected an object".to_owned()));
@@ -403,6 +406,12 @@ impl<'v> Checker<'v> {
             _ => return Ok(None),
         };
         pool.expect_no_stale_values()?;
+        if pool.copies > 1 {
+            return Err(ConfigError::here(format_args!(
+                "pool {0:?} has \"copies\", which a plain list of its servers would ignore: use PoolRoute|{0}",
+                pool.name
+            )));
+        }
         self.listed.insert(pool.name.clone());
         Ok(Some(pool))
     }

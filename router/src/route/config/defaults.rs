@@ -7,6 +7,7 @@ use servers::tls::ServerTls;
 
 use super::big_values::BigValues;
 use super::timeouts::LocalityTimeouts;
+use crate::args::OwnZone;
 
 /// The settings that apply where the configuration file says nothing else.
 #[derive(Debug, Clone)]
@@ -16,6 +17,7 @@ pub(crate) struct Defaults {
     /// Consecutive timeouts after which a server is marked TKO.
     pub timeouts_until_tko: u32,
     pub host_id: String,
+    pub zone: Option<OwnZone>,
     /// The default number of connections from each worker to each server.
     pub connections: usize,
     /// TLS settings for server connections, unless the pool overrides them.
@@ -45,6 +47,7 @@ impl Default for Defaults {
             connect_timeout: Duration::from_secs(1),
             timeouts_until_tko: 3,
             host_id: "host".to_owned(),
+            zone: None,
             connections: 1,
             tls: ServerTls::default(),
             route_prefix: None,

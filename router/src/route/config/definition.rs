@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::Weight;
 use cluster::transition::Server;
+use cluster::{Spread, Weight};
 use serde_json::{Map, Value, json};
 use servers::server::{Listed, Source};
 
@@ -33,6 +33,7 @@ pub(crate) struct ServerList {
 struct PoolState {
     list: Option<ServerList>,
     hash: Option<String>,
+    copies: Option<usize>,
     /// The indexes of the document's servers that have left, in order of removal.
     left: Vec<usize>,
 }
@@ -104,8 +105,13 @@ impl Definition {
         self
     }
 
-    /// Replaces a pool's servers with the list that the cluster has agreed on.
-    pub(crate) fn with_agreed(self, pool: &str, servers: &[Server]) -> Self {
+    pub(crate) fn with_copies(mut self, pool: &str, copies: usize) -> Self {
+        self.state(pool).copies = Some(copies);
+        self
+    }
+
+    /// Replaces a pool's servers, copies and zones with those that the cluster has agreed on.
+    pub(crate) fn with_agreed(self, pool: &str, servers: &[Server], spread: &Spread) -> Self {
         let Some(fields) = self.pool(pool) else {
             return self;
         };
@@ -113,15 +119,18 @@ impl Definition {
         // default hash.
         let has_weights =
             fields.contains_key("weights") || servers.iter().any(|server| server.weight != Weight::ONE);
-        let written = |server: &Server| match server.name == server.address {
-            true => server.address.clone(),
-            false => format!("{}={}", server.name, server.address),
+        let written = |server: &Server| {
+            let zone = spread.zone(&server.name).map(|zone| format!("@{zone}"));
+            match server.name == server.address {
+                true => server.address.clone() + &zone.unwrap_or_default(),
+                false => format!("{}={}{}", server.name, server.address, zone.unwrap_or_default()),
+            }
         };
         let list = ServerList {
             servers: servers.iter().map(written).collect(),
             weights: has_weights.then(|| servers.iter().map(|server| server.weight.get()).collect()),
         };
-        self.with_list(pool, list)
+        self.with_list(pool, list).with_copies(pool, spread.copies)
     }
 
     /// Removes a server from every pool that lists it explicitly.
@@ -168,6 +177,10 @@ impl PoolState {
                 Some(weights) => fields.insert("weights".to_owned(), json!(weights)),
                 None => fields.shift_remove("weights"),
             };
+        }
+        let may_have_copies = fields.contains_key("copies") || fields.contains_key("inherit");
+        if let Some(copies) = self.copies.filter(|copies| *copies > 1 || may_have_copies) {
+            fields.insert("copies".to_owned(), json!(copies));
         }
         if let Some(hash) = &self.hash {
             match fields.get_mut("hash") {

@@ -12,6 +12,7 @@ use servers::tls::Tls;
 
 use crate::args::Options;
 use crate::route::pool::checked::PoolView;
+use crate::route::pool::copies::filling::Filling;
 use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
@@ -30,6 +31,8 @@ pub(crate) struct LiveState {
     pub pinned: Pinned,
     /// The pools that have a change of servers in progress.
     pub transitions: Arc<Transitions>,
+    /// The servers that are being refilled.
+    pub filling: Filling,
     /// Leases that were granted by a failover child other than the first.
     pub leases: Arc<Leases>,
     /// The miss limits that are in use.

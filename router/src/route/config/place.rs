@@ -1,16 +1,19 @@
-//! Builds the hashed route to a pool's servers. It selects the hash and leaves out ejected servers.
+//! Builds the route to a pool's servers. It selects the hash and the owners, and leaves out ejected servers.
 
 use std::sync::Arc;
 
 use cluster::HashKind;
 use config_file::error::ConfigError;
+use servers::server::Server;
 
 use super::check::Checker;
-use crate::route::engine::Built;
+use crate::args::OwnZone;
+use crate::route::engine::{Blueprint, Built};
 use crate::route::pool::checked::Pool;
+use crate::route::pool::copies::{self, Reading};
 use crate::route::pool::hash::bucket::Buckets;
 use crate::route::pool::hash::placing::Placing;
-use crate::route::pool::hash::ring::KeyRing;
+use crate::route::pool::hash::ring::{Copies, KeyRing};
 use crate::route::pool::hash::settings::HashSettings;
 use crate::route::pool::{error, hash, null, transition};
 
@@ -21,6 +24,7 @@ impl Pool {
         let pool = Self {
             servers: picked(&rest.servers, places),
             names: picked(&rest.names, places),
+            zones: picked(&rest.zones, places),
             weights: rest.weights.as_deref().map(|weights| picked(weights, places)),
             announced: rest.announced.as_ref().map(|weights| weights.only(places)),
             tags: rest.tags.as_deref().map(|tags| picked(tags, places)),
@@ -58,12 +62,12 @@ impl<'v> Checker<'v> {
             settings.kind = HashKind::WeightedCh3;
         }
         if settings.kind.is_by_place() {
-            settings.copies = pool.copies;
+            settings.copies = pool.slots;
         }
         if buckets.is_some() && pool.names.len() > 1 {
             // These restrictions follow mcrouter. With several connections, its buckets would also depend on
             // the client's address.
-            let complaint = match (settings.kind, pool.copies) {
+            let complaint = match (settings.kind, pool.slots) {
                 (HashKind::WeightedCh3, 1) => None,
                 (HashKind::WeightedCh3, _) => Some("a pool with additional_fanout has no buckets here"),
                 _ => Some("only WeightedCh3 takes buckets"),
@@ -106,6 +110,9 @@ impl<'v> Checker<'v> {
             return Err(ConfigError::here(why));
         }
         let wrong = |error| ConfigError::here(format_args!("pool {:?}: {error}", pool.name));
+        if pool.copies > 1 {
+            expect_distinct_servers(pool)?;
+        }
         if pool.has_routes() {
             let placing = Placing::new(&settings, &pool.topology(&settings)).map_err(wrong)?;
             let what = format!("PoolRoute {}", pool.name);
@@ -130,11 +137,18 @@ impl<'v> Checker<'v> {
         };
         let addresses = pool.servers.iter().map(|server| server.address.clone());
         let ring = KeyRing::new(&settings, &pool.topology(&settings), addresses).map_err(wrong)?;
-        let (placing, ring) = (Arc::clone(ring.placing()), Arc::new(ring));
-        self.rings
-            .entry(pool.name.clone())
-            .or_default()
-            .push(Arc::clone(&ring));
+        let copies = match pool.copies {
+            1 => Copies::One,
+            count => Copies::Several(count),
+        };
+        let ring = Arc::new(ring.with_copies(copies, pool.zones.clone()));
+        let placing = Arc::clone(ring.placing());
+        let rings = self.rings.entry(pool.name.clone()).or_default();
+        rings.push(Arc::clone(&ring));
+        let change = self.live.transitions.get(&pool.name);
+        if ring.has_copies() || change.is_some_and(|(_, moving)| moving.before.has_copies()) {
+            return Ok(self.with_copies(pool, ring, Reading::default()));
+        }
         let placed = hash::blueprint(
             format!("PoolRoute {}", pool.name),
             placing,
@@ -145,5 +159,74 @@ impl<'v> Checker<'v> {
             Some((phase, moving)) => transition::blueprint(placed, ring, *phase, moving),
             None => placed,
         })
+    }
+
+    /// Builds the route to a pool in which every server holds every key.
+    pub(crate) fn replicate(&mut self, pool: &Pool, reading: Reading) -> Built {
+        let pinned = Arc::clone(&self.live.pinned.0);
+        let pool = pinned.get(&pool.name).map_or(pool, |view| &view.pool);
+        expect_distinct_servers(pool)?;
+        if pool.copies > 1 {
+            let why = "a replicated pool has a copy on every server: remove \"copies\", or use a PoolRoute";
+            return Err(ConfigError::here(why));
+        }
+        if pool.servers.is_empty() {
+            self.replicated.push(pool.replicated());
+            return self.place(pool, None, None);
+        }
+        let settings = HashSettings::of(HashKind::Rendezvous);
+        let addresses = pool.servers.iter().map(|server| server.address.clone());
+        let ring = KeyRing::new(&settings, &settings.topology(pool.names.clone(), None), addresses);
+        let ring = ring.map_err(|error| ConfigError::here(format_args!("pool {:?}: {error}", pool.name)))?;
+        let ring = Arc::new(ring.with_copies(Copies::All, pool.zones.clone()));
+        let rings = self.rings.entry(pool.name.clone()).or_default();
+        rings.push(Arc::clone(&ring));
+        Ok(self.with_copies(pool.clone(), ring, reading))
+    }
+
+    fn with_copies(&mut self, pool: Pool, ring: Arc<KeyRing>, reading: Reading) -> Blueprint {
+        if !self.replicated.contains(&pool.replicated()) {
+            self.replicated.push(pool.replicated());
+        }
+        let copies = copies::Copies {
+            change: self.live.transitions.get(&pool.name).cloned(),
+            zone: self.own_zone(),
+            filling: self.live.filling.clone(),
+            round_trips: self.live.round_trips.clone(),
+            pool,
+            ring,
+            reading,
+        };
+        copies.blueprint()
+    }
+
+    /// The zone of this router, if it is known.
+    pub(crate) fn own_zone(&self) -> Option<String> {
+        match self.defaults.zone.as_ref()? {
+            OwnZone::Named(zone) => Some(zone.clone()),
+            OwnZone::Of(source) => {
+                let mut members = self.live.names.members(source).iter();
+                members.find(|member| member.name == self.host_id())?.zone.clone()
+            }
+        }
+    }
+}
+
+/// Fails unless each entry of the pool is another server, so that it can hold a copy of its own.
+fn expect_distinct_servers(pool: &Pool) -> Result<(), ConfigError> {
+    if pool.has_routes() {
+        let why = "a replicated pool, or one with copies, can only contain servers: remove the route handles from its list";
+        return Err(ConfigError::here(why));
+    }
+    let is_repeated = |(place, server): &(usize, &Arc<Server>)| {
+        let mut earlier = pool.servers[..*place].iter();
+        earlier.any(|other| other == *server || pool.copies > 1 && other.address == server.address)
+    };
+    match pool.servers.iter().enumerate().find(is_repeated) {
+        Some((_, server)) => Err(ConfigError::here(format!(
+            "server {:?} cannot be two replicas",
+            server.name
+        ))),
+        None => Ok(()),
     }
 }

@@ -181,12 +181,26 @@ impl<'v> Checker<'v> {
         let domains = given.failure_domains.into_iter().flatten().map(Domain::named);
         let domains = domains.chain(std::iter::repeat(None));
         self.key_changes.adds_prefix |= given.keep_routing_prefix;
-        let announced = found.announced();
+        let copies = given.copies.map_or(1, |copies| copies.0);
+        if copies > 1 && given.auto_eject_hosts {
+            let why =
+                "a pool with copies reads another copy while a server fails: remove \"auto_eject_hosts\"";
+            return Err(self.error_in("copies", why));
+        }
+        if copies > found.all.len() && !found.vary && !found.all.is_empty() {
+            let why = format!(
+                "the pool has only {} servers, so each key has only that many copies",
+                found.all.len()
+            );
+            self.add_warning("copies", why);
+        }
+        let (announced, mut zones) = (found.announced(), Vec::new());
         let (mut names, mut blueprints) = (Vec::new(), Vec::new());
         let (mut servers, mut server_domains) = (Vec::new(), Vec::new());
         for (listed, domain) in found.all.into_iter().zip(domains) {
             let route = match listed {
-                Listing::Server(server) => {
+                Listing::Server(server, zone) => {
+                    zones.push(zone);
                     names.push(server.name.clone());
                     servers.push(Arc::clone(&server));
                     server_domains.push(domain.clone());
@@ -212,7 +226,9 @@ impl<'v> Checker<'v> {
             tags: given.tags,
             hash: given.hash,
             error_on_empty: given.error_on_empty.unwrap_or(true),
-            copies: given.additional_fanout.map_or(1, |more| more.0 + 1),
+            slots: given.additional_fanout.map_or(1, |more| more.0 + 1),
+            copies,
+            zones,
             domains: server_domains,
             serve_stale: given.serve_stale.and_then(|time| time.0),
             eject: given.auto_eject_hosts.then_some(Ejecting {

@@ -32,7 +32,8 @@ pub(super) struct PoolDefaults {
 
 /// An entry of a pool's server list: a server, or a route in its place.
 pub(super) enum Listing {
-    Server(Arc<Server>),
+    /// A server and its zone.
+    Server(Arc<Server>, Option<String>),
     Route(Blueprint),
 }
 
@@ -63,6 +64,7 @@ struct ServerEntry {
     certified: Option<String>,
     /// The weight from the server's SRV record.
     weight: Option<u16>,
+    zone: Option<String>,
 }
 
 /// Replaces or adds the port in a server entry.
@@ -119,13 +121,14 @@ impl<'v> Checker<'v> {
         let listed = listed.map_err(ConfigError::here)?;
         let one = matches!(listed, Listed::One(_));
         servers.vary |= !one;
-        for found in self.stands_for(listed) {
+        for mut found in self.stands_for(listed) {
             let known = servers.by_name.get(&found.name).cloned();
             if known.is_some() && !one {
                 // Skip a discovered server whose name is already in the list.
                 continue;
             }
             servers.weights.push(found.weight);
+            let zone = found.zone.take();
             let server = self.server(found, alike)?;
             let server = match known {
                 // mcrouter allows a server to be listed twice. With a hash by index, it gets two shares of
@@ -138,7 +141,7 @@ impl<'v> Checker<'v> {
                 None => Arc::new(server),
             };
             servers.by_name.insert(server.name.clone(), Arc::clone(&server));
-            servers.all.push(Listing::Server(server));
+            servers.all.push(Listing::Server(server, zone));
         }
         Ok(())
     }
@@ -152,8 +155,9 @@ impl<'v> Checker<'v> {
                 tls: server.tls,
                 certified: None,
                 weight: None,
+                zone: server.zone,
             }],
-            Listed::Several { source, tls } => {
+            Listed::Several { source, tls, zone } => {
                 let certified = match &source {
                     Source::Addresses { host, .. } => Some(host.clone()),
                     _ => None,
@@ -166,6 +170,7 @@ impl<'v> Checker<'v> {
                     tls,
                     certified: certified.clone(),
                     weight: member.weight,
+                    zone: zone.clone().or_else(|| member.zone.clone()),
                 });
                 let found = found.collect();
                 self.queries.insert(Query::Members(source));

@@ -86,7 +86,9 @@ impl Explanation {
                 next = step(Some(missed), &mut memo);
             }
             match next {
-                Step::Try(child) | Step::Watch(child, _) => self.from(child, request, worker),
+                Step::Try(child) | Step::Watch(child, _) | Step::Attempt(child, _) => {
+                    self.from(child, request, worker)
+                }
                 Step::Forward(child) => {
                     self.from(child, request, worker);
                     break;

@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use config_file::error::ConfigError;
-use invalidation::Ledger;
+use invalidation::{Ledger, ServerBacklog};
 use servers::server::Server;
 
 use crate::wire::ids::{ClientId, ServerId};
@@ -52,6 +52,11 @@ pub(crate) trait Route {
     /// Whether this handle may delay the misses that it watches.
     fn holds_back(&self) -> bool {
         false
+    }
+
+    /// The memo for the step after a first [attempt](Step::Attempt) at `server`, for which no memo was kept.
+    fn after_attempt(&self, _server: &ServerBacklog) -> u64 {
+        0
     }
 
     /// Describes in one line of an explanation what this handle does with the request. With `None`, no line

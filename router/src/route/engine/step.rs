@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::Handle;
 use super::task::WorkerContext;
-use crate::wire::ids::{ServerId, Watcher};
+use crate::wire::ids::{Attempt, ServerId, Watcher};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
@@ -19,6 +19,10 @@ pub(crate) enum Step<'r> {
     /// Like `Forward`, and as cheap on a hit, but this handle learns of a miss. It gets another step, or a
     /// call to [`Route::missed`](super::Route::missed) if no other handle waits for the reply.
     Watch(&'r Handle, Watcher),
+    /// Like `Try`, for a get that another server could answer too. It fails as late when its patience is over, and at
+    /// once if the server is late already. If the attempt names a pool, a hit may go straight to the client. After
+    /// any other reply, the pool's current route then gets the next step.
+    Attempt(&'r Handle, Attempt),
     /// Send the child this request instead of the original. The reply carries the client's original key.
     Rewrite(Rc<OwnedRequest>, &'r Handle),
     /// Return this reply.

@@ -28,7 +28,7 @@ use super::reloads::Reloads;
 use super::{Answer, Handle, Route};
 use crate::counters::hot_keys::HotKeys;
 use crate::counters::{Registry, WorkerCounters};
-use crate::wire::ids::{ClientId, ReplyTo, TaskId, Watcher};
+use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;
 
@@ -82,6 +82,10 @@ pub(crate) struct WorkerContext {
     watchers: RefCell<Vec<Weak<dyn Route>>>,
     /// The handle that watches the request currently being sent.
     pub watcher: Cell<Watcher>,
+    /// The name and the current route of each pool that has had copies, by its id.
+    pools: RefCell<Vec<(String, Option<Weak<dyn Route>>)>>,
+    /// The terms of the request currently being sent.
+    pub attempt: Cell<Attempt>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.
@@ -213,6 +217,32 @@ impl WorkerContext {
     pub(crate) fn watching(&self, Watcher(number): Watcher) -> Option<Handle> {
         let place = usize::from(number).checked_sub(1)?;
         self.watchers.borrow().get(place)?.upgrade()
+    }
+
+    /// The id of the pool with copies that has this name. `PoolId::NONE` if all ids are taken.
+    pub(crate) fn pool_id(&self, name: &str) -> PoolId {
+        let mut pools = self.pools.borrow_mut();
+        let place = pools
+            .iter()
+            .position(|(known, _)| known == name)
+            .unwrap_or(pools.len());
+        let id = PoolId(u8::try_from(place + 1).unwrap_or(0));
+        if place == pools.len() && id != PoolId::NONE {
+            pools.push((name.to_owned(), None));
+        }
+        id
+    }
+
+    pub(crate) fn set_pool(&self, PoolId(number): PoolId, route: &Handle) {
+        if let Some(place) = usize::from(number).checked_sub(1) {
+            self.pools.borrow_mut()[place].1 = Some(Rc::downgrade(route));
+        }
+    }
+
+    /// The newest route to a pool with copies.
+    pub(crate) fn pool(&self, PoolId(number): PoolId) -> Option<Handle> {
+        let place = usize::from(number).checked_sub(1)?;
+        self.pools.borrow().get(place)?.1.as_ref()?.upgrade()
     }
 
     /// Sets `route` as the current route for the server list change identified by `change`.
@@ -355,6 +385,11 @@ impl TaskContext {
     pub(crate) fn in_next_phase<R: Route>(&self, change: usize, route: &Rc<R>) -> Option<Handle> {
         let now = self.worker.transitions.borrow().get(&change)?.upgrade()?;
         (Rc::as_ptr(&now).cast::<()>() != Rc::as_ptr(route).cast::<()>()).then_some(now)
+    }
+
+    /// The newest route to a pool with copies.
+    pub(crate) fn pool(&self, id: PoolId) -> Option<Handle> {
+        self.worker.pool(id)
     }
 
     /// Number of this worker's server connections that have closed. While it is unchanged, requests use the

@@ -30,7 +30,9 @@ use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
 use super::{Handle, own_deletes};
 use crate::wire::arena::Arena;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, TaskTag, Watcher};
+use crate::wire::ids::{
+    Attempt, CallId, CallTag, ClientId, PoolId, ReplyTo, ServerId, TaskId, TaskTag, Watcher,
+};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{FROM_ROUTER, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -240,6 +242,7 @@ impl RequestTable {
     /// Clears the stack of waiting route handles after a panic during routing.
     pub(crate) fn forget_walk(&mut self) {
         self.frames.clear();
+        self.worker.attempt.set(Attempt::NONE);
     }
 
     /// Undoes [`RequestTable::suspend`] for a request that was not sent, and restores its frames.
@@ -374,6 +377,17 @@ pub(crate) fn begin<C: RequestSink>(
             let (watching, failure) = (watch.map(|(handle, _)| handle), ReplyRef::Failed { error, gets });
             not_sent(sink, watching, failure, request, (to, quiet), &mut detached);
         }
+    } else if let Step::Attempt(child, attempt) = step
+        && watch.is_none()
+        && attempt.pool != PoolId::NONE
+        && request.shares_a_line()
+        && let Some(server) = child.server()
+    {
+        let memo = cx.memo;
+        if let Err((error, gets)) = send_attempt(sink, (server, attempt), request, (to, quiet)) {
+            let failure = ReplyRef::Failed { error, gets };
+            resume_attempt(sink, (here, memo), failure, request, (to, quiet));
+        }
     } else {
         let at = At {
             here,
@@ -397,6 +411,35 @@ pub(crate) fn begin<C: RequestSink>(
             &mut detached,
         );
     }
+    if let Some(detached) = detached {
+        begin_detached(sink, request, detached);
+    }
+}
+
+#[inline]
+fn send_attempt<C: RequestSink>(
+    sink: &mut C,
+    (server, attempt): (ServerId, Attempt),
+    request: &RequestRef<'_>,
+    (to, quiet): (ReplyTo, bool),
+) -> Result<(), (UpstreamError, FailureReply)> {
+    sink.calls().worker.attempt.set(attempt);
+    let sent = sink.send(server, request, to, quiet);
+    sink.calls().worker.attempt.set(Attempt::NONE);
+    sent
+}
+
+/// Gives a handle the step after its first attempt, which has ended with `reply`.
+pub(crate) fn resume_attempt<C: RequestSink>(
+    sink: &mut C,
+    (here, memo): (&Handle, u64),
+    reply: ReplyRef<'_>,
+    request: &RequestRef<'_>,
+    whom: (ReplyTo, bool),
+) {
+    let (base, mut detached) = (sink.calls().frames.len(), None);
+    let at = At { here, tried: 1, memo };
+    back(sink, base, (at, Last::There(reply)), request, whom, &mut detached);
     if let Some(detached) = detached {
         begin_detached(sink, request, detached);
     }
@@ -602,12 +645,16 @@ fn descend<'l, C: RequestSink>(
     (to, quiet): (ReplyTo, bool),
     detached: &mut Beside,
 ) -> Option<Last<'l>> {
+    let mut attempt = Attempt::NONE;
     loop {
         let calls = sink.calls();
         let waits = calls.waits(base);
+        if let Step::Attempt(_, terms) = step {
+            attempt.patience_ms = terms.patience_ms;
+        }
         match step {
             Step::Forward(child) => at = At::new(child),
-            Step::Try(child) | Step::Watch(child, _) => {
+            Step::Try(child) | Step::Watch(child, _) | Step::Attempt(child, _) => {
                 calls.frames.push(Frame {
                     handle: Rc::clone(at.here),
                     tried: at.tried + 1,
@@ -620,7 +667,7 @@ fn descend<'l, C: RequestSink>(
                     sink.admits(server, request).and_then(|()| {
                         // Waiting handles need every reply, so the request is never sent as quiet.
                         let call = sink.calls().suspend(base, request, (to, quiet), false);
-                        let sent = sink.send(server, request, call, false);
+                        let sent = send_attempt(sink, (server, attempt), request, (call, false));
                         if sent.is_err() {
                             // No reply will come, so restore the frames and let the handles deal with the
                             // failure now.

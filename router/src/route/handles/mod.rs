@@ -91,15 +91,15 @@ fn schema_of<S: JsonSchema>(_: fn(S, &mut Checker<'_>) -> Built, generator: &mut
 /// All route handle types, by their names in the configuration.
 pub(crate) const HANDLES: &[HandleKind] = handles! {
     /// Sends requests to all children and answers at once: with a miss, or NOT_STORED.
-    "AllAsyncRoute" => |over: Over, _: &mut _| all::over(Pick::Nobodys, over.children),
+    "AllAsyncRoute" => |over: Over, checker: &mut Checker<'_>| all::over(Pick::Nobodys, over.children, checker),
     /// Sends requests to all children and returns the first good reply. It waits for a hit before it returns a miss.
-    "AllFastestRoute" => |over: Over, _: &mut _| all::over(Pick::Fastest, over.children),
+    "AllFastestRoute" => |over: Over, checker: &mut Checker<'_>| all::over(Pick::Fastest, over.children, checker),
     /// Sends requests to all children and returns the reply of the first child.
-    "AllInitialRoute" => |over: Over, _: &mut _| all::over(Pick::First, over.children),
+    "AllInitialRoute" => |over: Over, checker: &mut Checker<'_>| all::over(Pick::First, over.children, checker),
     /// Sends requests to all children and returns the reply that more than half of them give.
-    "AllMajorityRoute" => |over: Over, _: &mut _| all::over(Pick::Majority, over.children),
+    "AllMajorityRoute" => |over: Over, checker: &mut Checker<'_>| all::over(Pick::Majority, over.children, checker),
     /// Sends requests to all children, waits for all replies and returns the worst. TOUCHED is not an error here.
-    "AllSyncRoute" => |over: Over, _: &mut _| all::over(Pick::Worst, over.children),
+    "AllSyncRoute" => |over: Over, checker: &mut Checker<'_>| all::over(Pick::Worst, over.children, checker),
     /// Stores large values in pieces. When a value is overwritten or deleted, its pieces are deleted too.
     "BigValueRoute" => big_value::build,
     /// Drops the requests that match all policies, or sends them to another route. Use it to test how your

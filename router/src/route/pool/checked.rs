@@ -33,7 +33,11 @@ pub(crate) struct Pool {
     pub(crate) blueprints: Vec<Blueprint>,
     pub(crate) error_on_empty: bool,
     /// Number of slots per server for hashes that select by index, from mcrouter's `additional_fanout`.
-    pub(crate) copies: usize,
+    pub(crate) slots: usize,
+    /// How many servers hold each key, unless the pool is replicated.
+    pub copies: usize,
+    /// The zone of each server.
+    pub zones: Vec<Option<String>>,
     /// The configured failure domain of each server.
     pub domains: Vec<Option<FailureDomain>>,
     /// The settings for ejecting failing servers from the hash ring, if the pool does that.
@@ -55,7 +59,7 @@ impl Pool {
         }
     }
 
-    /// Returns this pool as a replicated pool, in which every server holds every key.
+    /// The pool's servers, for the ledger to treat them as holders of copies.
     pub(crate) fn replicated(&self) -> ReplicatedPool {
         ReplicatedPool {
             name: self.name.clone(),
@@ -106,6 +110,34 @@ impl PoolView {
     pub(crate) fn ring(&self) -> Option<&Arc<KeyRing>> {
         let (first, others) = self.rings.split_first()?;
         others.iter().all(|ring| ring.is_same(first)).then_some(first)
+    }
+
+    /// A checksum of the key placement, if the pool is hashed.
+    pub(crate) fn checksum(&self) -> Option<u64> {
+        let of_copies = match self.pool.copies {
+            1 => 0,
+            copies => {
+                let zones = self
+                    .pool
+                    .zones
+                    .iter()
+                    .map(|zone| zone.as_deref().unwrap_or_default());
+                cluster::spooky64(format!("{copies} {}", Vec::from_iter(zones).join(" ")).as_bytes())
+            }
+        };
+        Some(self.topology.as_ref()?.checksum() ^ self.hashed.as_ref()?.checksum() ^ of_copies)
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.rings.iter().any(|ring| ring.is_replicated())
+    }
+
+    /// How many servers should hold each key.
+    pub(crate) fn copies(&self) -> usize {
+        match self.is_replicated() {
+            true => self.pool.servers.len(),
+            false => self.pool.copies,
+        }
     }
 
     /// The mapping from keys to servers, if the pool is hashed and has servers.

@@ -126,7 +126,11 @@ impl Claim {
     /// Sends the request `how` to create a claim. Returns the server's reply if no claim was created.
     pub(crate) async fn ask(at: &Handle, how: OwnedRequest, cx: &TaskContext) -> Result<Self, Reply> {
         let ended = cx.connections_ended();
-        let reply = cx.ask(at, &Rc::new(how)).await;
+        Self::of(cx.ask(at, &Rc::new(how)).await, ended)
+    }
+
+    /// Reads the reply to a request for a claim. `ended` is the count of closed connections from before the request.
+    pub(crate) fn of(reply: Reply, ended: u64) -> Result<Self, Reply> {
         match reply.meta_flag(b'c') {
             Some(lease) if reply.kind() == Kind::Stored && lease != 0 => Ok(Self { lease, ended }),
             _ => Err(reply),

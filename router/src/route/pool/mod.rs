@@ -3,6 +3,7 @@
 pub(crate) mod amounts;
 pub(crate) mod announced;
 pub(crate) mod checked;
+pub(crate) mod copies;
 pub(crate) mod copy;
 pub(crate) mod dialect;
 pub(crate) mod error;

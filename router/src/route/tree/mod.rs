@@ -39,8 +39,10 @@ pub(crate) struct Config {
     pub pools: Vec<PoolView>,
     /// The servers that belong to several pools which do not all use the same hash ring.
     mixed: AHashSet<Address>,
-    /// The replicated pools, in which every server holds every key.
+    /// The pools in which a key has several owners.
     pub replicated: Vec<ReplicatedPool>,
+    /// The zone of this router, if it is known.
+    pub zone: Option<String>,
     pub definition: Definition,
     pub key_changes: KeyChanges,
     /// The DNS queries needed to resolve the servers.
@@ -49,6 +51,8 @@ pub(crate) struct Config {
     pub epoch: u64,
     /// Warnings about settings that were ignored, as mcrouter would ignore them.
     pub ignored: Vec<String>,
+    /// Suggestions for `--check-config`.
+    pub advice: BTreeSet<String>,
 }
 
 /// Returns the servers that belong to several of these pools which do not all use the same hash ring.
@@ -83,6 +87,7 @@ impl Config {
         let definition = definition.into();
         let mut checker = Checker::new(&definition, defaults, live, &TABLE, epoch)?;
         let root = checker.within("", |checker| read_root(definition.written(), checker))?;
+        let zone = checker.own_zone();
         let Checker {
             pools,
             placed,
@@ -91,6 +96,7 @@ impl Config {
             replicated,
             queries,
             ignored,
+            advice,
             hashes_parts,
             key_changes,
             ..
@@ -123,9 +129,11 @@ impl Config {
             mixed: mixed(&pools),
             pools,
             replicated,
+            zone,
             queries,
             epoch,
             ignored,
+            advice,
             definition,
             key_changes,
         })
@@ -186,7 +194,8 @@ impl Config {
         }
     }
 
-    /// Whether every pool has the same servers, addresses and SRV weights in both configurations.
+    /// Whether every pool has the same servers, addresses and SRV weights in both configurations, and the router the
+    /// same zone.
     pub(crate) fn has_the_servers_of(&self, other: &Self) -> bool {
         let servers = |config: &Self| -> Vec<_> {
             let pools = config.pools.iter().map(|view| &view.pool);
@@ -194,7 +203,7 @@ impl Config {
                 .map(|pool| (pool.servers.clone(), pool.announced.clone()))
                 .collect()
         };
-        servers(self) == servers(other)
+        servers(self) == servers(other) && self.zone == other.zone
     }
 
     pub(crate) fn pool(&self, name: &str) -> Option<&PoolView> {
@@ -224,10 +233,8 @@ impl Config {
     pub(crate) fn checksum(&self) -> u64 {
         self.pools
             .iter()
-            .filter_map(|view| Some((view.topology.as_ref()?, view.hashed.as_ref()?)))
-            .fold(0, |sum: u64, (topology, hashed)| {
-                sum.rotate_left(1) ^ topology.checksum() ^ hashed.checksum()
-            })
+            .filter_map(PoolView::checksum)
+            .fold(0, |sum: u64, of_pool| sum.rotate_left(1) ^ of_pool)
     }
 }
 
@@ -328,10 +335,11 @@ pub(crate) fn from_servers(options: &Options, servers: &[String]) -> Value {
             Some(prefix) => json!({"hash_func": options.hash, "skip_prefix": prefix}),
             None => json!(options.hash),
         };
-        json!({
-            "pools": {"main": {"servers": servers, "hash": hash}},
-            "route": "PoolRoute|main",
-        })
+        let mut pool = json!({"servers": servers, "hash": hash});
+        if options.copies > 1 {
+            pool["copies"] = json!(options.copies);
+        }
+        json!({"pools": {"main": pool}, "route": "PoolRoute|main"})
     } else {
         json!({
             "pools": {"main": {"servers": servers}},

@@ -1,7 +1,7 @@
 //! Converts the reply to a classic command into a meta reply.
 
 use bytes::BytesMut;
-use protocol::encode::meta as encode;
+use protocol::encode::{meta as encode, response as lines};
 use protocol::meta::Code;
 use protocol::{Response, responses};
 
@@ -9,6 +9,21 @@ use super::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, ReplyFormat};
 
 impl Reply {
+    /// The reply of this kind to a store, delete, `incr` or `touch`, in the request's own protocol.
+    pub(crate) fn plain(kind: Kind, request: &OwnedRequest) -> Self {
+        let line = match kind {
+            Kind::Stored => lines::STORED,
+            Kind::NotStored => lines::NOT_STORED,
+            Kind::Exists => lines::EXISTS,
+            Kind::Deleted => lines::DELETED,
+            _ => lines::NOT_FOUND,
+        };
+        match request.expect.is_meta() {
+            true => Self::said(kind, line).in_meta(request),
+            false => Self::said(kind, line),
+        }
+    }
+
     /// Converts this reply to the [classic form](OwnedRequest::in_classic) of `original` into a meta reply.
     /// If the classic reply has no cas unique, 0 is returned, as by a memcached with cas uniques disabled.
     pub(crate) fn in_meta(self, original: &OwnedRequest) -> Self {

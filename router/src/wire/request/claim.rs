@@ -10,7 +10,7 @@ use bytes::BytesMut;
 pub(crate) use client::PLACEHOLDER_FLAGS as CLAIM_FLAGS;
 use cluster::transition::LEASE;
 use protocol::meta::{Base64Scratch, Flags};
-use protocol::{Store, StoreVerb, encode, meta};
+use protocol::{Expiry, Store, StoreVerb, UnixSeconds, encode, meta};
 
 use super::rewrite::flags_with;
 use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
@@ -18,34 +18,51 @@ use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 /// Bytes to reserve for an `ms` in addition to its key and value.
 const AROUND_BYTES: usize = 64;
 
+/// What a key must hold, so that a claim is stored.
+#[derive(Clone, Copy)]
+enum Condition {
+    None,
+    Missing,
+    Cas(u64),
+}
+
 impl OwnedRequest {
     /// Builds a request that claims the key and replaces any existing item. Like the builders below, it
     /// returns `None` if the key is too long to send.
     pub(crate) fn claim_over(&self) -> Option<Self> {
-        self.store_claim(None, LEASE)
+        self.store_claim(Condition::None, LEASE)
     }
 
     /// Builds a request that claims the key for `span` if it is missing.
     pub(crate) fn claim_missing(&self, span: Duration) -> Option<Self> {
-        self.store_claim(Some(b"E"), span)
+        self.store_claim(Condition::Missing, span)
     }
 
-    fn store_claim(&self, mode: Option<&[u8]>, span: Duration) -> Option<Self> {
-        let mut wire = BytesMut::new();
+    /// Builds a request that replaces the item with a claim, if it has this cas unique.
+    pub(crate) fn claim_under(&self, cas: u64) -> Option<Self> {
+        self.store_claim(Condition::Cas(cas), LEASE)
+    }
+
+    fn store_claim(&self, condition: Condition, span: Duration) -> Option<Self> {
+        let mut wire = BytesMut::with_capacity(self.key.len() + AROUND_BYTES);
         let mut scratch = Base64Scratch::new();
         encode::meta::begin_set(&mut wire, self.sendable(&mut scratch)?, 0);
-        if let Some(mode) = mode {
-            encode::meta::flag_bytes(&mut wire, b'M', mode);
-        }
+        let op = match condition {
+            Condition::None => Op::Set,
+            Condition::Missing => {
+                encode::meta::flag_bytes(&mut wire, b'M', b"E");
+                Op::Add
+            }
+            Condition::Cas(cas) => {
+                encode::meta::flag_number(&mut wire, b'C', cas);
+                Op::Cas
+            }
+        };
         encode::meta::flag_number(&mut wire, b'F', u64::from(CLAIM_FLAGS));
         encode::meta::flag_number(&mut wire, b'T', span.as_secs());
         encode::meta::flag(&mut wire, b'c');
         encode::meta::end_with_data(&mut wire, &[]);
-        Some(self.with_meta(
-            if mode.is_some() { Op::Add } else { Op::Set },
-            ReplyFormat::MetaSet,
-            wire,
-        ))
+        Some(self.with_meta(op, ReplyFormat::MetaSet, wire))
     }
 
     /// Builds a request that stores a value if the claim with cas unique `lease` still exists.
@@ -118,6 +135,66 @@ impl OwnedRequest {
             _ => None,
         })
         .flatten()
+    }
+
+    /// Rewrites a `replace`, `append` or `prepend` so that it changes only the item with this cas unique, and never a
+    /// claim. The result is a meta request. Returns `None` for other commands.
+    pub(crate) fn change_under(&self, cas: u64) -> Option<Self> {
+        let mode: &[u8] = match self.op {
+            Op::Replace => b"R",
+            Op::Append => b"A",
+            Op::Prepend => b"P",
+            _ => return None,
+        };
+        let op = self.op;
+        if self.expect.is_meta() {
+            return Some(Self {
+                op,
+                ..self.with_cas_compared(cas)?
+            });
+        }
+        let (flags, exptime, data) = self.value()?;
+        let mut wire = BytesMut::with_capacity(self.key.len() + data.len() + AROUND_BYTES);
+        let mut scratch = Base64Scratch::new();
+        encode::meta::begin_set(&mut wire, self.sendable(&mut scratch)?, data.len());
+        encode::meta::flag_bytes(&mut wire, b'M', mode);
+        encode::meta::flag_number(&mut wire, b'C', cas);
+        if op == Op::Replace {
+            encode::meta::flag_number(&mut wire, b'F', u64::from(flags));
+            encode::meta::flag_signed(&mut wire, b'T', exptime.0);
+        }
+        encode::meta::end_with_data(&mut wire, &data);
+        Some(self.with_meta(op, ReplyFormat::MetaSet, wire))
+    }
+
+    /// Whether this command that depends on the item stores one if the key is missing.
+    pub(crate) fn creates_item(&self) -> bool {
+        let creates = |single: KeyRequest<'_>| match single {
+            KeyRequest::MetaSet(set) => set.flags.has(b'N') || set.mode == meta::SetMode::Add,
+            _ => false,
+        };
+        self.op == Op::Add || self.makes_item() || self.read(creates).unwrap_or(false)
+    }
+
+    /// Whether this is an `md` that marks the item as stale or empties it, and leaves it in place.
+    pub(crate) fn keeps_item(&self) -> bool {
+        let keeps = |single: KeyRequest<'_>| match single {
+            KeyRequest::MetaDelete(delete) => delete.invalidate || delete.remove_value,
+            _ => false,
+        };
+        self.expect == ReplyFormat::MetaDelete && self.read(keeps).unwrap_or(false)
+    }
+
+    /// Whether this is a `touch`, `gat` or `mg` that ends the item's life at `now`.
+    pub(crate) fn expires_at_once(&self, now: UnixSeconds) -> bool {
+        let exptime = self.read(|single| match single {
+            KeyRequest::Get { touch, .. } | KeyRequest::MetaGet(meta::Get { touch, .. }) => touch,
+            KeyRequest::Touch(touch) => Some(touch.exptime),
+            _ => None,
+        });
+        exptime
+            .flatten()
+            .is_some_and(|exptime| exptime.expiry(now) == Expiry::Immediately)
     }
 
     /// Whether this is an `mg` or `ma` with `N`, which creates a missing item.

@@ -66,6 +66,11 @@ impl OwnedRequest {
         self.meta_get(b"cfs")
     }
 
+    /// Like `look`, and also reads the TTL.
+    pub(crate) fn describe(&self) -> Option<Self> {
+        self.meta_get(b"cfst")
+    }
+
     /// Builds an `me` for the key. Unlike `mg`, it does not take away a client's right to recache a stale
     /// item.
     pub(crate) fn inspect(&self) -> Option<Self> {

@@ -96,7 +96,7 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// The cas unique that a conditional store compares against.
+    /// The cas unique that a conditional command compares against.
     pub(crate) fn cas_compared(&self) -> Option<u64> {
         self.read(|single| match single {
             KeyRequest::Store(Store {
@@ -104,6 +104,8 @@ impl OwnedRequest {
                 ..
             }) => Some(unique),
             KeyRequest::MetaSet(set) => set.cas_compare,
+            KeyRequest::MetaDelete(delete) => delete.cas_compare,
+            KeyRequest::MetaArith(arith) => arith.cas_compare,
             _ => None,
         })
         .flatten()
@@ -122,6 +124,23 @@ impl OwnedRequest {
             KeyRequest::MetaArith(arith) => KeyRequest::MetaArith(meta::Arith { flags, ..arith }),
             _ => return None,
         }))
+    }
+
+    /// The value that a server holds after it has stored this request. `None` if that depends on its former item.
+    pub(crate) fn whole_value(&self) -> Option<Value> {
+        let is_whole = |set: &meta::Set<'_>| {
+            !matches!(set.mode, meta::SetMode::Append | meta::SetMode::Prepend) && !set.flags.has(b'I')
+        };
+        self.read(|single| match single {
+            KeyRequest::Store(store) if !matches!(store.verb, StoreVerb::Append | StoreVerb::Prepend) => {
+                Some((store.flags, store.exptime, self.wire.slice_ref(store.data)))
+            }
+            KeyRequest::MetaSet(set) if is_whole(&set) => {
+                Some((set.client_flags, set.exptime, self.wire.slice_ref(set.data)))
+            }
+            _ => None,
+        })
+        .flatten()
     }
 
     /// Returns the client flags, exptime and data of a store request.

@@ -109,6 +109,22 @@ impl<'a> RequestRef<'a> {
         self.read(asks).unwrap_or(false)
     }
 
+    /// See [`OwnedRequest::has_condition`].
+    pub(crate) fn has_condition(&self) -> bool {
+        let has_cas = |single: KeyRequest<'_>| match single {
+            KeyRequest::MetaDelete(delete) => delete.cas_compare.is_some(),
+            KeyRequest::MetaArith(arith) => arith.cas_compare.is_some(),
+            _ => false,
+        };
+        let may_have = matches!(self.expect, ReplyFormat::MetaDelete | ReplyFormat::MetaArith);
+        self.op == Op::Cas || may_have && self.read(has_cas) == Some(true)
+    }
+
+    /// Whether this is the router's own `me`, which changes nothing on the server.
+    pub(crate) fn is_inspection(&self) -> bool {
+        matches!(self.body, Body::Owned(request) if request.wire.starts_with(b"me "))
+    }
+
     /// Whether this request stores a [claim](super::claim), the placeholder item for a key that is being
     /// filled.
     pub(crate) fn is_claim(&self) -> bool {

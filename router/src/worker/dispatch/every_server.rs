@@ -28,6 +28,9 @@ use crate::worker::Core;
 enum Merge {
     /// Return the worst reply, and increment the flush count to invalidate values cached in the router.
     Flush(Arc<AtomicU64>),
+    /// The same after a second flush. Between the first flushes, an item may have been copied from one server to
+    /// another.
+    FlushTwice(Arc<AtomicU64>),
     /// Return the worst reply.
     Order,
     /// Merge the servers' statistics into one list.
@@ -84,7 +87,14 @@ impl Core {
             let over = due.saturating_add(FLUSH_LATE_SECONDS).saturating_mul(1_000_000);
             self.shared.live.guards.expect_flush(over);
         }
-        let merge = Merge::Flush(Arc::clone(&self.calls.worker.flushes));
+        let flushes = Arc::clone(&self.calls.worker.flushes);
+        let is_at_once = flush
+            .delay
+            .is_none_or(|delay| !matches!(delay.expiry(now), Expiry::At(_)));
+        let merge = match is_at_once && !self.config.replicated.is_empty() {
+            true => Merge::FlushTwice(flushes),
+            false => Merge::Flush(flushes),
+        };
         self.ask_all(id, OwnedRequest::flush_all(flush), merge, to);
     }
 
@@ -170,11 +180,20 @@ impl Route for EveryServer {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         let asked = cx.ask_all(&self.servers, &request);
         Box::pin(async move {
-            let replies = join_all(asked).await;
+            let mut replies = join_all(asked).await;
+            if matches!(self.merge, Merge::FlushTwice(_)) {
+                let answering = self
+                    .servers
+                    .iter()
+                    .zip(&replies)
+                    .filter(|(_, reply)| !reply.failed());
+                let again = cx.ask_all(answering.map(|(server, _)| server), &request);
+                replies.extend(join_all(again).await);
+            }
             match &self.merge {
                 Merge::Lists => return merged_stats::merged(replies),
                 Merge::General(own) => return merged_stats::general(own.clone(), &replies),
-                Merge::Flush(flushes) => {
+                Merge::Flush(flushes) | Merge::FlushTwice(flushes) => {
                     flushes.fetch_add(1, Ordering::AcqRel);
                 }
                 Merge::Order => {}

@@ -13,7 +13,7 @@ use super::admin_gets;
 use crate::route::engine::walk;
 use crate::upstream::connection::OpenLine;
 use crate::upstream::{PendingRequest, ServerConnection};
-use crate::wire::ids::{CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
+use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
 use crate::wire::request::{Op, ReplyFormat, RequestRef, one_key, retrieval_op};
 use crate::worker::Core;
 use crate::worker::sessions::Multiget;
@@ -164,6 +164,8 @@ fn ask_for(core: &mut Core, client: ClientId, get: &Get<'_>, portion: Portion) {
         && !continues
         && retrieval.expected == 0
         && retrieval.is_one_line()
+        && let Some(line) = core.servers.get(only).and_then(|upstream| upstream.open_line)
+        && line.attempt == Attempt::NONE
     {
         core.lines.clear();
         core.end_line(only, ReplyTo::Client { id: client, seq });
@@ -271,6 +273,7 @@ impl Core {
 
     /// Adds the current key to its server's request line, and starts a line if needed.
     pub(crate) fn add_to_line(&mut self, server: ServerId, key: &[u8], batch: Batch, call: Option<CallId>) {
+        let attempt = self.calls.worker.attempt.get();
         let (Some(retrieval), Some(upstream)) = (
             self.sessions.multigets.get_mut(batch.id),
             self.servers.get_mut(server),
@@ -278,11 +281,15 @@ impl Core {
             return;
         };
         let line = match upstream.open_line {
-            Some(line) => line,
+            Some(line) if line.attempt == attempt => line,
+            Some(_) => {
+                self.close_line(server);
+                return self.add_to_line(server, key, batch, call);
+            }
             None => {
                 let part = retrieval.open_part();
                 self.lines.push(server);
-                begin_line(upstream, batch, part)
+                begin_line(upstream, batch, (part, attempt))
             }
         };
         retrieval.add(line.part, batch.key, call);
@@ -326,6 +333,7 @@ impl Core {
             expect: ReplyFormat::Retrieval,
             quiet: false,
             watcher,
+            attempt: line.attempt,
             keys: u16::try_from(keys).unwrap_or(u16::MAX),
         };
         upstream.commit(asked, self.now);
@@ -334,7 +342,7 @@ impl Core {
 }
 
 /// Writes the start of a get line, up to its first key, for one server's part of a multi-get.
-fn begin_line(upstream: &mut ServerConnection, batch: Batch, part: u32) -> OpenLine {
+fn begin_line(upstream: &mut ServerConnection, batch: Batch, (part, attempt): (u32, Attempt)) -> OpenLine {
     let verb: &[u8] = match batch.op {
         Op::Gats => b"gats",
         Op::Gat => b"gat",
@@ -351,6 +359,7 @@ fn begin_line(upstream: &mut ServerConnection, batch: Batch, part: u32) -> OpenL
         of: batch.id,
         part,
         keys_at: out.len() + b" ".len(),
+        attempt,
     };
     upstream.open_line = Some(line);
     line

@@ -233,6 +233,23 @@ impl Multiget {
         }
     }
 
+    /// Returns the index and the bytes of each of a part's `keys` that is missing from `values`, and expects one more
+    /// reply for it.
+    pub(crate) fn ask_again<'k>(
+        &mut self,
+        part: u32,
+        values: &[ValueAt],
+        keys: &'k [u8],
+    ) -> Vec<(u32, &'k [u8])> {
+        let mut values = values.iter().map(|value| value.key).peekable();
+        let numbers = (0_u32..).zip(&self.parts[part as usize].keys);
+        let all = numbers.zip(keys.split(|byte| *byte == b' '));
+        let missing = all.filter(|((place, _), _)| values.next_if_eq(place).is_none());
+        let missing: Vec<_> = missing.map(|((_, number), key)| (*number, key)).collect();
+        self.waiting += missing.len();
+        missing
+    }
+
     /// Takes the watched keys that missed, once all keys have replies and the multiget has not failed.
     pub(crate) fn take_missing(&mut self) -> Option<Missing> {
         let is_complete = self.waiting == 0 && !self.open && !self.abandoned && self.error.is_none();

@@ -8,12 +8,13 @@
 //! - AllMajorityRoute: the result of more than half of the children. Without a majority, the most frequent
 //!   result, with ties going to the worse one.
 
+mod conditional;
 pub(crate) mod fill;
 
 use std::borrow::Cow;
 use std::rc::Rc;
 
-use crate::route::config::check::Children;
+use crate::route::config::check::{Checker, Children};
 use crate::route::engine::task::{Subrequest, first, join_all};
 use crate::route::engine::{
     Answer, Blueprint, Built, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, ready_reply,
@@ -33,7 +34,13 @@ pub(crate) enum Pick {
 }
 
 /// Builds a handle that sends to all `children` and selects the reply by `pick`.
-pub(crate) fn over(pick: Pick, children: Children) -> Built {
+pub(crate) fn over(pick: Pick, children: Children, checker: &mut Checker<'_>) -> Built {
+    if children.0.len() > 1 && matches!(pick, Pick::Worst | Pick::Fastest | Pick::Majority) {
+        let place = checker.path().trim_start_matches('.');
+        checker.advice.insert(format!(
+            "{place}: the children of this handle can keep different values, and none is refilled. A pool with \"copies\" keeps them equal: see docs/operate/copies.md"
+        ));
+    }
     Ok(Blueprint::new(move |builder| {
         Rc::new(AllRoute {
             children: builder.all(&children.0),
@@ -56,6 +63,7 @@ impl Route for AllRoute {
             }
             (_, []) => Step::Nothing,
             (_, [only]) => Step::Forward(only),
+            _ if cx.request.has_condition() => Step::Task,
             (Pick::First, [first, others @ ..]) => {
                 others.iter().for_each(|other| cx.detach(other));
                 Step::Forward(first)
@@ -65,6 +73,11 @@ impl Route for AllRoute {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        if request.has_condition() {
+            return Box::pin(
+                async move { conditional::send(&self.children, self.pick, &request, &cx).await },
+            );
+        }
         let asked = cx.ask_all(&self.children, &request);
         match self.pick {
             Pick::Nobodys | Pick::First => ready_reply(Reply::nothing(&request)),

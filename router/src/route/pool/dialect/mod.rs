@@ -80,7 +80,8 @@ impl Dialect {
         };
         match request.expect {
             ReplyFormat::MetaGet => request.asks_for_flags(),
-            ReplyFormat::MetaDebug | ReplyFormat::MetaPeek => false,
+            ReplyFormat::MetaDebug => false,
+            ReplyFormat::MetaPeek => request.is_inspection(),
             ReplyFormat::MetaSet => claims == Claims::Hold || !request.is_claim(),
             _ => true,
         }

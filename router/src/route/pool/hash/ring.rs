@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cluster::{HashKind, PlacementError, Topology, Weight};
+use cluster::{HashKind, Owners, PlacementError, Topology, Weight};
 use serde::{Deserialize, Serialize};
 use servers::server::{Address, Server};
 
@@ -21,6 +21,25 @@ pub(crate) struct KeyRing {
     kind: HashKind,
     /// Each server's hashed name, weight and address, in the placing's order.
     servers: Vec<(String, Weight, Address)>,
+    copies: Copies,
+    /// The zone of each server, in the same order.
+    zones: Vec<Option<String>>,
+    /// The choice of all owners. `None` with one copy.
+    owners: Option<Owners>,
+    /// The positions of all servers, for a replicated pool.
+    places: Vec<usize>,
+}
+
+/// How many servers hold each key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Copies {
+    #[default]
+    One,
+    /// The pool's hash chooses the leader, and rendezvous hashing the other owners.
+    Several(usize),
+    /// A replicated pool. Rendezvous hashing of the whole key orders the servers.
+    All,
 }
 
 /// A ring in the state folder.
@@ -33,6 +52,10 @@ struct SavedRing {
     hash_tag: Option<[u8; 2]>,
     copies: usize,
     buckets: Option<Buckets>,
+    #[serde(default)]
+    owners: Copies,
+    #[serde(default)]
+    zones: Vec<Option<String>>,
 }
 
 impl From<KeyRing> for SavedRing {
@@ -48,6 +71,8 @@ impl From<KeyRing> for SavedRing {
             hash_tag: settings.hash_tag,
             copies: settings.copies,
             buckets: settings.buckets.as_deref().cloned(),
+            owners: ring.copies,
+            zones: ring.zones,
         }
     }
 }
@@ -68,7 +93,8 @@ impl TryFrom<SavedRing> for KeyRing {
             ..HashSettings::of(saved.topology.hash)
         };
         let addresses = saved.addresses.iter().map(|address| Address::written(address));
-        Self::new(&settings, &saved.topology, addresses).map_err(|error| error.to_string())
+        let ring = Self::new(&settings, &saved.topology, addresses).map_err(|error| error.to_string())?;
+        Ok(ring.with_copies(saved.owners, saved.zones))
     }
 }
 
@@ -87,14 +113,109 @@ impl KeyRing {
             servers: servers
                 .map(|(server, address)| (server.name.clone(), server.weight, address))
                 .collect(),
+            copies: Copies::One,
+            zones: Vec::new(),
+            owners: None,
+            places: Vec::new(),
         })
+    }
+
+    /// Gives each key this many owners. `zones` has the zone of each server.
+    pub(crate) fn with_copies(mut self, copies: Copies, zones: Vec<Option<String>>) -> Self {
+        let servers = self.servers.iter();
+        let servers = servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight));
+        let servers: Vec<_> = servers.collect();
+        let named: Vec<_> = zones.iter().map(Option::as_deref).collect();
+        self.owners = match copies {
+            Copies::One => None,
+            Copies::Several(count) => Some(Owners::new(&servers, &named, count)),
+            Copies::All => Some(Owners::new(&servers, &[], servers.len())),
+        };
+        self.places = (0..servers.len()).filter(|_| copies == Copies::All).collect();
+        Self {
+            copies,
+            zones,
+            ..self
+        }
+    }
+
+    pub(crate) fn has_copies(&self) -> bool {
+        self.copies != Copies::One
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.copies == Copies::All
+    }
+
+    /// How many servers hold each key.
+    pub(crate) fn copies(&self) -> usize {
+        match self.copies {
+            Copies::One => 1,
+            Copies::Several(count) => count.min(self.servers.len()),
+            Copies::All => self.servers.len(),
+        }
+    }
+
+    /// The position of the key's first owner. `hashed` is the part of the key that routes want hashed.
+    #[inline]
+    pub(crate) fn leader(&self, key: &[u8], hashed: &[u8]) -> usize {
+        let owners = self.owners.as_ref().filter(|_| self.is_replicated());
+        let best = owners.and_then(|owners| owners.best_of(key, &self.places));
+        best.unwrap_or_else(|| self.placing.owner(hashed))
+    }
+
+    /// The positions of all owners of the key, the leader first.
+    pub(crate) fn owners(&self, key: &[u8], hashed: &[u8]) -> Vec<usize> {
+        match &self.owners {
+            None => vec![self.placing.owner(hashed)],
+            Some(owners) if self.is_replicated() => owners.of(key, None),
+            Some(owners) => owners.of(self.placing.part(hashed), Some(self.placing.owner(hashed))),
+        }
+    }
+
+    /// The positions of the servers in `zone`.
+    pub(crate) fn in_zone(&self, zone: &str) -> Vec<usize> {
+        let places = 0..self.zones.len().min(self.servers.len());
+        places
+            .filter(|place| self.zones[*place].as_deref() == Some(zone))
+            .collect()
+    }
+
+    /// The first owner of the key among `zone`, which are the servers of one zone.
+    #[inline]
+    pub(crate) fn owner_among(&self, key: &[u8], hashed: &[u8], zone: &[usize]) -> Option<usize> {
+        let owners = self.owners.as_ref().filter(|_| !zone.is_empty())?;
+        if self.is_replicated() {
+            return owners.best_of(key, zone);
+        }
+        let leader = self.placing.owner(hashed);
+        if zone.contains(&leader) {
+            Some(leader)
+        } else if owners.cover_all_zones() {
+            owners.best_of(self.placing.part(hashed), zone)
+        } else {
+            self.owners(key, hashed)
+                .into_iter()
+                .find(|owner| zone.contains(owner))
+        }
+    }
+
+    /// Whether the server at `address` is an owner of `key`.
+    pub(crate) fn is_owner(&self, address: &Address, key: &[u8]) -> bool {
+        match self.copies {
+            Copies::One => self.owner(key) == address,
+            _ => self
+                .owners(key, key)
+                .into_iter()
+                .any(|place| self.servers[place].2 == *address),
+        }
     }
 
     pub(crate) const fn placing(&self) -> &Arc<Placing> {
         &self.placing
     }
 
-    /// The address of the server that owns `key`.
+    /// The address of the server that owns `key`, if the pool has one copy.
     pub(crate) fn owner(&self, key: &[u8]) -> &Address {
         let (.., address) = &self.servers[self.placing.owner(key)];
         address
@@ -123,7 +244,11 @@ impl KeyRing {
 
     /// Whether two hash rings place every key on the same server.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.checksum == other.checksum && self.servers == other.servers
+        let have_same_zones = !matches!(self.copies, Copies::Several(_)) || self.zones == other.zones;
+        self.checksum == other.checksum
+            && self.servers == other.servers
+            && self.copies == other.copies
+            && have_same_zones
     }
 
     /// Whether keys move only to new servers when this ring replaces `other`. Returns false if that cannot be
@@ -140,6 +265,8 @@ impl KeyRing {
             .map(|(name, weight, address)| (name, (weight, address)))
             .collect();
         independent
+            && !self.has_copies()
+            && !other.has_copies()
             && self.kind == other.kind
             && self.checksum.1 == other.checksum.1
             && other

@@ -1,0 +1,34 @@
+//! What a pool's record says about each server that holds copies.
+
+use serde::{Deserialize, Serialize};
+
+/// The error of a start time that is computed from two counts of whole seconds.
+const START_ERROR_SECONDS: u64 = 2;
+
+/// A server's process since its last flush, as its `stats` show. Another run has lost items.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Run {
+    /// The contents id and generation of a `cache-node`, or the process id of memcached.
+    pub id: String,
+    /// When memcached started, in Unix seconds by its own clock. In containers, process ids repeat.
+    pub started: u64,
+    pub flushes: u64,
+}
+
+impl Run {
+    pub fn is_same(&self, other: &Self) -> bool {
+        (&self.id, self.flushes) == (&other.id, other.flushes)
+            && self.started.abs_diff(other.started) <= START_ERROR_SECONDS
+    }
+}
+
+/// One server of a pool with copies, as the leading router saw it last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contents {
+    pub run: Run,
+    /// Whether this run has got the copies of all its keys. Until then, the server is *filling*.
+    pub is_full: bool,
+    /// Whether the server has stopped answering.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
+}

@@ -1,0 +1,103 @@
+//! What the driver knows about copies: the keys that servers have missed, and how full each pool is.
+
+use std::collections::BTreeMap;
+
+use cluster::transition::Server;
+use control::{Copies, Job};
+use coordination::records::PoolRecord;
+use invalidation::Gaps;
+use tracing::{info, warn};
+
+use super::state::Driver;
+use crate::shared::PoolCopies;
+
+impl Driver {
+    /// Takes the keys that servers have missed from the ledger, and reports them to the crate `control`.
+    pub(super) fn observe_gaps(&mut self) {
+        let config = self.shared.config.load();
+        let mut taken: BTreeMap<String, Gaps> = BTreeMap::new();
+        let has_copies = |pool: &str| self.seen.followed.get(pool).is_some_and(PoolRecord::has_copies);
+        let mut gaps = BTreeMap::new();
+        for (pool, server) in config.servers().filter(|(pool, _)| has_copies(pool)) {
+            let place = (pool.to_owned(), server.address.to_string());
+            let mut known = self.gaps.remove(&place).unwrap_or_default();
+            // A running job has its own list, and empties this one when it ends.
+            let is_mended = |job: &Job| matches!(job, Job::Mend { address, .. } if *address == place.1);
+            if !self.running.keys().any(is_mended) {
+                let new = taken.entry(place.1.clone());
+                known.extend(
+                    new.or_insert_with(|| self.shared.invalidations.take_gaps(server))
+                        .clone(),
+                );
+            }
+            gaps.extend((!known.is_empty()).then_some((place, known)));
+        }
+        let are_listed = gaps
+            .iter()
+            .map(|(place, gaps)| (place.clone(), *gaps != Gaps::Unknown));
+        self.seen.gaps = are_listed.collect();
+        self.gaps = gaps;
+    }
+
+    /// Lets the workers know which servers are being refilled.
+    pub(super) fn show_filling(&self) {
+        self.shared.live.filling.update(|pool, address| {
+            let record = self
+                .layout
+                .record_of(pool)
+                .and_then(|record| self.seen.followed.get(record));
+            record.is_some_and(|record| !record.contents.get(address).is_some_and(|known| known.is_full))
+        });
+    }
+
+    /// The copies of each pool that has several and a record. `before` is the last result.
+    pub(super) fn count_copies(&self, before: &BTreeMap<String, PoolCopies>) -> BTreeMap<String, PoolCopies> {
+        let pools = self.layout.shape.0.keys().filter_map(|pool| {
+            let name = self.layout.record_of(pool)?;
+            let record = self
+                .seen
+                .followed
+                .get(name)
+                .filter(|record| record.has_copies())?;
+            Some((pool.clone(), self.copies_of(name, record)))
+        });
+        let pools: BTreeMap<String, PoolCopies> = pools.collect();
+        for (pool, now) in &pools {
+            match before.get(pool).filter(|before| before.full != now.full) {
+                Some(_) if now.full >= now.wanted => info!(pool, copies = now.full, "all copies are full"),
+                Some(before) if now.full < before.full => {
+                    warn!(
+                        pool,
+                        full = now.full,
+                        wanted = now.wanted,
+                        "the pool has fewer full copies"
+                    );
+                }
+                _ => {}
+            }
+        }
+        pools
+    }
+
+    fn copies_of(&self, pool: &str, record: &PoolRecord) -> PoolCopies {
+        let pending = self.shared.pending();
+        let is_behind = |server: &Server| {
+            let mut pending = pending
+                .iter()
+                .filter(|status| status.depth > 0 || status.is_stale);
+            self.gaps.contains_key(&(pool.to_owned(), server.address.clone()))
+                || pending.any(|status| status.server == server.name)
+        };
+        let is_filling = |server: &&Server| match record.contents.get(&server.address) {
+            Some(known) => !known.is_silent && (!known.is_full || is_behind(server)),
+            None => false,
+        };
+        let Copies { wanted, full } = Copies::of(record, |server| !is_behind(server));
+        let filling = record.new.iter().filter(is_filling);
+        PoolCopies {
+            wanted,
+            full,
+            filling: filling.map(|server| server.name.clone()).collect(),
+        }
+    }
+}

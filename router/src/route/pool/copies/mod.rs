@@ -1,0 +1,220 @@
+//! The route to a pool in which each key has several owners: a replicated pool, or one with `copies`.
+//!
+//! The first owner that can be read is the key's *leader*. It puts the writes of the key in order, and decides
+//! `add`, `cas` and `incr`. If it lacks an item that another owner has, it gets a copy first.
+//!
+//! | module | job |
+//! |---|---|
+//! | `owners` | which servers hold a key, also while the servers change |
+//! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
+//! | `write` | sets and commands that depend on the item |
+//! | `delete` | deletes |
+//! | `touch` | `touch` and `gat` |
+//! | `restore` | copies an item to an owner that lacks it |
+//!
+//! Items are copied between any two owners. That is safe because a copy begins with a [claim](super::copy) of the
+//! missing key, and every write puts its own claims in the way of copies.
+//!
+//! A server that misses a write gets a pending delete for the key, and the key is not read there until the delete is
+//! applied. See [`invalidation`]. The client gets a success only after the pending delete is recorded.
+
+pub(crate) mod filling;
+mod member;
+
+mod claims;
+mod owners;
+
+mod restore;
+
+mod delete;
+mod read;
+mod touch;
+mod write;
+
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::transition::{FENCE_MAX, Phase};
+use discovery::round_trips::RoundTrips;
+use invalidation::ServerBacklog;
+use servers::server::Server;
+
+use super::checked::Pool;
+use super::hash::ring::KeyRing;
+use super::server;
+use super::transition::Moving;
+use crate::route::engine::task::unix;
+use crate::route::engine::{
+    Answer, Blueprint, Builder, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
+};
+use crate::wire::ids::PoolId;
+use crate::wire::reply::Reply;
+use crate::wire::request::{Op, OwnedRequest, RequestRef};
+use filling::Filling;
+pub(crate) use member::LAST_SECONDS;
+use member::Member;
+use owners::Owners;
+use read::Reads;
+pub(crate) use read::{ReadFrom, Reading};
+use restore::Repairs;
+
+/// How long a request waits for the phase after `fence`, and how often it looks.
+const PHASE_PATIENCE: Duration = FENCE_MAX.saturating_add(Duration::from_millis(500));
+const PHASE_LOOK: Duration = Duration::from_millis(1);
+
+/// Everything that the route to a pool with copies is built from.
+pub(crate) struct Copies {
+    pub pool: Pool,
+    pub ring: Arc<KeyRing>,
+    /// The change of servers that is in progress.
+    pub change: Option<(Phase, Arc<Moving>)>,
+    /// The zone of this router.
+    pub zone: Option<String>,
+    pub reading: Reading,
+    pub filling: Filling,
+    pub round_trips: RoundTrips,
+}
+
+impl Copies {
+    pub(crate) fn blueprint(self) -> Blueprint {
+        let pool = &self.pool;
+        let mut routes: Vec<_> = pool.servers.iter().cloned().zip(pool.blueprints()).collect();
+        for old in self.change.iter().flat_map(|(_, moving)| &moving.servers) {
+            if routes.iter().all(|(server, _)| server.address != old.address) {
+                routes.push((Arc::clone(old), server::blueprint(Arc::clone(old), None)));
+            }
+        }
+        Blueprint::new(move |builder| self.build(&routes, builder))
+    }
+
+    fn build(&self, routes: &[(Arc<Server>, Blueprint)], builder: &mut Builder<'_>) -> Handle {
+        let members = routes.iter().enumerate().map(|(place, (server, route))| {
+            let address = server.address.to_string();
+            Member {
+                place,
+                handle: builder.once(route),
+                account: builder.invalidations.replica(server),
+                ledger: Arc::clone(&builder.invalidations),
+                get_errors: server.get_errors,
+                round_trip: self.round_trips.to(&address),
+                is_filling: self.filling.flag(&self.pool.name, &address),
+            }
+        });
+        let before = self
+            .change
+            .as_ref()
+            .map(|(phase, moving)| (*phase, &moving.before));
+        let owners = Rc::new(Owners::new(
+            members.collect(),
+            &self.ring,
+            before,
+            self.zone.as_deref(),
+        ));
+        let id = builder.worker.pool_id(&self.pool.name);
+        let route: Handle = Rc::new(CopiesRoute {
+            what: match self.ring.is_replicated() {
+                true => "ReplicatedPoolRoute: every server, the leader first".to_owned(),
+                false => format!(
+                    "PoolRoute {}: the owners of the key, the leader first",
+                    self.pool.name
+                ),
+            },
+            id,
+            reads: Reads::new(self.reading, id),
+            repairs: Repairs::new(&owners),
+            owners,
+        });
+        builder.worker.set_pool(id, &route);
+        route
+    }
+}
+
+struct CopiesRoute {
+    /// The handle's line in explanations.
+    what: String,
+    id: PoolId,
+    owners: Rc<Owners>,
+    reads: Reads,
+    repairs: Repairs,
+}
+
+impl CopiesRoute {
+    /// Holds a request until the next phase begins. Two routers could otherwise decide it at different leaders.
+    async fn wait_for_leader(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
+        let deadline = cx.now().after(PHASE_PATIENCE);
+        while cx.now() < deadline {
+            cx.sleep(PHASE_LOOK).await;
+            let is_next = |route: &Handle| !std::ptr::addr_eq(Rc::as_ptr(route), Rc::as_ptr(&self));
+            if let Some(next) = cx.pool(self.id).filter(is_next) {
+                return cx.ask(&next, &request).await;
+            }
+        }
+        Reply::server_error("servers are being changed: try again")
+    }
+}
+
+impl Route for CopiesRoute {
+    fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
+        if invalidation::is_reserved(cx.request.key) {
+            // Routers announce pending deletes to each other under these keys. A client could use them to make every
+            // server look stale.
+            return match cx.request.op.is_get() {
+                true => Step::Nothing,
+                false => Step::Reply(Reply::server_error("the key is reserved for routers")),
+            };
+        }
+        match cx.request.op {
+            Op::Get | Op::Gets => self.reads.step(&self.owners, &self.repairs, cx),
+            _ => Step::Task,
+        }
+    }
+
+    fn task(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        let is_decided_by_leader = match request.op {
+            Op::Get | Op::Gets | Op::Gat | Op::Gats | Op::Touch | Op::Set => false,
+            Op::Delete => request.has_condition(),
+            _ => true,
+        };
+        if is_decided_by_leader && self.owners.awaits_leader(&request) {
+            return Box::pin(self.wait_for_leader(request, cx));
+        }
+        // Each kind has a future of its own, so that a set does not allocate the room for all of them.
+        match request.op {
+            Op::Get | Op::Gets => {
+                Box::pin(async move { read::at_leader(&self.owners, tried.last, &request, &cx).await })
+            }
+            Op::Delete if !request.keeps_item() => {
+                Box::pin(async move { delete::delete(&self.owners, &self.repairs, &request, &cx).await })
+            }
+            Op::Touch | Op::Gat | Op::Gats if !request.expires_at_once(unix()) => {
+                Box::pin(async move { touch::touch(&self.owners, &self.repairs, &request, &cx).await })
+            }
+            _ => Box::pin(async move { write::write(&self.owners, &self.repairs, &request, &cx).await }),
+        }
+    }
+
+    fn after_attempt(&self, server: &ServerBacklog) -> u64 {
+        read::after_attempt(&self.owners, server)
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        Some(self.what.clone().into())
+    }
+
+    fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
+        let mut team = self.owners.of(request.key, request.hashed);
+        if let Some(near) = self
+            .owners
+            .near(request)
+            .filter(|_| read::may_go_anywhere(request))
+        {
+            team.holders.sort_by_key(|member| member.place != near.place);
+        }
+        Some(team.holders.into_iter().map(|member| &member.handle).collect())
+    }
+}

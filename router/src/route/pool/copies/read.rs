@@ -1,0 +1,334 @@
+//! Reads a key. A get goes to one owner, in the router's zone if there is one. After a miss, a failure or a late
+//! answer it goes on to the others in order. An owner that has missed gets a copy in the background.
+//!
+//! Reads whose reply depends on the server, such as the cas unique of `gets`, begin at the leader.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use invalidation::ServerBacklog;
+use servers::clock::Micros;
+
+use super::member::{Member, Missed};
+use super::owners::Owners;
+use super::restore::{Repairs, find, is_held_by};
+use crate::counters::hot_keys;
+use crate::route::engine::{RouteContext, Step, TaskContext};
+use crate::wire::failure::UpstreamError;
+use crate::wire::ids::{Attempt, PoolId};
+use crate::wire::reply::{Reply, ReplyRef};
+use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
+
+/// The default share of gets that ask another owner than the leader first. It is enough to find missing copies.
+const READ_OTHERS: f64 = 0.03;
+/// How long a get waits for one server before it asks another one.
+const PATIENCE_MS: u8 = 10;
+/// While all owners are late, the patience doubles. It falls back after this time.
+const PATIENCE_LASTS: Duration = Duration::from_secs(2);
+/// A server counts as nearby if its round trip is at most 1.5 times the shortest plus this many microseconds. The
+/// margin covers estimation errors, so that the servers of one site share the reads.
+const NEARBY_MICROS: u32 = 2000;
+
+/// Which server gets read requests first: `leader`, the first server of the key, or `nearest`, a server with a short
+/// round trip. `nearest` needs servers that are found by gossip. A copy in the router's zone comes before both.
+/// Default: `leader`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ReadFrom {
+    #[default]
+    Leader,
+    Nearest,
+}
+
+/// The settings that choose the first server of a get.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Reading {
+    /// The share of gets that ask another owner first.
+    pub others: Option<f64>,
+    pub from: ReadFrom,
+}
+
+/// How far a read has come. It is kept in the memo of its step.
+#[derive(Clone, Copy, Default)]
+struct Search {
+    /// The position among the members of the server that was asked first.
+    first: u16,
+    /// How many of the other owners have had their turn.
+    passed: u16,
+    has_first_missed: bool,
+    has_missed: bool,
+    was_late: bool,
+    /// Whether this is the second round, which waits for late servers.
+    is_patient: bool,
+}
+
+impl Search {
+    fn from(first: usize) -> Self {
+        Self {
+            first: u16::try_from(first).unwrap_or(u16::MAX),
+            ..Self::default()
+        }
+    }
+
+    const fn read(memo: u64) -> Self {
+        let [a, b, c, d, has_first_missed, has_missed, was_late, is_patient] = memo.to_le_bytes();
+        Self {
+            first: u16::from_le_bytes([a, b]),
+            passed: u16::from_le_bytes([c, d]),
+            has_first_missed: has_first_missed != 0,
+            has_missed: has_missed != 0,
+            was_late: was_late != 0,
+            is_patient: is_patient != 0,
+        }
+    }
+
+    fn memo(self) -> u64 {
+        let ([a, b], [c, d]) = (self.first.to_le_bytes(), self.passed.to_le_bytes());
+        let flags = [
+            self.has_first_missed,
+            self.has_missed,
+            self.was_late,
+            self.is_patient,
+        ];
+        let [e, f, g, h] = flags.map(u8::from);
+        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+    }
+}
+
+/// The memo of a read whose first attempt went to `server`.
+pub(super) fn after_attempt(owners: &Owners, server: &ServerBacklog) -> u64 {
+    let mut members = owners.members.iter();
+    let place = members.position(|member| std::ptr::eq(&raw const *member.account, server));
+    Search::from(place.unwrap_or(usize::MAX)).memo()
+}
+
+/// Whether every owner gives the same reply to this request.
+#[inline]
+pub(super) fn may_go_anywhere(request: &RequestRef<'_>) -> bool {
+    let is_plain = |single: KeyRequest<'_>| match single {
+        KeyRequest::MetaGet(get) => {
+            get.vivify.is_none() && get.recache.is_none() && get.cas_compare.is_none()
+        }
+        _ => false,
+    };
+    request.op == Op::Get
+        && (request.expect == ReplyFormat::Retrieval || request.read(is_plain) == Some(true))
+}
+
+pub(super) struct Reads {
+    reading: Reading,
+    pool: PoolId,
+    /// The patience in milliseconds, and when it last grew.
+    patience: Cell<(u8, Micros)>,
+}
+
+impl Reads {
+    pub(super) const fn new(reading: Reading, pool: PoolId) -> Self {
+        Self {
+            reading,
+            pool,
+            patience: Cell::new((PATIENCE_MS, Micros(0))),
+        }
+    }
+
+    #[inline]
+    pub(super) fn step<'r>(
+        &self,
+        owners: &'r Owners,
+        repairs: &Repairs,
+        cx: &mut RouteContext<'_>,
+    ) -> Step<'r> {
+        if let Some(reply) = cx.last {
+            return self.after(owners, repairs, reply, cx);
+        }
+        let (first, patience_ms) = match may_go_anywhere(cx.request) {
+            true => (self.first(owners, cx), self.patience_ms(cx.worker.now.get())),
+            false => (owners.leader(cx.request), 0),
+        };
+        if patience_ms == 0 && cx.request.asks_for_lease() && (first.is_filling() || owners.is_changing()) {
+            // The request would create an item at the leader, although another owner may have one.
+            return Step::Task;
+        }
+        let search = Search::from(first.place);
+        if !first.may_read(cx.request.key) {
+            return self.next(owners, search, cx);
+        }
+        cx.memo = search.memo();
+        let pool = self.pool;
+        Step::Attempt(&first.handle, Attempt { pool, patience_ms })
+    }
+
+    fn after<'r>(
+        &self,
+        owners: &'r Owners,
+        repairs: &Repairs,
+        reply: ReplyRef<'_>,
+        cx: &mut RouteContext<'_>,
+    ) -> Step<'r> {
+        let mut search = Search::read(cx.memo);
+        match reply {
+            ReplyRef::Failed {
+                error: UpstreamError::Late,
+                ..
+            } => search.was_late = true,
+            _ if reply.failed() => cx.count_failover(),
+            _ if !reply.is_miss() || cx.request.expect == ReplyFormat::MetaDebug => {
+                let first = owners.members.get(usize::from(search.first));
+                if let Some(first) = first.filter(|_| search.has_first_missed && reply.is_hit()) {
+                    cx.detach(repairs.of(first));
+                }
+                return Step::Accept;
+            }
+            _ if !may_go_anywhere(cx.request) => return Step::Task,
+            _ if search.passed == 0 => (search.has_first_missed, search.has_missed) = (true, true),
+            _ => {
+                // One more miss is final, unless that server may lack items too.
+                let asked = others(owners, search, cx.request).nth(usize::from(search.passed) - 1);
+                let is_full = asked.is_some_and(|asked| !asked.is_filling()) && !owners.is_changing();
+                if std::mem::replace(&mut search.has_missed, true) && is_full {
+                    return Step::Accept;
+                }
+            }
+        }
+        self.next(owners, search, cx)
+    }
+
+    /// Asks the next owner that can be read, or ends the read.
+    fn next<'r>(&self, owners: &'r Owners, mut search: Search, cx: &mut RouteContext<'_>) -> Step<'r> {
+        let key = cx.request.key;
+        for member in others(owners, search, cx.request).skip(usize::from(search.passed)) {
+            search.passed += 1;
+            if member.may_read(key) {
+                cx.memo = search.memo();
+                let (pool, patience_ms) = (PoolId::NONE, self.patience_ms(cx.worker.now.get()));
+                return match search.is_patient || !may_go_anywhere(cx.request) {
+                    true => Step::Try(&member.handle),
+                    false => Step::Attempt(&member.handle, Attempt { pool, patience_ms }),
+                };
+            }
+        }
+        if search.was_late && !search.is_patient {
+            if !search.has_missed {
+                self.grow_patience(cx.worker.now.get());
+            }
+            (search.is_patient, search.passed, search.has_missed) = (true, 0, search.has_first_missed);
+            let holders = owners.in_order(key, cx.request.hashed).holders.into_iter();
+            let mut first = holders.filter(|member| member.place == usize::from(search.first));
+            return match first.find(|first| !search.has_first_missed && first.may_read(key)) {
+                Some(first) => {
+                    cx.memo = search.memo();
+                    Step::Try(&first.handle)
+                }
+                None => self.next(owners, search, cx),
+            };
+        }
+        match cx.last {
+            _ if search.has_missed => Step::Reply(cx.request.nothing()),
+            Some(_) => Step::Accept,
+            None => Step::Reply(owners.members[0].unreadable()),
+        }
+    }
+
+    #[inline]
+    fn patience_ms(&self, now: Micros) -> u8 {
+        match self.patience.get() {
+            (patience_ms, grew) if patience_ms > PATIENCE_MS && now < grew.after(PATIENCE_LASTS) => {
+                patience_ms
+            }
+            _ => PATIENCE_MS,
+        }
+    }
+
+    /// Waits longer for a while, because asking other owners has only added load.
+    fn grow_patience(&self, now: Micros) {
+        let (patience_ms, (_, grew)) = (self.patience_ms(now), self.patience.get());
+        if now >= grew.after(Duration::from_millis(2 * u64::from(patience_ms))) {
+            self.patience.set((patience_ms.saturating_mul(2), now));
+        }
+    }
+
+    /// The owner that a get asks first. A share of the gets goes to any other owner, which keeps those copies from
+    /// being evicted. Outside zones, gets of hot keys do so too, to spread the load.
+    #[inline]
+    fn first<'o>(&self, owners: &'o Owners, cx: &RouteContext<'_>) -> &'o Member {
+        let request = cx.request;
+        let is_hot =
+            || cx.worker.hot_keys.share(request.key) >= hot_keys::share_of_load(owners.members.len());
+        let (usual, goes_elsewhere) = match owners.near(request) {
+            Some(near) => {
+                let share = self.reading.others;
+                (near, share.is_some_and(|share| host::random::unit() < share))
+            }
+            None if self.reading.from == ReadFrom::Nearest => return nearest(owners, request, is_hot()),
+            None => {
+                #[expect(clippy::cast_precision_loss, reason = "a few servers")]
+                let (drawn, copies) = (host::random::unit(), owners.copies() as f64);
+                let is_drawn = drawn < self.reading.others.unwrap_or(READ_OTHERS);
+                (
+                    owners.first_warm(request),
+                    is_drawn || drawn < 1.0 - 1.0 / copies && is_hot(),
+                )
+            }
+        };
+        if !goes_elsewhere {
+            return usual;
+        }
+        let mut others = owners.all_warm(request);
+        others.retain(|other| other.place != usual.place);
+        others
+            .get(host::random::below(others.len()))
+            .copied()
+            .unwrap_or(usual)
+    }
+}
+
+/// The owners of the key in order, without the one that was asked first.
+fn others<'o>(
+    owners: &'o Owners,
+    search: Search,
+    request: &RequestRef<'_>,
+) -> impl Iterator<Item = &'o Member> + use<'o> {
+    let holders = owners.in_order(request.key, request.hashed).holders.into_iter();
+    holders.filter(move |member| member.place != usize::from(search.first))
+}
+
+/// The first nearby owner of the key, or any nearby owner if the key is hot.
+fn nearest<'o>(owners: &'o Owners, request: &RequestRef<'_>, is_hot: bool) -> &'o Member {
+    let mut all = owners.all_warm(request);
+    let micros = |member: &Member| {
+        member
+            .round_trip
+            .micros()
+            .filter(|_| member.may_read(request.key))
+    };
+    if let Some(least) = all.iter().filter_map(|member| micros(member)).min() {
+        let nearby = least.saturating_add(least / 2).saturating_add(NEARBY_MICROS);
+        all.retain(|member| micros(member).is_some_and(|micros| micros <= nearby));
+    }
+    let place = if is_hot { host::random::below(all.len()) } else { 0 };
+    all.get(place)
+        .copied()
+        .unwrap_or_else(|| owners.first_warm(request))
+}
+
+/// Finishes a read that must be answered by the leader, which may lack the item. `miss` is its earlier reply.
+pub(super) async fn at_leader(
+    owners: &Owners,
+    miss: Option<Reply>,
+    request: &Rc<OwnedRequest>,
+    cx: &TaskContext,
+) -> Reply {
+    let mut holders = owners.of(&request.key, &request.hashed).holders;
+    if let Some(miss) = &miss
+        && !is_held_by(&holders, request, cx).await
+    {
+        return miss.clone();
+    }
+    let found = find(&mut holders, &mut Missed::default(), request, cx).await;
+    match (found, miss) {
+        (Ok(found), Some(miss)) if found.is_absent() => miss,
+        (Ok(_), _) => holders[0].ask(request, cx).await,
+        (Err(failure), miss) => miss.unwrap_or(failure),
+    }
+}

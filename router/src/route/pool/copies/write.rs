@@ -1,0 +1,179 @@
+//! Stores or changes a value on all owners. Once writes have ended, all copies are equal.
+//!
+//! ```text
+//! 1  others, at once   ms KEY 0 F… T5 c     HD c92: the old copy is gone, and we hold claim 92
+//! 2  leader            set KEY …            the new value takes effect
+//! 3  others, at once   ms KEY … C92         EX: another write came between, so delete KEY and copy it again
+//! ```
+//! Suppose that the leader ended with value A and another server with B. B's copy was stored, so no write reached that
+//! server between B's claim and B's store. A therefore finished there before B's claim and reached the leader before
+//! B, so the leader would hold B. `docs/model/writes.rs` checks every schedule.
+//!
+//! Commands that depend on the item look at it first, so that a refused command does not destroy the copies.
+
+use std::rc::Rc;
+
+use protocol::Exptime;
+
+use super::claims::{self, Claimed};
+use super::member::{Found, Member, Missed, is_done, may_have_done};
+use super::owners::{Owners, Team};
+use super::restore::{Repairs, find};
+use crate::route::engine::TaskContext;
+use crate::route::pool::copy::fetch;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest, Value};
+
+/// How often a command is tried at the leader while other requests keep changing the item.
+const TRIES: usize = 4;
+
+pub(super) async fn write(
+    owners: &Owners,
+    repairs: &Repairs,
+    request: &Rc<OwnedRequest>,
+    cx: &TaskContext,
+) -> Reply {
+    let Team { mut holders, cleared } = owners.of(&request.key, &request.hashed);
+    let (mut missed, mut found) = (Missed::default(), Found::Unknown);
+    if request.op != Op::Set {
+        found = match Box::pin(find(&mut holders, &mut missed, request, cx)).await {
+            Ok(found) if is_refused(request, found) => return refusal(holders[0], request, cx).await,
+            Ok(found) => found,
+            Err(failure) => return failure,
+        };
+    }
+    let mut leader = holders.remove(0);
+    holders.extend(&cleared);
+    let is_holder = |member: &Member| cleared.iter().all(|other| other.place != member.place);
+    let mut others = claims::claim(&holders, request, &mut missed, cx).await;
+    // Otherwise a router could copy the old value from a missed server, if the leader loses the new one.
+    missed.record(request, cx).await;
+    let (answer, value) = loop {
+        let (answer, value) = match request.op {
+            Op::Set => set(leader, request, cx).await,
+            _ => (Box::pin(decide(leader, found, request, cx)).await, None),
+        };
+        // Only a set can go on with another leader, because other commands depend on the old value.
+        let has_next = others.first().is_some_and(|next| is_holder(next.member));
+        let goes_on = answer.failed() && request.op == Op::Set && has_next;
+        if may_have_done(&answer) || goes_on && matches!(answer, Reply::Failed { .. }) {
+            missed.add(leader, answer.clone());
+        } else if goes_on {
+            claims::delete(leader, request, &mut missed, cx).await;
+        }
+        if !goes_on {
+            break (answer, value);
+        }
+        Claimed { member: leader, .. } = others.remove(0);
+    };
+    missed.record(request, cx).await;
+    let value = match value {
+        Some(value) if is_done(&answer) => Some(value),
+        _ if answer.failed() || others.is_empty() || request.op == Op::Delete => None,
+        _ => Box::pin(value_at(leader, &answer, request, cx)).await,
+    };
+    let value_for = |member: &Member| value.as_ref().filter(|_| is_holder(member));
+    let disturbed = claims::end(&others, value_for, request, &mut missed, cx).await;
+    repairs.begin(&disturbed, request, cx);
+    missed.record(request, cx).await;
+    missed.answer(answer, owners.ledger())
+}
+
+/// Sends a set to the leader. Returns its reply, and the value for the other owners if the request tells it.
+async fn set(leader: &Member, request: &Rc<OwnedRequest>, cx: &TaskContext) -> (Reply, Option<Value>) {
+    let mut value = request.whole_value();
+    let stored = leader.ask(request, cx);
+    // A `cache-node` changes the time to live of a set at random. The copies get the result, and keep it unchanged.
+    if let Some((_, Exptime(ttl @ 2..=Exptime::RELATIVE_MAX), _)) = &mut value
+        && let Some(inspect) = request.inspect()
+        && let Some((_, left)) = leader.ask(&Rc::new(inspect), cx).await.inspected()
+        && (*ttl / 2..=*ttl * 3 / 2).contains(&left)
+    {
+        *ttl = left.min(Exptime::RELATIVE_MAX);
+    }
+    (stored.await, value)
+}
+
+/// The value that the leader has after `answer`. After a refusal it is the old one, which the claims have replaced.
+async fn value_at(
+    leader: &Member,
+    answer: &Reply,
+    request: &Rc<OwnedRequest>,
+    cx: &TaskContext,
+) -> Option<Value> {
+    match request.whole_value().filter(|_| is_done(answer)) {
+        Some(value) => Some(value),
+        None => fetch(&leader.handle, request, cx).await.ok()?.value(None),
+    }
+}
+
+/// Runs a command that depends on the item, which the leader was seen to hold as `found`. A claim may have taken its
+/// place since, and must count as a missing item.
+async fn decide(leader: &Member, mut found: Found, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+    for _ in 0..TRIES {
+        let guarded = match found {
+            Found::Claim(claim) if request.op == Op::Add => request.add_under(claim),
+            Found::Claim(claim) => {
+                if let Some(give_back) = request.give_back(claim) {
+                    leader.ask(&Rc::new(give_back), cx).await;
+                }
+                None
+            }
+            Found::Item { cas: cas @ 1.., .. } => request.change_under(cas),
+            _ => None,
+        };
+        let is_guarded = guarded.is_some();
+        let reply = leader
+            .ask(&guarded.map_or_else(|| Rc::clone(request), Rc::new), cx)
+            .await;
+        let may_be_race = match reply.kind() {
+            Kind::Stored if is_guarded && !request.expect.is_meta() => {
+                return Reply::plain(Kind::Stored, request);
+            }
+            Kind::Exists | Kind::NotFound => is_guarded,
+            Kind::NotStored => is_guarded || request.op == Op::Add,
+            Kind::ClientError => matches!(request.op, Op::Incr | Op::Decr),
+            _ => false,
+        };
+        if !may_be_race || found == Found::Unknown {
+            return reply;
+        }
+        let before = found;
+        found = match leader.look(request, cx).await {
+            Ok(found) if is_refused(request, found) => return refusal(leader, request, cx).await,
+            Ok(found) if found == before && !found.is_absent() => return leader.ask(request, cx).await,
+            Ok(found) => found,
+            Err(failure) => return failure,
+        };
+    }
+    leader.ask(request, cx).await
+}
+
+/// Whether a server that holds `found` is certain to refuse the request.
+fn is_refused(request: &OwnedRequest, found: Found) -> bool {
+    match found {
+        Found::Unknown => false,
+        Found::Nothing | Found::Claim(_) => !request.creates_item(),
+        Found::Item { .. } if request.op == Op::Add => true,
+        Found::Item { cas, .. } => {
+            request.cas_compared().is_some_and(|compared| compared != cas) && !request.may_store_stale()
+        }
+    }
+}
+
+/// The reply to a request that [`is_refused`].
+async fn refusal(leader: &Member, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+    match request.op {
+        // The condition fails there too, so the server can word the reply. A claim must not count as an item.
+        _ if request.has_condition() => match leader.ask(request, cx).await {
+            reply if reply.kind() != Kind::Exists => reply,
+            reply => match leader.look(request, cx).await {
+                Ok(found) if found.is_absent() => Reply::plain(Kind::NotFound, request),
+                _ => reply,
+            },
+        },
+        Op::Add | Op::Replace | Op::Append | Op::Prepend => Reply::plain(Kind::NotStored, request),
+        Op::Gat | Op::Gats => Reply::nothing(request),
+        _ => Reply::plain(Kind::NotFound, request),
+    }
+}

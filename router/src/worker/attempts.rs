@@ -1,0 +1,61 @@
+//! Continues [attempts](crate::route::engine::Step::Attempt) that have not found their keys. A hit never gets here,
+//! so it costs no more than in a pool with one copy.
+
+use std::sync::Arc;
+
+use client::ValueAt;
+use protocol::Key;
+
+use super::core::Core;
+use super::sessions::multiget_keys::Batch;
+use crate::route::engine::walk;
+use crate::upstream::PendingRequest;
+use crate::wire::ids::{ReplyTo, ServerId};
+use crate::wire::reply::ReplyRef;
+use crate::wire::request::{KeyRequest, Op, RequestRef};
+
+impl Core {
+    /// Hands the keys of a request that are not among `found` back to the route of their pool, with the server's
+    /// `reply`. The caller must then finish a multiget's line, but not answer a single key. Returns false if no
+    /// route takes the keys.
+    pub(super) fn try_elsewhere(
+        &mut self,
+        (server, asked): (ServerId, PendingRequest),
+        (keys, found): (&[u8], &[ValueAt]),
+        reply: ReplyRef<'_>,
+    ) -> bool {
+        let account = self
+            .servers
+            .get(server)
+            .map(|upstream| Arc::clone(&upstream.account));
+        let Some((route, account)) = self.calls.worker.pool(asked.attempt.pool).zip(account) else {
+            return false;
+        };
+        let memo = route.after_attempt(&account);
+        let resume = |core: &mut Self, key: &[u8], to: ReplyTo| {
+            let key = Key::new(key).expect("the key was sent to a server");
+            let (with_cas, touch) = (asked.op == Op::Gets, None);
+            let single = KeyRequest::Get { with_cas, touch, key };
+            let request = RequestRef::new(&single, key.as_bytes(), 0);
+            walk::resume_attempt(core, (&route, memo), reply, &request, (to, asked.quiet));
+        };
+        let ReplyTo::Line { id, part } = asked.to else {
+            resume(self, keys, asked.to);
+            return true;
+        };
+        let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
+            return false;
+        };
+        let missing = retrieval.ask_again(part, found, keys);
+        for (key, bytes) in missing {
+            let (op, touch) = (asked.op, None);
+            self.batch = Some(Batch { id, op, touch, key });
+            resume(self, bytes, ReplyTo::Key { id, key });
+        }
+        self.batch = None;
+        while let Some(server) = self.lines.pop() {
+            self.close_line(server);
+        }
+        true
+    }
+}
