@@ -218,7 +218,14 @@ impl Account {
     /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
         let reaches = self.reaches && self.server.is_some();
-        let listing = self.outgoing.list(&mut self.backlog, Terms { reaches, ..terms });
+        // Every router reads each change of each notice, so the routers share the limit.
+        let stalled_max = terms.stalled_max / (1 + self.foreign.len());
+        let terms = Terms {
+            reaches,
+            stalled_max,
+            ..terms
+        };
+        let listing = self.outgoing.list(&mut self.backlog, terms);
         let mut notice = Notice {
             whole: listing.whole,
             keys: listing.keys,

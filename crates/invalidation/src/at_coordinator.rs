@@ -75,6 +75,7 @@ impl Announcer {
     /// Publishes this router's pending deletes a last time and deregisters it, so that other routers stop
     /// waiting for its acknowledgements.
     pub(crate) async fn leave(&mut self) -> Result<(), StoreError> {
+        self.cluster.exchange.borrow_mut().is_leaving = true;
         let (statement, records) = (self.cluster.statement(), self.read().await?);
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
         swaps.extend(self.own_marks(&records, &statement));

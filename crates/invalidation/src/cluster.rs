@@ -56,9 +56,9 @@ impl Cluster {
 
     /// This router's current announcement of its pending deletes to the other routers.
     pub(crate) fn statement(&self) -> Arc<Statement> {
-        self.exchange
-            .borrow_mut()
-            .compose(&mut self.ledger.books.lock(), clock::now())
+        let (mut exchange, now) = (self.exchange.borrow_mut(), clock::now());
+        exchange.is_out_of_touch = self.is_out_of_touch(now);
+        exchange.compose(&mut self.ledger.books.lock(), now)
     }
 
     /// When this router's coordinator session expires. Until then, the other routers wait for its

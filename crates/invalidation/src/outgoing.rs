@@ -2,9 +2,11 @@
 //! whole server. This module does no I/O.
 //!
 //! A notice lists the oldest keys. Any router that reaches the server deletes them, and the list moves on. If
-//! nobody does so for [`STALLED_AFTER`], then nobody reaches the server, and closing it costs no hit. The notice
-//! then *covers* all entries, also later ones, so that writes no longer wait for the other routers. It stays
-//! `whole` until every covered entry is settled or listed.
+//! nobody does so for [`STALLED_AFTER`], then nobody reaches the server, and the list grows.
+//!
+//! When it is full, the notice *covers* all entries, also later ones, so that writes no longer wait for the other
+//! routers. It stays `whole` until every covered entry is settled or listed. That costs no hit while the server is
+//! away, but the server must be emptied if this router disappears.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -38,6 +40,8 @@ pub(crate) struct Terms {
     pub published: u64,
     pub reaches: bool,
     pub room_bytes: usize,
+    /// While nobody reaches the server, the notice covers the whole server above this many pending deletes.
+    pub stalled_max: usize,
     pub now: Instant,
 }
 
@@ -103,7 +107,7 @@ impl Outgoing {
                 whole: false,
             };
         };
-        self.watch_progress(first, backlog.last(), terms);
+        self.watch_progress(first, backlog, terms);
         if self.covers_all() {
             self.promise(backlog.last());
         }
@@ -152,22 +156,20 @@ impl Outgoing {
         self.listed.push_back((version, self.promised));
     }
 
-    fn watch_progress(&mut self, first: u64, last: u64, terms: Terms) {
-        if self.front.is_some_and(|(front, _)| front != first) {
-            self.front = None;
-            // Another router has applied some deletes, so it reaches the server. Go back to listing keys, so
-            // that it can soon read there again.
-            if !terms.reaches && self.covers_since.take().is_some() {
-                self.promise(last);
-            }
+    fn watch_progress(&mut self, first: u64, backlog: &Backlog, terms: Terms) {
+        let has_moved = self.front.take_if(|(front, _)| *front != first).is_some();
+        // Another router has applied some deletes, so it reaches the server and should soon read there again.
+        let is_helped = has_moved && !terms.reaches;
+        let bytes = backlog.iter().map(|(_, key)| Text::written_bytes(key));
+        let fits = backlog.len() <= terms.stalled_max as u64 && bytes.sum::<usize>() <= terms.room_bytes;
+        if (is_helped || fits) && self.covers_since.take().is_some() {
+            self.promise(backlog.last());
         }
         if self.front.is_none() && self.is_known(first, terms.published) {
             self.front = Some((first, terms.now));
         }
-        if self
-            .front
-            .is_some_and(|(_, since)| since + STALLED_AFTER <= terms.now)
-        {
+        let is_stalled = |(_, since): (u64, Instant)| since + STALLED_AFTER <= terms.now;
+        if !fits && self.front.is_some_and(is_stalled) {
             self.covers_since.get_or_insert(terms.version);
         }
     }
@@ -197,6 +199,7 @@ mod tests {
                 published: 0,
                 reaches: false,
                 room_bytes: 1 << 16,
+                stalled_max: 19,
                 now: start,
             };
             let (backlog, outgoing) = Default::default();
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_nobody_reaches_is_closed_and_later_writes_do_not_wait() {
+    fn a_full_notice_closes_a_server_that_nobody_reaches_and_later_writes_do_not_wait() {
         let mut router = Router::with_keys(20);
         assert_eq!(
             [0, 10, 1009, 1010].map(|at| router.at(at)),
@@ -249,6 +252,19 @@ mod tests {
         router.miss(1);
         assert!(router.outgoing.is_known(20, 1) && !router.outgoing.is_known(21, 3));
         assert!(router.outgoing.is_known(21, 4));
+    }
+
+    #[test]
+    fn a_server_that_nobody_reaches_stays_open_while_its_keys_fit_into_the_notice() {
+        let mut router = Router::with_keys(4);
+        assert_eq!([0, 10, 60_000].map(|at| router.at(at)), [(4, false); 3]);
+        router.terms.room_bytes = 10;
+        assert!(router.at(60_100).1, "long keys fill it too");
+        router.terms.room_bytes = 1000;
+        router.miss(2);
+        assert_eq!(router.at(60_200), (6, false));
+        router.miss(1);
+        assert!(router.outgoing.is_known(6, 5) && !router.outgoing.is_known(7, 5));
     }
 
     #[test]

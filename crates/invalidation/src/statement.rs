@@ -21,7 +21,8 @@ pub(crate) struct Text(pub Arc<[u8]>);
 impl Text {
     /// The length in JSON, with quotes and a comma.
     pub(crate) fn written_bytes(key: &[u8]) -> usize {
-        percent_encode(key, ESCAPED).map(str::len).sum::<usize>() + 3
+        let is_escaped = |byte: &&u8| !byte.is_ascii_graphic() || matches!(byte, b'%' | b'"' | b'\\');
+        key.len() + 2 * key.iter().filter(is_escaped).count() + 3
     }
 }
 

@@ -15,7 +15,7 @@ use crate::account::Wide;
 use crate::backlog::EVERYTHING;
 use crate::books::Books;
 use crate::doubt::Doubt;
-use crate::outgoing::Terms;
+use crate::outgoing::{KEYS_MAX, Terms};
 use crate::statement::{Line, Lines, Report, Statement};
 
 /// The size limit of the keys in one announcement of a router's pending deletes, for all servers together.
@@ -69,6 +69,10 @@ impl Other {
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub process: String,
+    /// Whether this router does not reach the coordinator, as of the last call of `Cluster::statement`.
+    pub is_out_of_touch: bool,
+    /// Whether this router has stopped serving, so that no more writes can wait for its notices.
+    pub is_leaving: bool,
     own: Arc<Statement>,
     changed_at: Option<Instant>,
     /// Whether the next announcement to other routers gets a new version even if its content is unchanged.
@@ -88,6 +92,8 @@ impl Exchange {
     pub(crate) fn new(process: String, router: String) -> Self {
         Self {
             process,
+            is_out_of_touch: false,
+            is_leaving: false,
             own: Arc::new(Statement {
                 router,
                 ..Statement::default()
@@ -111,7 +117,16 @@ impl Exchange {
             .iter()
             .filter(|account| account.has_entries())
             .count();
+        // A router without the coordinator learns a key only after a read lease. Each write would wait that long.
+        let is_slow = self.is_out_of_touch || self.out_of_touch(now).next().is_some();
+        let covers_at_once =
+            is_slow && !self.is_leaving && !host::without("writes go on without the coordinator");
         let terms = Terms {
+            stalled_max: if covers_at_once || host::without("a notice names keys") {
+                0
+            } else {
+                KEYS_MAX
+            },
             version: self.own.version + 1,
             published: self.published,
             reaches: true,

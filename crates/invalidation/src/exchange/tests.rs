@@ -65,8 +65,14 @@ impl Router {
         }
     }
 
-    /// Misses a write of `a` and stalls until its notice is whole.
+    /// Loses the coordinator, and stalls until its notice is whole.
     fn closes_the_server(&mut self) -> (String, Arc<Statement>) {
+        self.exchange.is_out_of_touch = true;
+        self.stalls()
+    }
+
+    /// Misses a write of `a` on a server that no router reaches.
+    fn stalls(&mut self) -> (String, Arc<Statement>) {
         self.books.add(0, b"a");
         self.says();
         self.says();
@@ -148,12 +154,16 @@ fn an_older_statement_changes_nothing() {
 }
 
 #[test]
-fn a_router_that_dies_costs_its_keys_or_the_server_that_nobody_reached() {
+fn a_router_that_dies_costs_its_keys_unless_its_notice_was_whole() {
     for (is_whole, refused) in [(false, "ab"), (true, "abc")] {
         let [mut a, mut b, mut c] = ["a", "b", "c"].map(Router::new);
         a.doubts("b", false);
         a.books.add(0, b"a");
-        let notice = if is_whole { a.closes_the_server() } else { a.says() };
+        let notice = if is_whole {
+            a.closes_the_server()
+        } else {
+            a.stalls()
+        };
         b.hears(&notice);
         c.hears(&notice);
         b.waits_alone(DEAD_AFTER / 2);
@@ -168,6 +178,19 @@ fn a_router_that_dies_costs_its_keys_or_the_server_that_nobody_reached() {
             ["b"; 2],
             "the late write may still arrive"
         );
+    }
+}
+
+#[test]
+fn a_router_names_its_keys_again_when_it_has_the_coordinator_back_or_stops() {
+    for (is_out_of_touch, is_leaving) in [(false, false), (true, true)] {
+        let [mut a, mut b] = ["a", "b"].map(Router::new);
+        b.hears(&a.closes_the_server());
+        a.books.add(0, b"b");
+        (a.exchange.is_out_of_touch, a.exchange.is_leaving) = (is_out_of_touch, is_leaving);
+        b.hears(&a.says());
+        b.waits_alone(DEAD_AFTER);
+        assert_eq!(b.refuses(), "ab");
     }
 }
 
