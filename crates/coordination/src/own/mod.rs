@@ -42,6 +42,16 @@ impl Own {
         }
     }
 
+    /// Runs `work` on the current records. It copies them only if a session must end first.
+    fn look<T>(&self, work: impl FnOnce(&Table) -> T) -> Result<T, StoreError> {
+        let table = self.table.lock();
+        if table.is_current(clock::now()) {
+            return Ok(work(&table));
+        }
+        drop(table);
+        self.with(|table| Ok(work(table)))
+    }
+
     /// Runs `work` on the current records, and saves the result.
     fn with<T>(&self, work: impl FnOnce(&mut Table) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let mut table = self.table.lock();
@@ -51,8 +61,7 @@ impl Own {
         if changed.revision() != table.revision()
             && let Some(file) = &self.file
         {
-            // A change that cannot be saved is not applied. Writing the file under the lock is fine, because
-            // there are only a few changes per hour.
+            // A change that cannot be saved is not applied. No thread that serves clients takes this lock.
             let kept = file.write(&changed);
             kept.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;
         }
@@ -65,7 +74,7 @@ impl Own {
 #[async_trait]
 impl Store for Own {
     async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
-        self.with(|table| Ok(table.read(prefix)))
+        self.look(|table| table.read(prefix))
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
@@ -78,14 +87,14 @@ impl Store for Own {
         let changed = async {
             let mut revision = self.revision.subscribe();
             loop {
-                let next_end = self.with(|table| Ok(table.next_end()))?;
+                let next_end = self.look(Table::next_end)?;
                 let rest = next_end.map_or(WATCH_MAX, |end| end.saturating_duration_since(clock::now()));
                 tokio::select! {
-                biased;
-                                    // This cannot fail, because we own the sender.
-                                    _ = revision.wait_for(|revision| *revision > since) => return Ok(()),
-                                    () = sleep(rest) => {}
-                                }
+                    biased;
+                    // This cannot fail, because we own the sender.
+                    _ = revision.wait_for(|revision| *revision > since) => return Ok(()),
+                    () = sleep(rest) => {}
+                }
             }
         };
         timeout(WATCH_MAX, changed).await.unwrap_or(Ok(()))

@@ -56,6 +56,11 @@ impl Table {
         expired
     }
 
+    /// Whether [`Self::expire`] has nothing to do.
+    pub(crate) fn is_current(&self, now: Instant) -> bool {
+        self.ends.len() == self.sessions.len() && self.next_end().is_none_or(|end| now < end)
+    }
+
     /// Returns when the next session expires, which is when [`Self::expire`] must be called.
     pub(crate) fn next_end(&self) -> Option<Instant> {
         self.ends.values().min().copied()
