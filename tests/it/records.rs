@@ -52,6 +52,23 @@ fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
 }
 
 #[test]
+fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
+    let (servers, folder) = (nodes(4), TempDir::new().expect("a scratch folder"));
+    let state = state(&folder, "router");
+    let start = |count| router(&["--sharded", &server_list(&servers[..count]), "--state", &state]);
+    write(&mut Client::connect(start(3).addr()), "kept");
+    for names in [&["n0", "n1", "n2", "n3"][..], &["n0"], &["n0", "n1"]] {
+        let router = start(names.len());
+        uses(&router, names);
+        says(&router, AT_REST);
+        let hits = read(&mut Client::connect(router.addr()), "kept", "after the start");
+        assert_eq!(hits, STORED, "{names:?}");
+        // The last list brings a server back, whose items this router has stored itself.
+        says(&router, r#""notes":[]"#);
+    }
+}
+
+#[test]
 fn a_broken_connection_to_either_server_does_not_end_the_copying() {
     for broken in [0, 1] {
         let mut servers = nodes(2);

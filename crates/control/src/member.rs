@@ -124,6 +124,11 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
         let others_may_know = terms.on_partition == OnPartition::Miss || seen.used_by_others.contains(name);
         let is_cautious = !round.is_alone() && !is_sure && seen.heard == 0 && others_may_know;
         if is_cautious && !round.has_lasted(format!("missing/{name}"), SESSION_TTL) {
+            round.delay(format!(
+                "the coordinator has no servers for the pool {name}: this router waits {} s for a router that knows \
+                 them, and then uses its own list",
+                SESSION_TTL.as_secs()
+            ));
             continue;
         }
         let record = match followed {

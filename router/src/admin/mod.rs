@@ -359,20 +359,12 @@ fn order(State(admin): State<Admin>, body: &Posted, order: AdminState) -> Answer
     let named: ServerQuery = body.read()?;
     let known = admin.shared.registry.destinations();
     let names: Vec<&str> = known.iter().map(|(name, _)| name.as_str()).collect();
-    if !names.contains(&named.server.as_str()) {
+    // A drained server may have left its pool since.
+    let is_drained = admin.shared.drained.lock().contains(&named.server);
+    if !is_drained && !names.contains(&named.server.as_str()) {
         return Err(bad(unknown("server", &named.server, &names)));
     }
-    match order {
-        AdminState::Drain => {
-            admin.shared.drained.lock().insert(named.server.clone());
-        }
-        AdminState::Undrain => {
-            admin.shared.drained.lock().remove(&named.server);
-        }
-        AdminState::Up => {}
-    }
-    tracing::warn!(server = named.server, ?order, "an operator's order");
-    admin.control.workers.order(&named.server, order);
+    admin.control.order_server(&named.server, order);
     Ok(answer(StatusCode::ACCEPTED, &json!({"server": named.server})))
 }
 

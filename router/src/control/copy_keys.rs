@@ -163,7 +163,8 @@ impl Source {
             let (copies, is_exact) = self.copy_list(&mut handled).await?;
             (copied, lists) = (copied + copies.copied, lists + 1);
             let is_last = copies.failure.is_some() || copies.are_refused || self.copying.is_stopped();
-            let is_whole = is_exact || copies.new == 0 || handled.len() >= HANDLED_MAX && copies.copied == 0;
+            let has_no_news = copies.new == 0 && lists > 1;
+            let is_whole = is_exact || has_no_news || handled.len() >= HANDLED_MAX && copies.copied == 0;
             let has_claims = has_claims || !self.moving.claims_are_over();
             if is_last || is_whole && !has_claims || lists == LISTS_MAX {
                 return Ok(Copies { copied, ..copies });

@@ -18,6 +18,7 @@ use crate::route::config::definition::Definition;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::{Config, NAMES_ROUNDS};
 use crate::shared::Shared;
+use crate::upstream::connection::AdminState;
 use crate::worker::WorkerHandle;
 
 /// Capacity of the command queue to the control loop. When it is full, callers wait.
@@ -26,6 +27,8 @@ const ORDERS_MAX: usize = 64;
 const INFORMED_POLL: Duration = Duration::from_millis(10);
 /// How long a starting router waits for its coordinator, before it reports that it has started.
 const MEET_MAX: Duration = Duration::from_secs(5);
+/// How long a starting router without a coordinator waits for the change to an edited list to begin.
+const APPLY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct Control {
@@ -82,6 +85,9 @@ impl Control {
             warn!(
                 "this router does not have its cluster's list of servers yet: gets are misses and writes fail until it does"
             );
+        }
+        if self.shared.cluster.is_none() {
+            let _ = timeout(APPLY_MAX, self.applied()).await;
         }
     }
 
@@ -148,6 +154,17 @@ impl Control {
     /// Requests the removal of the server called `name` from all its pools.
     pub(crate) async fn leave(&self, name: String) -> Result<(), ChangeError> {
         self.order(|answer| Order::Leave(name, answer)).await
+    }
+
+    /// Drains or undrains the server called `name`, or ends its TKO.
+    pub(crate) fn order_server(&self, name: &str, order: AdminState) {
+        match order {
+            AdminState::Drain => drop(self.shared.drained.lock().insert(name.to_owned())),
+            AdminState::Undrain => drop(self.shared.drained.lock().remove(name)),
+            AdminState::Up => {}
+        }
+        warn!(server = name, ?order, "an operator's order");
+        self.workers.order(name, order);
     }
 
     /// Reloads the file of users that may log in. If the file is unreadable or invalid, the old users stay in

@@ -20,6 +20,8 @@ use crate::shared::Shared;
 
 /// Minimum timeout for probing a server, in addition to the connect timeout.
 const PROBE_MIN: Duration = Duration::from_secs(1);
+/// A server with at most this many items may have only those that routers store for themselves.
+const ROUTERS_ITEMS_MAX: u64 = 4;
 
 pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
     let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
@@ -37,11 +39,29 @@ async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
     let stats = open(server, tls).await?.stats().await?;
     let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
     let mut count = number("curr_items").unwrap_or(0);
+    if (1..=ROUTERS_ITEMS_MAX).contains(&count) {
+        match has_items_of_clients(server, tls).await {
+            Ok(false) => count = 0,
+            Err(InspectError::Unreachable(error)) => return Err(error),
+            Ok(true) | Err(InspectError::Refused(_)) => {}
+        }
+    }
     if count > 0 {
         count -= u64::from(other_routers::has_record(server, tls).await?);
     }
     let are_saved = number("contents_restored") == Some(1);
     Ok(Outcome::Items { count, are_saved })
+}
+
+/// Whether the server has other items than those in which routers keep their own state.
+async fn has_items_of_clients(server: &Server, tls: &Tls) -> Result<bool, InspectError> {
+    let mut list = KeyList::begin(open(server, tls).await?).await?;
+    while let Some(line) = list.next().await? {
+        if listed_key(&line).is_some_and(|key| !invalidation::is_routers_item(&key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Deletes the possibly stale keys that `doubt` describes from the server.

@@ -194,7 +194,8 @@ impl Core {
                         waker,
                         &settings.upstream,
                     );
-                    upstream.drain(shared.drained.lock().contains(&destination.name));
+                    let is_drained = shared.drained.lock().contains(&destination.name);
+                    upstream.drain(is_drained && !host::without("a drain lasts"));
                     upstream.ended = Rc::clone(&worker.connections_ended);
                     upstream
                 })

@@ -514,7 +514,6 @@ impl Driver {
         self.astray.retain(|address| self.watched.contains_key(address));
         self.seen.is_suspicious |= self.seen.is_astray && self.astray.is_empty();
         self.seen.is_astray = !self.astray.is_empty();
-        self.seen.met = self.doubts.met();
         self.is_unsaved = true;
     }
 

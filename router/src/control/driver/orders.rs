@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use cluster::transition::Phase;
+use cluster::transition::{Phase, addresses};
 use control::{LEAVE_MAX, Offer, Pool};
 use coordination::records::{Want, fingerprint};
 use servers::clock;
 
 use super::state::{Driver, Own, Waiter};
 use crate::control::builder::expect_same_hashes;
+use crate::control::doubts::{Doubt, Share};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
 use crate::control::order::{Answer, KeyMigration, ListChange, Order};
@@ -150,6 +151,14 @@ impl Driver {
         let is_in_force = record.is_some_and(|record| {
             record.new == want.servers && want.hash.as_ref().is_none_or(|hash| *hash == record.hash)
         });
+        if is_in_force && want.force && host::without("a repeated list changes nothing") {
+            let joined = record.map(|record| &addresses(&record.new) - &addresses(&record.old));
+            for address in joined.unwrap_or_default() {
+                self.doubts
+                    .add(Doubt::new(&address, vec![Share::Any], Vec::new()));
+            }
+            self.watch_doubts();
+        }
         if self.is_alone() && is_in_force && self.open_want(pool).is_none() {
             return;
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::transition::Phase;
+use cluster::transition::{Phase, addresses};
 use control::{Mode, Observed, Offer, Timers};
 use coordination::records::fingerprint;
 use servers::clock;
@@ -29,6 +29,7 @@ impl Driver {
     pub(crate) fn new(shared: Arc<Shared>, place: Place, saved: Saved) -> Result<Self, ChangeError> {
         let mut driver = Self::fresh(shared, place, &saved);
         let cluster = driver.shared.cluster.as_ref().map(|cluster| cluster.name.clone());
+        let is_edited = (saved.record.as_ref()).is_some_and(|record| record.source != driver.own.source);
         match saved.record {
             Some(record) if record.cluster == cluster => driver.restore(record),
             Some(record) => driver.doubts = record.doubts,
@@ -51,6 +52,9 @@ impl Driver {
             .for_each(|(pool, record)| driver.warn_of_other_list(pool, record));
         driver.take_note(driver.has_records, &config, driver.layout.clone(), records);
         driver.announce(Arc::new(config));
+        if is_edited && driver.is_alone() {
+            driver.request_own_lists();
+        }
         // Send no client requests to servers until the control loop has run once and saved the pool records.
         driver.shared.gate.set(if driver.is_alone() {
             GateState::Paused
@@ -138,6 +142,9 @@ impl Driver {
             self.layout = self.own.layout.clone();
         }
         (self.doubts, self.seen.followed, self.has_records) = (record.doubts, record.pools, true);
+        if host::without("a restart remembers ejections") {
+            self.doubts = Doubts::default();
+        }
         if !self.is_alone() {
             let earlier = self
                 .builder
@@ -156,7 +163,8 @@ impl Driver {
                 continue;
             };
             let (before, after) = (Placement::before(&saved), Placement::after(&saved));
-            let continues = after == Placement::wanted(own) || is_same_source && !own.is_discovered;
+            // Other programs may have the former addresses of discovered servers by now.
+            let continues = after == Placement::wanted(own) || !own.is_discovered;
             let mut is_known = |placement| self.builder.find(&base, &pool, placement).is_some();
             // Resume the saved record only if its server lists still apply. Otherwise the configured list is
             // used at once, and the keys that move are marked as possibly stale.
@@ -167,6 +175,17 @@ impl Driver {
                     .extend(want.map(|want| (pool.clone(), want.clone())));
                 self.seen.followed.insert(pool, saved);
             }
+        }
+    }
+
+    /// Begins the change from the saved lists to those that were edited while the router was stopped.
+    fn request_own_lists(&mut self) {
+        for (name, pool) in self.own.layout.pools.clone() {
+            let mut want = self.want_of(&name, &pool, "start");
+            // No guard holds the removed servers, because a router may have no admin port to confirm the list.
+            let saved = self.seen.followed.get(&name).into_iter();
+            want.leaving = saved.flat_map(|record| addresses(&record.new)).collect();
+            self.request(&name, want);
         }
     }
 

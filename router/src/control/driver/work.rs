@@ -45,6 +45,11 @@ impl Driver {
             is_awaited: watched.hold.is_some() || self.astray.contains(address),
         });
         self.seen.doubts = orders.filter(|order| order.is_awaited || !is_changing).collect();
+        // A former server that was emptied for a waiting change has no doubt any more, but is still known.
+        if self.view.wants.is_empty() {
+            self.seen.met.clear();
+        }
+        self.seen.met.extend(self.doubts.met());
         self.seen.doubted.clear();
         let view = Arc::clone(&self.view);
         for (pool, want) in view.wants.iter().filter(|_| !self.doubts.is_empty()) {
