@@ -409,6 +409,15 @@ impl ReplicatedPoolRoute {
             true => self.enqueue(request, &[leader], cx).await,
             false => Ok(()),
         };
+        if let Err(not_kept) = &kept
+            && self.durable
+        {
+            // The request has failed, and has waited long enough. Pending deletes do the rest.
+            others
+                .iter()
+                .for_each(|member| drop(cx.enqueue(&member.replica, &request.key)));
+            return not_kept.clone();
+        }
         let delete = match request.delete() {
             Some(delete) if has_condition => Rc::new(delete),
             _ => Rc::clone(request),
