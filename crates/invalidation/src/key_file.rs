@@ -116,6 +116,10 @@ impl KeyFile {
             return saved(false);
         }
         inserted(key).write(&mut unwritten.records);
+        if host::without("one thread writes files") {
+            let (records, Place { path, survives, .. }) = (mem::take(&mut unwritten.records), &*self.place);
+            return saved(self.disk.files().append(path, &records, *survives).is_ok());
+        }
         unwritten.waiters.push(Box::new(saved));
         self.changed.notify_one();
     }

@@ -189,6 +189,9 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         for _ in 0..LISTS_MAX {
             let deleted = self.delete_listed(&mut listing, &mut deleting).await?;
             all += deleted;
+            if host::without("keys are listed again") {
+                break;
+            }
             if deleted == 0 {
                 if was_clean {
                     break;

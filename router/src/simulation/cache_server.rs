@@ -1,6 +1,7 @@
 //! A simulated cache server: the real session and store of a node behind simulated sockets.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::rc::Rc;
 
@@ -27,6 +28,8 @@ struct Running {
     pid: usize,
     /// A `hearth` command may have fenced other connections.
     fenced: Notify,
+    /// The items that a list of keys has met, by key and cas unique.
+    listed: RefCell<BTreeSet<String>>,
 }
 
 fn now() -> UnixSeconds {
@@ -46,6 +49,7 @@ impl CacheServer {
                 // In a container, each process has the same id.
                 pid: [1, 2 + random::below(30_000)][random::below(2)],
                 fenced: Notify::new(),
+                listed: RefCell::default(),
             });
             let listener = Listener::bind(PORT);
             loop {
@@ -97,6 +101,7 @@ impl Running {
             }
         }
         let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());
+        let is_list = self.kind == ServerKind::Memcached && input.starts_with(b"lru_crawler metadump");
         let mut process = self.server.0.borrow_mut();
         let served = process
             .as_mut()
@@ -105,8 +110,21 @@ impl Running {
         if is_stats {
             let stats = out.split_off(before);
             out.extend_from_slice(self.own_stats(&String::from_utf8_lossy(&stats)).as_bytes());
+        } else if is_list {
+            let list = out.split_off(before);
+            let lines = list.split_inclusive(|byte| *byte == b'\n');
+            lines
+                .filter(|line| !self.is_moving(&String::from_utf8_lossy(line)))
+                .for_each(|line| out.extend_from_slice(line));
         }
         served
+    }
+
+    /// memcached's list leaves out an item that moves between its queues. Here, only its first list can.
+    fn is_moving(&self, line: &str) -> bool {
+        let is_name = |word: &&str| word.starts_with("key=") || word.starts_with("cas=");
+        let item: String = line.split(' ').filter(is_name).collect();
+        !item.is_empty() && self.listed.borrow_mut().insert(item) && random::below(4) == 0
     }
 
     /// Keeps the lines that describe the server and its items. Some others describe the process of the test.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, elapsed};
+use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, Trap, elapsed};
 use tokio::time::sleep;
 
 use super::impossible::Situation;
-use super::plan::{End, Folder, Process, ServerKind, Weather};
+use super::plan::{End, Folder, Process, Request, ServerKind, Weather};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
@@ -17,6 +17,8 @@ use crate::SyncPolicy;
 const TICK: Duration = Duration::from_millis(10);
 const KILL_WITHIN: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
+/// How long a fault waits for its request.
+const SENT_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct Faults {
     world: Rc<World>,
@@ -185,6 +187,28 @@ impl Faults {
                 faults.remove(at);
             }
         });
+    }
+
+    /// Waits until a router sends `request` to the server, and holds it back for `lasts`. Returns false if none does.
+    pub(super) async fn hold_back(&self, server: usize, request: Request, lasts: Duration) -> bool {
+        let pattern = match request {
+            Request::Flush => "flush_all",
+            Request::Delete => "delete anchor:",
+            Request::Set => "set row:",
+        };
+        let (server, until) = (
+            self.world.machine(Process::Server(server)),
+            elapsed() + SENT_WITHIN,
+        );
+        let routers = self.world.routers.iter();
+        let traps = Vec::from_iter(routers.map(|router| router.machine.set_trap(server, pattern, lasts)));
+        while elapsed() < until {
+            sleep(TICK).await;
+            if traps.iter().any(Trap::has_sprung) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Gives each server a new machine. Returns false if one of them has another fault.

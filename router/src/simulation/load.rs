@@ -9,9 +9,11 @@ use host::simulation::{Dice, elapsed};
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, Write};
-use super::plan::{Extra, Weather};
+use super::plan::{Extra, Process, Weather};
+use super::router::Running;
 use super::world::{Broken, World};
 use crate::database::Durability;
+use crate::upstream::connection::AdminState;
 
 /// How many keys there are of each kind. Most writes go to the first few rows, so that the others stay as they are.
 const ROWS: usize = 24;
@@ -22,6 +24,9 @@ const ANCHORS: usize = 12;
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a healthy router may miss an item, or refuse a write, because of a fault elsewhere.
 pub(super) const GAP_MAX: Duration = Duration::from_secs(3);
+/// While a replica and the coordinator are away, writes may take longer than this only for the first seconds.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+const SLOW_FOR_MAX: Duration = Duration::from_secs(6);
 /// Clients slow down after this time, because long faults are rare and virtual seconds cost time.
 const BUSY_FOR: Duration = Duration::from_secs(10);
 
@@ -135,12 +140,14 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) {
 /// time for which one of them was missed, or a write was refused.
 pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     let weather = world.cluster.weather;
-    if matches!(weather, Weather::Storm | Weather::Bumpy) || weather == Weather::SickRouter(router) {
+    if matches!(weather, Weather::Storm | Weather::Bumpy | Weather::ServerAway)
+        || weather == Weather::SickRouter(router)
+    {
         return Duration::ZERO;
     }
     let (mut client, anchors, mut longest) = (Client::new(&world, router), anchors(), Duration::ZERO);
     let own_key = format!("probe:{router}");
-    let mut failing_since = [None; ANCHORS + 1];
+    let (mut failing_since, mut slow_since) = ([None; ANCHORS + 1], None);
     while !world.is_over.get() {
         sleep(PROBE_PAUSE).await;
         let began = elapsed();
@@ -150,7 +157,17 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         let is_found = anchors
             .iter()
             .map(|anchor| (anchor, found.iter().any(|(key, _)| key == anchor)));
+        let sent = elapsed();
         let is_stored = weather == Weather::Calm || client.write(Write::Set, &own_key).await == Some(true);
+        slow_since = slow_since
+            .or(Some(sent))
+            .filter(|_| elapsed() - sent > SLOW_WRITE);
+        if weather == Weather::ReplicaAway && slow_since.is_some_and(|since| sent - since > SLOW_FOR_MAX) {
+            world.fail(
+                Broken::SlowWrites,
+                format!("writes still wait at router {router}"),
+            );
+        }
         for ((key, is_fine), since) in is_found.chain([(&own_key, is_stored)]).zip(&mut failing_since) {
             *since = since.or(Some(began)).filter(|_| !is_fine);
             let Some(since) = since else { continue };
@@ -166,4 +183,42 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         }
     }
     longest
+}
+
+/// Reads all rows on a new connection. The other clients may all be waiting for a server.
+pub(super) async fn visit(world: Rc<World>, router: usize) {
+    Client::new(&world, router).get("get", &rows()).await;
+}
+
+/// Drains a server at a router for some time, and checks that it gets no requests meanwhile.
+pub(super) async fn drain(world: &Rc<World>, router: usize, server: usize, lasts: Duration) {
+    let order = async |order| {
+        let send = async move |running: Rc<Running>| {
+            running.control.order_server(&format!("s{server}"), order);
+            running
+        };
+        world.ask(router, send).await
+    };
+    let Some(drained) = order(AdminState::Drain).await else {
+        return;
+    };
+    let [from, to] = [Process::Router(router), Process::Server(server)].map(|process| world.machine(process));
+    let trap = from.set_trap(to, "get drained:", Duration::ZERO);
+    let (mut client, until) = (Client::new(world, router), elapsed() + lasts);
+    while elapsed() < until {
+        sleep(PROBE_PAUSE).await;
+        client.get("get", &keys("drained", 8)).await;
+    }
+    // A drain is not saved, so a restart ends it.
+    if trap.has_sprung()
+        && world
+            .running(router)
+            .is_some_and(|running| Rc::ptr_eq(&running, &drained))
+    {
+        world.fail(
+            Broken::UndoneDrain,
+            format!("router {router} has asked s{server}"),
+        );
+    }
+    order(AdminState::Undrain).await;
 }

@@ -8,6 +8,7 @@ mod plan;
 
 mod cache_server;
 mod coordinator;
+mod scenes;
 
 mod router;
 mod rules;

@@ -1,6 +1,7 @@
 //! The operator of a seed, who changes servers and routes and remembers the last wish.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,14 +9,16 @@ use host::simulation::{Dice, elapsed};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::plan::{Edit, Event, Plan, Pool, Way, Weather, What};
+use super::plan::{Edit, Event, Plan, Pool, Way, What};
 use super::router::{File, POOL};
 use super::world::World;
 use crate::control::ListChange;
 use crate::route::config::definition::ServerList;
 
-/// How long the operator waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the admin port waits for a change. It then answers 202, and the change is still due.
+const PATIENCE: Duration = Duration::from_secs(8);
+/// A list that has no answer yet comes before those that are requested this much later.
+const WAITS_IN_LINE: Duration = Duration::from_secs(2);
 /// Lists that are requested within this time have no order, because clocks differ and messages take time.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
@@ -33,6 +36,8 @@ struct LastWish {
     number: u64,
     /// When all earlier requests had reached their routers.
     quiet_from: Duration,
+    /// The requests without an answer, and from when each comes before a new one.
+    open: BTreeMap<u64, Duration>,
     /// The servers that the cluster must end with, if that is certain.
     servers: Option<Vec<String>>,
 }
@@ -69,7 +74,11 @@ impl Operator {
         self.doubt();
         let (number, has_rival) = {
             let mut last = self.last.borrow_mut();
-            let has_rival = elapsed() < last.quiet_from;
+            let has_rival = last
+                .open
+                .values()
+                .chain([&last.quiet_from])
+                .any(|from| elapsed() < *from);
             let clocks = Duration::from_millis(self.world.cluster.clocks_differ_ms);
             let margin = if self.world.cluster.routers > 1 {
                 AT_ONCE + clocks
@@ -77,9 +86,14 @@ impl Operator {
                 Duration::ZERO
             };
             last.quiet_from = last.quiet_from.max(elapsed() + spread + margin);
-            (last.number, has_rival)
+            let awake = self.world.routers.iter().map(|router| router.frozen_until.get());
+            let (number, taken) = (last.number, awake.fold(last.quiet_from, Duration::max));
+            last.open.insert(number, taken + WAITS_IN_LINE + margin);
+            (number, has_rival)
         };
-        if request.await && !has_rival && self.last.borrow().number == number {
+        let is_accepted = request.await;
+        self.last.borrow_mut().open.remove(&number);
+        if is_accepted && !has_rival && self.last.borrow().number == number {
             self.last.borrow_mut().servers = Some(servers.to_vec());
         }
     }
@@ -157,7 +171,7 @@ impl Operator {
         let answer = self.world.ask(router, async move |running| {
             running.control.change(change).await.is_ok()
         });
-        timeout(PATIENCE, answer).await == Ok(Some(true))
+        timeout(PATIENCE, answer).await.unwrap_or(Some(true)) == Some(true)
     }
 
     pub(super) async fn abort(&self, router: usize) {
@@ -204,11 +218,6 @@ impl Operator {
 
 /// Replaces a router's file. A router that is starting or paused reads it as soon as it can.
 async fn copy_file(world: &World, router: usize, file: File) -> bool {
-    // A router without a coordinator that starts with another list uses it at once, without copies.
-    let must_keep_items = matches!(world.cluster.weather, Weather::Calm | Weather::Bumpy);
-    while must_keep_items && world.cluster.keeper().is_none() && world.running(router).is_none() {
-        sleep(AT_ONCE).await;
-    }
     world.routers[router].file.replace(file);
     while world.running(router).is_none() && world.routers[router].machine.is_alive() {
         sleep(AT_ONCE).await;

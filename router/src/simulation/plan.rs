@@ -9,7 +9,7 @@ use host::simulation::{Dice, Direction, DiskState, Link};
 use crate::{OnPartition, SyncPolicy};
 
 /// Events begin within this many milliseconds.
-const EVENTS_MS: u64 = 6000;
+pub(super) const EVENTS_MS: u64 = 6000;
 
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
@@ -29,6 +29,8 @@ pub(super) enum Weather {
     SickRouter(usize),
     /// One replica and the coordinator are away. Reads and writes must go on.
     ReplicaAway,
+    /// One server is away with its items, while routers stop or crash. No item may be lost for good.
+    ServerAway,
     /// Anything. No old value may be read.
     Storm,
 }
@@ -135,6 +137,17 @@ pub(super) enum Edit {
     OtherKindOfPool,
 }
 
+/// A request of a router that can arrive late.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Request {
+    /// The `flush_all` of a cleaning.
+    Flush,
+    /// A cleaning's delete of a key that has moved.
+    Delete,
+    /// A client's write. The routes are reloaded while it is on its way.
+    Set,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum What {
     Restart(Process, End, Folder),
@@ -148,6 +161,8 @@ pub(super) enum What {
     Isolate(Process, Link),
     /// The bytes of a router's connections are delivered late. The number is a mask that chooses among them.
     Stick(usize, Process, Direction, u8),
+    /// The next such request of each router to this server is delivered late.
+    Late(usize, Request),
     /// A router's connections break after this many bytes.
     Cut(usize, Process, Direction, usize),
     /// All servers but `without` are requested at a router.
@@ -157,6 +172,11 @@ pub(super) enum What {
         way: Way,
     },
     Abort(usize),
+    /// A server is drained at a router.
+    Drain {
+        router: usize,
+        server: usize,
+    },
     Routes(Edit),
     /// All servers end, and return empty at new addresses.
     NewAddresses,
@@ -182,7 +202,8 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
-    pub(super) fn of(seed: u64) -> Self {
+    /// Draws a cluster, and events that do not depend on each other.
+    pub(super) fn draw(seed: u64) -> Self {
         let mut dice = Dice(seed);
         let cluster = Cluster::draw(&mut dice);
         let count = 1 + dice.below(if cluster.weather == Weather::Storm { 12 } else { 6 });
@@ -228,22 +249,23 @@ impl Cluster {
             W::SickRouter(0),
             W::SickRouter(1),
             W::ReplicaAway,
+            W::ServerAway,
         ];
         let weather = weather.get(dice.below(20)).copied().unwrap_or(W::Storm);
         let coordinator = match weather {
             W::SickRouter(_) => dice.pick(&[C::Separate, C::FirstRouter]),
-            W::ReplicaAway => C::Separate,
+            W::ReplicaAway | W::ServerAway => C::Separate,
             _ => dice.pick(&[C::None, C::None, C::Separate, C::Separate, C::FirstRouter]),
         };
         let pool = match weather {
             W::ReplicaAway => Pool::Replicated,
-            W::Calm | W::Bumpy => Pool::Sharded,
+            W::Calm | W::Bumpy | W::ServerAway => Pool::Sharded,
             _ => dice.pick(&[Pool::Sharded, Pool::Sharded, Pool::Replicated]),
         };
         let routers = match (coordinator, pool, weather) {
             (C::None, Pool::Sharded, _) => 1,
             (C::None, Pool::Replicated, _) => dice.pick(&[1, 2]),
-            (_, _, W::SickRouter(_)) => dice.pick(&[2, 3]),
+            (_, _, W::SickRouter(_) | W::ServerAway) => dice.pick(&[2, 3]),
             _ => dice.pick(&[1, 2, 2, 2, 3]),
         };
         let extra = match dice.pick(&[
@@ -324,6 +346,15 @@ impl Cluster {
             (Weather::SickRouter(sick), _) => self.draw_network_fault(dice, sick),
             (Weather::ReplicaAway, 0..10) => outage(dice, Process::Coordinator),
             (Weather::ReplicaAway, _) => outage(dice, Process::Server(0)),
+            (Weather::ServerAway, 0..5) => What::Pause(Process::Server(0)),
+            (Weather::ServerAway, 5..10) => {
+                What::Isolate(Process::Server(0), dice.pick(&[Link::Holds, Link::Refuses]))
+            }
+            (Weather::ServerAway, _) => What::Restart(
+                Process::Router(router),
+                dice.pick(&[End::Orderly, crash]),
+                Folder::Same,
+            ),
             (Weather::Storm, 0..3) => match outage(dice, server) {
                 What::Restart(_, end, _) => What::Restart(server, end, Self::draw_folder(dice, 2)),
                 other => other,
@@ -361,7 +392,7 @@ impl Cluster {
         }
     }
 
-    fn draw_list(&self, dice: &mut Dice) -> What {
+    pub(super) fn draw_list(&self, dice: &mut Dice) -> What {
         What::List {
             router: dice.below(self.routers),
             without: Some(dice.below(self.servers + 1)).filter(|server| *server < self.servers),

@@ -12,7 +12,7 @@ use coordination::own::Own;
 use coordination::store::Store;
 use host::disk::Disk;
 use host::random;
-use host::simulation::{Listener, Machine};
+use host::simulation::{Listener, Machine, without_files};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -182,7 +182,7 @@ impl RouterProcess {
             );
             let made = Worker::new(number, Listeners::default(), config, shared, common);
             let (worker, handle) = made.map_err(StartError::Thread)?;
-            tasks.push(tokio::task::spawn_local(worker));
+            tasks.push(tokio::task::spawn_local(without_files(worker)));
             workers.push(handle);
         }
         let accepting = host::spawn(accept(listener, workers.clone()));

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use super::plan::{Edit, Event, Extra, Folder, Plan, Process, ServerKind, Weather, What};
+use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind, Weather, What};
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(&str, CanMatter); 19] = [
+pub(super) const RULES: [(&str, CanMatter); 26] = [
     ("contents", |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -24,7 +24,7 @@ pub(super) const RULES: [(&str, CanMatter); 19] = [
         plan.cluster.routers > 1 && overlap(plan, parts_from_coordinator, parts_from_server)
     }),
     ("epochs", |plan| {
-        plan.cluster.server_kind != ServerKind::Memcached && overlap(plan, sticks, lists)
+        plan.cluster.server_kind != ServerKind::Memcached && has(plan, |what| matches!(what, What::Late(..)))
     }),
     ("late writes", |plan| has(plan, sticks)),
     ("doubts are saved", |plan| {
@@ -50,7 +50,8 @@ pub(super) const RULES: [(&str, CanMatter); 19] = [
     }),
     ("stale items are not copied", |plan| has(plan, lists)),
     ("a reload remembers writes", |plan| {
-        plan.cluster.extra == Extra::NearCache && overlap(plan, sticks, reloads)
+        plan.cluster.extra == Extra::NearCache
+            && has(plan, |what| matches!(what, What::Late(_, Request::Set)))
     }),
     ("a failover deletes at the first child", |plan| {
         plan.cluster.extra == Extra::Failover
@@ -60,6 +61,27 @@ pub(super) const RULES: [(&str, CanMatter); 19] = [
     }),
     ("a truncate follows changed keys", |plan| {
         plan.cluster.extra == Extra::Rows
+    }),
+    ("keys are listed again", |plan| {
+        plan.cluster.has_rows() && plan.cluster.server_kind == ServerKind::Memcached
+    }),
+    ("a repeated list changes nothing", |plan| {
+        matches!(plan.cluster.weather, Weather::Calm | Weather::Bumpy)
+    }),
+    ("a drain lasts", |plan| {
+        has(plan, |what| matches!(what, What::Drain { .. }))
+    }),
+    ("a restart remembers ejections", |plan| {
+        plan.cluster.extra == Extra::Ejection && has(plan, restarts_router)
+    }),
+    ("one thread writes files", |plan| {
+        plan.cluster.extra == Extra::Failover
+    }),
+    ("writes go on without the coordinator", |plan| {
+        plan.cluster.weather == Weather::ReplicaAway
+    }),
+    ("a notice names keys", |plan| {
+        plan.cluster.weather == Weather::ServerAway
     }),
 ];
 
@@ -87,10 +109,6 @@ fn restarts_router(what: &What) -> bool {
 
 fn lists(what: &What) -> bool {
     matches!(what, What::List { .. })
-}
-
-fn reloads(what: &What) -> bool {
-    matches!(what, What::List { .. } | What::Routes(_))
 }
 
 fn moves_keys(what: &What) -> bool {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use host::simulation::{Dice, Link, elapsed, fingerprint};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
@@ -13,7 +14,7 @@ use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
 use super::operator::Operator;
-use super::plan::{End, Event, Folder, Plan, Process, ServerKind, Way, Weather, What};
+use super::plan::{Edit, End, Event, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
 use super::world::{Broken, World};
 
 /// A new cluster stores and finds items within this time.
@@ -22,9 +23,9 @@ const START_MAX: Duration = Duration::from_secs(15);
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 /// After the last fault, all changes and deletes are done within this time, plus `--router-dead-after`.
 const REST_MAX: Duration = Duration::from_secs(30);
-const CHECK_PAUSE: Duration = Duration::from_millis(250);
-/// The events begin at a multiple of this time, so that they are easy to find in a trace.
-const ROUND: u64 = 1;
+const CHECK_PAUSE: Duration = Duration::from_millis(100);
+/// How many clients store keys side by side, so that a seed spends little time on that.
+const STORERS: usize = 4;
 
 /// What a run has shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -104,7 +105,7 @@ async fn eventually(
             world.fail(promise, complaint);
             return false;
         }
-        sleep(CHECK_PAUSE).await;
+        sleep(CHECK_PAUSE.max((elapsed() + patience - until) / 8)).await;
     }
     true
 }
@@ -123,17 +124,14 @@ async fn start(world: &Rc<World>) -> bool {
         }
     };
     let mut has_started = eventually(world, Broken::NoStart, START_MAX, serves).await;
-    let mut client = Client::new(world, 0);
-    for key in [load::anchors(), load::rows(), load::marked()].concat() {
-        if has_started && client.write(Write::Set, &key).await != Some(true) {
-            world.fail(Broken::NoStart, format!("{key} was not stored"));
-            has_started = false;
-        }
+    let keys = [load::anchors(), load::rows(), load::marked()].concat();
+    if has_started && let Some(failure) = store(world, 0, &keys).await {
+        world.fail(Broken::NoStart, failure);
+        has_started = false;
     }
     if has_started && world.cluster.server_kind == ServerKind::SavingNode {
         take_snapshots(world);
     }
-    sleep(Duration::from_secs(elapsed().as_secs() + ROUND) - elapsed()).await;
     tracing::info!("the events begin");
     has_started
 }
@@ -150,22 +148,32 @@ fn take_snapshots(world: &World) {
     }
 }
 
+/// Stores keys through a router. Returns what failed.
+async fn store(world: &Rc<World>, router: usize, keys: &[String]) -> Option<String> {
+    let store = async |keys: &[String]| {
+        let mut client = Client::new(world, router);
+        for key in keys {
+            if client.write(Write::Set, key).await != Some(true) {
+                return Some(format!("router {router} does not store {key}"));
+            }
+        }
+        None
+    };
+    let failures = join_all(keys.chunks(keys.len().div_ceil(STORERS)).map(store)).await;
+    failures.into_iter().flatten().next()
+}
+
 /// Stores new keys through each router, and reads them through the next. Returns what failed.
 async fn stores_and_finds(world: &Rc<World>) -> Option<String> {
     let routers = world.cluster.routers;
     for router in 0..routers {
         let keys: Vec<String> = (0..8)
-            .map(|key| format!("new:{}:{key}", elapsed().as_millis()))
+            .map(|key| format!("new:{}:{router}:{key}", elapsed().as_millis()))
             .collect();
-        let (mut writer, mut reader) = (
-            Client::new(world, router),
-            Client::new(world, (router + 1) % routers),
-        );
-        for key in &keys {
-            if writer.write(Write::Set, key).await != Some(true) {
-                return Some(format!("router {router} does not store {key}"));
-            }
+        if let Some(failure) = store(world, router, &keys).await {
+            return Some(failure);
         }
+        let mut reader = Client::new(world, (router + 1) % routers);
         if reader
             .get("get", &keys)
             .await
@@ -268,6 +276,12 @@ impl Story {
                 }
                 sleep(lasts).await;
             }
+            What::Late(server, request) => match (faults.hold_back(server, request, lasts).await, request) {
+                (false, _) => {}
+                (true, Request::Set) => operator.edit(Edit::Harmless, Duration::ZERO, Dice(luck)).await,
+                (true, Request::Flush | Request::Delete) => sleep(lasts).await,
+            },
+            What::Drain { router, server } => load::drain(world, router, server, lasts).await,
             What::Cut(router, peer, direction, bytes) => {
                 let (until, mut doomed) = (elapsed() + lasts.min(Duration::from_secs(1)), Vec::new());
                 while elapsed() < until {
@@ -298,6 +312,9 @@ impl Story {
             What::NewAddresses => {}
         }
         tracing::info!("ends: {what:?}");
+        for router in 0..world.cluster.routers {
+            spawn_local(load::visit(Rc::clone(world), router));
+        }
     }
 
     /// Waits until the cluster serves and rests by itself, with the servers that were wanted last.

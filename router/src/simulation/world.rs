@@ -29,6 +29,8 @@ pub(super) enum Broken {
     LostHit,
     LostItem,
     NoService,
+    SlowWrites,
+    UndoneDrain,
     NoRecovery,
     NoRest,
     WrongServers,

@@ -1,9 +1,12 @@
 //! A disk in memory that can be slow or full, and that knows what was synced.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use atomic_file::Survives;
@@ -13,6 +16,27 @@ use super::disk_image::{DiskImage, DiskState};
 use super::machine_state::Machine;
 use super::world::with;
 use crate::files::{Files, Job};
+
+thread_local! {
+    static ARE_FILES_FORBIDDEN: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a task that must never wait for a disk. It panics if it reads or writes a file itself.
+pub async fn without_files<T>(task: impl Future<Output = T>) -> T {
+    struct Allow;
+    impl Drop for Allow {
+        fn drop(&mut self) {
+            ARE_FILES_FORBIDDEN.set(false);
+        }
+    }
+    let mut task = pin!(task);
+    poll_fn(|cx| {
+        ARE_FILES_FORBIDDEN.set(true);
+        let _also_after_a_panic = Allow;
+        task.as_mut().poll(cx)
+    })
+    .await
+}
 
 /// Carries out the jobs of `queue` in a task of the current process, and returns its view of the disk.
 pub(crate) fn serve_disk(mut queue: mpsc::Receiver<Job>) -> Arc<dyn Files> {
@@ -51,6 +75,10 @@ enum Access {
 
 impl ProcessFiles {
     fn access<T>(&self, access: Access, work: impl FnOnce(&mut DiskImage) -> io::Result<T>) -> io::Result<T> {
+        assert!(
+            !ARE_FILES_FORBIDDEN.get(),
+            "a thread that serves clients uses a file"
+        );
         with(|world| {
             let state = &world.machines[self.machine.0];
             let is_alive = state.is_alive && state.process == self.process;

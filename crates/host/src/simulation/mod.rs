@@ -30,9 +30,10 @@ use tokio::time::sleep;
 
 pub use dice::Dice;
 pub(crate) use disk::serve_disk;
+pub use disk::without_files;
 pub use disk_image::{DiskImage, DiskState};
 pub use machine_state::Machine;
-pub use network::{Connection, Direction};
+pub use network::{Connection, Direction, Trap};
 pub use sockets::Link;
 pub use stream::{Listener, Stream, connect};
 use wakeups::Deferred;

@@ -5,7 +5,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::machine_state::Machine;
-use super::sockets::{End, Link, Segment};
+use super::sockets::{End, Link, Segment, TrapState};
 use super::world::{Event, World, with};
 
 /// One write in this many arrives in two pieces.
@@ -22,7 +22,33 @@ pub enum Direction {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connection(usize);
 
+/// A fault that waits for a certain request. Dropping it takes it back.
+#[derive(Debug)]
+pub struct Trap(u64);
+
+impl Trap {
+    pub fn has_sprung(&self) -> bool {
+        with(|world| !world.network.traps.contains_key(&self.0))
+    }
+}
+
+impl Drop for Trap {
+    fn drop(&mut self) {
+        with(|world| world.network.traps.remove(&self.0));
+    }
+}
+
 impl Machine {
+    /// Makes the first connection that carries `pattern` to `server` [stick](Connection::stick) for `holds`.
+    pub fn set_trap(self, server: Self, pattern: &str, holds: Duration) -> Trap {
+        with(|world| {
+            let (number, way, pattern) = (world.next_serial(), (self, server), pattern.into());
+            let trap = TrapState { way, pattern, holds };
+            world.network.traps.insert(number, trap);
+            Trap(number)
+        })
+    }
+
     /// Sets the link from this machine to `other`. The way back is a link of its own.
     pub fn set_link(self, other: Self, link: Link) {
         with(|world| {
@@ -91,7 +117,22 @@ impl World {
         }
     }
 
+    fn spring_trap(&mut self, end: End, bytes: &[u8]) {
+        let way = [end, end.other()].map(|end| self.network.socket(end).machine);
+        let is_hit = |_: &u64, trap: &mut TrapState| {
+            trap.way == way.into() && bytes.windows(trap.pattern.len()).any(|part| part == trap.pattern)
+        };
+        let sprung = self.network.traps.extract_if(.., is_hit).next();
+        if let Some((_, trap)) = sprung {
+            let until = self.now + trap.holds;
+            let stuck_until = &mut self.network.socket(end).stuck_until;
+            *stuck_until = Some(until).max(*stuck_until);
+            self.schedule(until, Event::Deliver(end.0));
+        }
+    }
+
     pub(super) fn write(&mut self, end: End, bytes: &[u8]) {
+        self.spring_trap(end, bytes);
         let dice = &mut self.machines[self.network.socket(end).machine.0].dice;
         let first = if dice.one_in(SPLIT_ONE_IN) {
             dice.below(bytes.len())

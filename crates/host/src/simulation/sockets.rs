@@ -80,8 +80,17 @@ pub(super) struct Backlog {
     pub(super) acceptor: Option<Waker>,
 }
 
+/// Waits for the first write of certain bytes from one machine to another.
+pub(super) struct TrapState {
+    pub(super) way: (Machine, Machine),
+    pub(super) pattern: Vec<u8>,
+    pub(super) holds: Duration,
+}
+
 #[derive(Default)]
 pub(super) struct Network {
+    /// The traps that have not sprung, by number.
+    pub(super) traps: BTreeMap<u64, TrapState>,
     pub(super) connections: Vec<[Socket; 2]>,
     pub(super) listeners: BTreeMap<(Machine, u16), Backlog>,
     /// Tasks that wait for a link before they can connect.

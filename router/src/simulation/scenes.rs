@@ -1,0 +1,141 @@
+//! Scenes: a few events that matter only together, and that would seldom meet by chance. One seed in three gets a
+//! scene beside its other events.
+
+use std::time::Duration;
+
+use host::simulation::{Dice, Link};
+
+use super::plan::{
+    Cluster, Coordinator, EVENTS_MS, Edit, End, Event, Extra, Folder, Plan, Pool, Process, Request,
+    ServerKind, Way, Weather, What,
+};
+
+const FIRST_EVENT_WITHIN: Duration = Duration::from_millis(300);
+/// An event has effects for about this long after its end. Cleanings begin after 2 s.
+const AFTERMATH: Duration = Duration::from_millis(2500);
+
+/// Events with their start in the scene and their length, in milliseconds.
+type Scene = Vec<(u64, u64, What)>;
+
+impl Plan {
+    pub(super) fn of(seed: u64) -> Self {
+        let (mut plan, mut dice) = (Self::draw(seed), Dice(seed.rotate_left(32) ^ u64::MAX));
+        let mut scenes = scenes(&plan.cluster, &mut dice);
+        let scene = match !scenes.is_empty() && dice.one_in(3) {
+            true => scenes.swap_remove(dice.below(scenes.len())),
+            false => Scene::new(),
+        };
+        let start = dice.millis_up_to(EVENTS_MS / 2);
+        for (at_ms, lasts_ms, what) in scene {
+            plan.events.push(Event {
+                at: start + Duration::from_millis(at_ms) + dice.millis_up_to(at_ms / 10),
+                lasts: Duration::from_millis(lasts_ms) + dice.millis_up_to(lasts_ms / 5),
+                what,
+                luck: dice.roll(),
+            });
+        }
+        plan.events.sort_by_key(|event| event.at);
+        plan.skip_idle_time();
+        plan
+    }
+
+    /// Moves the events together where none lasts. Idle clusters take time to simulate, and show nothing.
+    fn skip_idle_time(&mut self) {
+        let (mut skipped, mut busy_until) = (Duration::ZERO, FIRST_EVENT_WITHIN);
+        for event in &mut self.events {
+            skipped += (event.at - skipped).saturating_sub(busy_until);
+            event.at -= skipped;
+            busy_until = busy_until.max(event.at + event.lasts + AFTERMATH);
+        }
+    }
+}
+
+/// The scenes that fit the cluster and its weather.
+fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
+    let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
+    let (other, link) = (
+        (router + 1) % cluster.routers,
+        dice.pick(&[Link::Holds, Link::Refuses]),
+    );
+    let list = |router, without, way| What::List { router, without, way };
+    let away = |process| What::Isolate(process, link);
+    let cut = |router, peer| What::Links(router, peer, link, link);
+    let end = dice.pick(&[End::Orderly, End::Kill]);
+    let restart = What::Restart(Process::Router(router), end, Folder::Same);
+    let (weather, is_storm) = (cluster.weather, cluster.weather == Weather::Storm);
+    let moves_keys = cluster.has_changes() && cluster.pool == Pool::Sharded;
+    let keeper = cluster
+        .keeper()
+        .filter(|keeper| *keeper != Process::Router(router));
+    let mut scenes = Vec::new();
+
+    // A server leaves and returns, and the request for that is repeated.
+    let [leaves, returns] = [Some(server), None].map(|without| list(router, without, Way::ApiWithForce));
+    if moves_keys && matches!(weather, Weather::Calm | Weather::Bumpy) {
+        scenes.push(vec![
+            (0, 0, leaves),
+            (1000, 0, returns),
+            (dice.pick(&[1100, 1900]), 0, returns),
+        ]);
+    }
+    // A cleaning arrives after its server has got keys. memcached cannot refuse it, which costs items.
+    if moves_keys && (is_storm || weather == Weather::Bumpy && cluster.server_kind != ServerKind::Memcached) {
+        let flush = What::Late(server, Request::Flush);
+        scenes.push(vec![(0, 0, leaves), (900, 7000, flush), (1000, 0, returns)]);
+        let delete = What::Late((server + 1) % cluster.servers, Request::Delete);
+        scenes.push(vec![
+            (0, 0, leaves),
+            (500, 0, returns),
+            (600, 7000, delete),
+            (3200, 0, leaves),
+        ]);
+    }
+    if let Some(keeper) = keeper.filter(|_| is_storm && other != router) {
+        // A router learns of another's missed writes only from the servers.
+        scenes.push(vec![
+            (0, 4000, cut(router, keeper)),
+            (500, 3000, cut(other, Process::Server(server))),
+        ]);
+        // A list waits at a router without its coordinator, and a later one is sent to another router.
+        let (early, late) = (list(router, Some(server), Way::Api), cluster.draw_list(dice));
+        scenes.push(vec![
+            (0, 4000, cut(router, keeper)),
+            (100, 0, early),
+            (2600, 0, late),
+        ]);
+    }
+    if is_storm {
+        let reload = match cluster.has_changes() && dice.one_in(2) {
+            true => cluster.draw_list(dice),
+            false => What::Routes(Edit::Harmless),
+        };
+        scenes.push(vec![(0, 2000, What::Drain { router, server }), (500, 0, reload)]);
+    }
+    match (weather, cluster.extra) {
+        (Weather::Storm, Extra::NearCache) => {
+            let in_time = u64::try_from(cluster.server_timeout.as_millis() / 2).unwrap_or_default();
+            scenes = vec![vec![(0, in_time, What::Late(server, Request::Set))]];
+        }
+        // A server fails twice, and the router restarts in between.
+        (Weather::Storm, Extra::Ejection | Extra::Failover) => {
+            let outage = What::Isolate(Process::Server(server), Link::Refuses);
+            scenes = vec![vec![
+                (0, 2500, outage),
+                (2400, 700, restart),
+                (6000, 2000, outage),
+            ]];
+        }
+        (Weather::ReplicaAway, _) if cluster.coordinator == Coordinator::Separate => {
+            scenes.push(vec![
+                (0, 8000, away(Process::Coordinator)),
+                (100, 8000, away(Process::Server(0))),
+            ]);
+        }
+        // A router with a few pending deletes stays away until the others take them over.
+        (Weather::ServerAway, _) => {
+            scenes.push(vec![(0, 4000, away(Process::Server(0))), (3000, 12_000, restart)])
+        }
+        _ => {}
+    }
+    scenes
+}
