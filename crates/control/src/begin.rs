@@ -35,6 +35,9 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if let Some(want) = want.filter(|want| want.record.back || !differs(&want.record, record)) {
         return fulfil(round, pool, seen, want);
     }
+    if want.is_none() && round.is_unused(pool) {
+        return;
+    }
     if view.unconfirmed(seen.revision).next().is_some() {
         return name_absent_routers(round);
     }

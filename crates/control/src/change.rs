@@ -1,10 +1,10 @@
 //! Takes a change of servers through its phases.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, addresses};
-use coordination::records::{PoolRecord, Router, Seen, Want};
+use coordination::records::{PoolRecord, Seen, Want};
 
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
@@ -83,18 +83,11 @@ fn copy(
     if !confirmed {
         return false;
     }
-    // New routes have taken the pool away from all routers, or have made it a replicated one.
-    let has_same_routes = |router: &Router| {
-        router
-            .routes
-            .as_ref()
-            .is_some_and(|routes| routes.shape == round.seen.routes.shape)
-    };
-    if !round.seen.pools.contains_key(pool) && round.view.routers().all(has_same_routes) {
+    if round.is_unused(pool) {
         return true;
     }
     let is_awaited = want.is_some_and(|want| differs(want, record));
-    let mut is_complete = true;
+    let (mut is_complete, began) = (true, round.since(timer("pull")));
     for source in addresses(&record.old) {
         let job = Job::Copy {
             pool: pool.to_owned(),
@@ -102,12 +95,14 @@ fn copy(
             source: source.clone(),
         };
         let rest = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_)).then_some(COPY_REST);
+        // A source that missed its probe is taken for dead only if it still fails a moment later.
+        let has_failed_again = |(_, ended): &(_, Instant)| *ended >= began + COPY_REST;
+        let is_dead =
+            record.silent.contains(&source) && round.seen.outcomes.get(&job).is_some_and(has_failed_again);
         is_complete &= match round.need(job, rest) {
             None => false,
             Some(Outcome::Refused(_)) => round.has_lasted(timer("open"), STAYS_OPEN) || is_awaited,
-            Some(Outcome::Failed(_)) if record.silent.contains(&source) || host::without("copy again") => {
-                true
-            }
+            Some(Outcome::Failed(_)) if is_dead || host::without("copy again") => true,
             Some(Outcome::Failed(why)) => {
                 let gives_up = round.has_lasted(timer(&source), FAILING_MAX);
                 if gives_up {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordination::records::{Delay, View};
+use coordination::records::{Delay, Router, View};
 use coordination::store::{Revision, Swap};
 use serde::Serialize;
 
@@ -137,6 +137,15 @@ impl<'r> Round<'r> {
     pub(crate) fn has_unlisted_router(&self) -> bool {
         let mut routers = self.seen.out_of_touch.iter();
         routers.any(|id| !self.view.routers.contains_key(id))
+    }
+
+    /// Whether new routes have taken a pool's record away from all routers.
+    pub(crate) fn is_unused(&self, pool: &str) -> bool {
+        let has_same_routes = |router: &Router| {
+            let routes = router.routes.as_ref();
+            routes.is_some_and(|routes| routes.shape == self.seen.routes.shape)
+        };
+        !self.seen.pools.contains_key(pool) && self.view.routers().all(has_same_routes)
     }
 
     /// Whether all routers that may serve can follow a change now.

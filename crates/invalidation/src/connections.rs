@@ -422,6 +422,8 @@ async fn kind_by_stats(connection: &mut Connection) -> io::Result<Option<Kind>> 
             Err(error)
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(Kind::Other)),
+        // The server knows `stats`, and the connection broke.
+        Err(error) if connection.has_partial_reply() => Err(error),
         Err(_) => Ok(None),
     }
 }

@@ -93,8 +93,17 @@ impl Ledger {
         sweep.run().await.map(Some)
     }
 
-    async fn is_proxy(&self, server: &Server) -> io::Result<bool> {
-        let is_cache = self.kind(&self.replica(server)).is_some_and(Kind::is_greeted);
+    /// Whether a server forwards requests to others. A cache that is in use is not asked.
+    pub async fn is_proxy(&self, server: &Server) -> io::Result<bool> {
+        let is_cache = {
+            let books = self.books.lock();
+            let in_use = books
+                .find(&server.address)
+                .filter(|account| !account.is_dismissed);
+            in_use
+                .and_then(|account| account.kind)
+                .is_some_and(Kind::is_greeted)
+        };
         Ok(!is_cache && proxy::kind(server, &self.tls).await? == ServerKind::Proxy)
     }
 }

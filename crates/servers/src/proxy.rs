@@ -60,7 +60,7 @@ async fn probe_kind(server: &Server, tls: &Tls) -> io::Result<Seen> {
     connection.ask_for_lines(b"stats\r\n").await?;
     match connection.line().await {
         Ok(_) => Ok(Seen::Cache),
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut || connection.has_partial_reply() => Err(error),
         Err(_closed) => Ok(Seen::ClosedOnStats),
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use control::Outcome;
 use invalidation::{Pace, Rings, SweepOrder, Swept};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
-use servers::proxy::{self, ServerKind};
 use servers::server::Server;
 use servers::tls::Tls;
 use tokio::time::timeout;
@@ -23,17 +22,18 @@ const PROBE_MIN: Duration = Duration::from_secs(1);
 /// A server with at most this many items may have only those that routers store for themselves.
 const ROUTERS_ITEMS_MAX: u64 = 4;
 
-pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
+pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
     let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
-    let probed = timeout(patience, count_items(server, tls)).await;
+    let probed = timeout(patience, count_items(shared, server)).await;
     probed
         .map_err(io::Error::from)
         .flatten()
         .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
 }
 
-async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
-    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
+    let tls = &shared.settings.tls;
+    if shared.invalidations.is_proxy(server).await? {
         return Ok(Outcome::Proxy);
     }
     let stats = open(server, tls).await?.stats().await?;
@@ -122,7 +122,7 @@ pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Dou
 /// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
 async fn survey(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(u64, u64), InspectError> {
     let tls = &shared.settings.tls;
-    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+    if shared.invalidations.is_proxy(server).await? {
         return Ok((0, 0));
     }
     let mut list = KeyList::begin(open(server, tls).await?).await?;

@@ -97,7 +97,8 @@ impl Running {
             match self.kind {
                 // It becomes a command that no server knows.
                 ServerKind::Memcached => input[0] = b'H',
-                ServerKind::Node | ServerKind::SavingNode => self.fenced.notify_waiters(),
+                _ if input.contains(&b'\n') => self.fenced.notify_waiters(),
+                ServerKind::Node | ServerKind::SavingNode => {}
             }
         }
         let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());

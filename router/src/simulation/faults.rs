@@ -17,6 +17,8 @@ use crate::SyncPolicy;
 const TICK: Duration = Duration::from_millis(10);
 const KILL_WITHIN: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
+/// A router that starts has greeted its servers within this time.
+const GREETS_WITHIN: Duration = Duration::from_millis(100);
 /// How long a fault waits for its request.
 const SENT_WITHIN: Duration = Duration::from_secs(3);
 
@@ -33,6 +35,9 @@ pub(super) struct Faults {
     /// The routers that have been without their coordinator.
     unheard: RefCell<BTreeSet<usize>>,
     apart_since: Cell<Option<Duration>>,
+    /// When a router last restarted, and when a server last ended that returns from a snapshot.
+    router_started: Cell<Option<Duration>>,
+    snapshot_ended: Cell<Option<Duration>>,
 }
 
 impl Faults {
@@ -49,6 +54,8 @@ impl Faults {
             bad_disks: RefCell::default(),
             unheard: RefCell::default(),
             apart_since: Cell::default(),
+            router_started: Cell::default(),
+            snapshot_ended: Cell::default(),
         }
     }
 
@@ -92,6 +99,10 @@ impl Faults {
             let (world, machine) = (&self.world, self.world.machine(process));
             let has_saved = self.end(process, end, lasts).await;
             let ended = elapsed();
+            if matches!((process, folder), (Process::Server(_), Folder::Older)) {
+                self.snapshot_ended.set(Some(ended));
+                self.note_unseen_snapshot();
+            }
             sleep(lasts).await;
             let mut items = None;
             match process {
@@ -104,6 +115,8 @@ impl Faults {
                     };
                 }
                 Process::Router(router) => {
+                    self.router_started.set(Some(elapsed()));
+                    self.note_unseen_snapshot();
                     match folder {
                         Folder::Same => {}
                         Folder::Empty => machine.set_disk_image(DiskImage::default()),
@@ -124,6 +137,19 @@ impl Faults {
             world.start(process, items);
         };
         self.while_away(process, restart).await;
+    }
+
+    /// A router with a coordinator does not save which contents it has seen.
+    fn note_unseen_snapshot(&self) {
+        let cluster = &self.world.cluster;
+        if let (Some(started), Some(ended)) = (self.router_started.get(), self.snapshot_ended.get())
+            && started + GREETS_WITHIN > ended
+            && cluster.keeper().is_some()
+            && cluster.server_kind == ServerKind::SavingNode
+        {
+            let situations = &mut self.world.situations.borrow_mut();
+            situations.note(Situation::SnapshotUnseen, elapsed(), ended);
+        }
     }
 
     /// Ends a process. Returns whether it has saved its items.

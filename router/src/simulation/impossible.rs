@@ -13,6 +13,8 @@ pub(super) enum Situation {
     StateLost,
     /// Two routers reached neither the coordinator nor a common server.
     NoCommonChannel,
+    /// A server returned from a snapshot, and a router with a coordinator has not run since it had newer contents.
+    SnapshotUnseen,
     /// Another router's near cache had the value, for at most its time to live.
     NearCacheOfAnotherRouter,
 }

@@ -113,6 +113,8 @@ async fn eventually(
 /// Starts all processes, and stores all keys.
 async fn start(world: &Rc<World>) -> bool {
     for process in world.processes() {
+        // A router that finds no coordinator at first would be a fault, even in calm weather.
+        sleep(Duration::from_millis(1)).await;
         world.start(process, None);
     }
     let serves = async || {

@@ -217,6 +217,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
+    /// Whether bytes have arrived that are no whole reply or line yet.
+    pub fn has_partial_reply(&self) -> bool {
+        !self.input.is_empty()
+    }
+
     async fn flush(&mut self) -> io::Result<()> {
         if !self.out.is_empty() {
             let send = async {

@@ -204,7 +204,7 @@ impl Driver {
                 let free = Vec::from_iter(is_new.then(|| address.clone()));
                 Ok(Box::pin(async move {
                     match expect_free(&*store, &prefix, &free).await {
-                        Ok(()) => jobs::probe(&server, &shared.settings.tls).await,
+                        Ok(()) => jobs::probe(&shared, &server).await,
                         Err(taken @ LinkError::Taken { .. }) => Outcome::Refused(taken.to_string()),
                         Err(error) => Outcome::Failed(error.to_string()),
                     }
@@ -217,8 +217,7 @@ impl Driver {
                     return Ok(Box::pin(std::future::ready(Outcome::Done)));
                 }
                 let is_ordered = of != Items::Doubted && cleaning.epoch > 0;
-                let epoch = (cleaning.epoch > 0 && !cleaning.pool.is_empty())
-                    .then(|| (self.epoch_scope(&cleaning.pool), cleaning.epoch));
+                let epoch = self.epoch_of(cleaning);
                 let free = Vec::from_iter((is_ordered && !self.is_alone()).then(|| cleaning.address.clone()));
                 let quiet_since = self
                     .watched
@@ -246,6 +245,18 @@ impl Driver {
                 Ok(Box::pin(source.copy()))
             }
         }
+    }
+
+    /// The scope and epoch with which a `cache-node` drops the deletes of a cleaning that arrive after a later change.
+    fn epoch_of(&self, cleaning: &Cleaning) -> Option<(String, u64)> {
+        if !cleaning.pool.is_empty() {
+            return (cleaning.epoch > 0).then(|| (self.epoch_scope(&cleaning.pool), cleaning.epoch));
+        }
+        // Clients wait for an awaited cleaning, so no server may refuse it.
+        let mut records = self.seen.followed.iter().filter(|_| !cleaning.is_awaited);
+        let (pool, record) =
+            records.find(|(_, record)| addresses(&record.new).contains(&cleaning.address))?;
+        Some((self.epoch_scope(pool), record.epoch))
     }
 
     /// Returns the identifier of this cluster and pool that is sent to servers with an epoch, so that they

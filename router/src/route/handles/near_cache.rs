@@ -31,6 +31,9 @@ const MAX_BYTES: u64 = 16 * 1024 * 1024;
 const REPLY_MAX_BYTES: usize = 64 * 1024;
 /// Estimated memory per entry in addition to key and reply.
 const OVERHEAD_BYTES: usize = 200;
+/// The bits of a get's memo that hold its start in milliseconds. They are enough for 49 days.
+const MILLIS_BITS: u32 = 32;
+const MILLIS_MASK: u64 = (1 << MILLIS_BITS) - 1;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct NearCache {
@@ -91,6 +94,11 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
     }))
 }
 
+/// What a get remembers until its reply: the low bits of its key's version, and below them those of the time.
+fn get_memo(stamp: WriteVersion) -> u64 {
+    (stamp << MILLIS_BITS) | ((clock::micros() / 1000) & MILLIS_MASK)
+}
+
 struct NearCacheRoute {
     target: Handle,
     store: Arc<Store>,
@@ -110,14 +118,17 @@ impl NearCacheRoute {
         self.store.least_share == 0.0 || self.worker.hot_keys.share(key) >= self.store.least_share
     }
 
-    fn keep(&self, key: &[u8], bytes: &[u8], stamp: WriteVersion) {
-        if bytes.len() > REPLY_MAX_BYTES || stamp != self.store.stamps.of(key, &self.flushes) {
+    /// The time to live counts from the start of the get, because its reply may have been on the way for long.
+    fn keep(&self, key: &[u8], bytes: &[u8], memo: u64) {
+        let stamp = self.store.stamps.of(key, &self.flushes);
+        let waited_ms = get_memo(stamp).wrapping_sub(memo) & MILLIS_MASK;
+        if bytes.len() > REPLY_MAX_BYTES || memo & !MILLIS_MASK != stamp << MILLIS_BITS {
             return;
         }
         let kept = CachedReply {
             reply: Bytes::copy_from_slice(bytes),
             stamp,
-            until: clock::now() + self.store.ttl,
+            until: clock::now() + self.store.ttl.saturating_sub(Duration::from_millis(waited_ms)),
         };
         self.store.cache.insert(key.into(), kept);
     }
@@ -167,7 +178,7 @@ impl Route for NearCacheRoute {
         if !self.admits(key) {
             return Step::Forward(&self.target);
         }
-        cx.memo = self.store.stamps.of(key, &self.flushes);
+        cx.memo = get_memo(self.store.stamps.of(key, &self.flushes));
         Step::Try(&self.target)
     }
 

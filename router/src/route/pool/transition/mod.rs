@@ -154,7 +154,7 @@ impl TransitionRoute {
                 Err(failed) => Place::Failed(failed),
             },
         };
-        if matches!(place, Place::Failed(_)) {
+        if self.phase == Phase::Pull && matches!(place, Place::Failed(_)) {
             // The server may still execute the failed claim request.
             self.moving.expect_claims();
         }

@@ -11,6 +11,10 @@ use crate::route::tree::Config;
 use crate::route::tree::testing::Recording;
 
 fn tree(phase: Phase) -> Recording {
+    tree_and_state(phase).0
+}
+
+fn tree_and_state(phase: Phase) -> (Recording, Arc<Moving>) {
     let config = |server: &str| {
         format!(r#"{{"pools": {{"main": {{"servers": ["{server}"]}}}}, "route": "PoolRoute|main"}}"#)
     };
@@ -18,10 +22,19 @@ fn tree(phase: Phase) -> Recording {
     let old = Config::for_tests(source).unwrap();
     let moving = Moving::new(&old.pools[0], &Arc::default()).unwrap();
     let live = LiveState {
-        transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, moving))])),
+        transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, Arc::clone(&moving)))])),
         ..LiveState::default()
     };
-    Recording::in_state(&config("b=h:2"), &live)
+    (Recording::in_state(&config("b=h:2"), &live), moving)
+}
+
+#[test]
+fn a_new_owner_that_is_down_leaves_claims_only_in_pull() {
+    for (phase, are_over) in [(Phase::Pull, false), (Phase::Settle, true)] {
+        let (tree, moving) = tree_and_state(phase);
+        tree.play("get k~", &[("a", &["EN~"]), ("b", &["timeout"])]);
+        assert_eq!(moving.claims_are_over(), are_over, "{phase:?}");
+    }
 }
 
 /// The server replies that show our own claim and another request's claim.
