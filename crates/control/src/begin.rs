@@ -32,6 +32,9 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if let Some(want) = want.filter(|want| want.record.back || !differs(&want.record, record)) {
         return fulfil(round, pool, seen, want);
     }
+    if want.is_none() && round.is_unused(pool) {
+        return;
+    }
     if view.unconfirmed(seen.revision).next().is_some() {
         return name_absent_routers(round);
     }
@@ -278,6 +281,11 @@ fn fence(round: &Round<'_>, record: &PoolRecord, want: &Want, probes: &Probes<'_
         old_hash: (ring.hash != record.hash).then(|| record.hash.clone()),
         spread: want.spread_after(record),
         old_spread: record.spread.clone(),
+        // If an operator aborts this change, it must not begin again.
+        configured_copies: match want.from == wishes::CONFIGURATION {
+            true => Some(want.spread_after(record).copies).filter(|copies| *copies > 1),
+            false => record.configured_copies,
+        },
         silent: old.filter(|address| probes.is_silent(address)).collect(),
         ..record.with(ring)
     };

@@ -1,7 +1,7 @@
 //! Takes a change of servers through its phases.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, addresses};
 use coordination::records::{PoolRecord, Seen, Want};
@@ -9,7 +9,6 @@ use coordination::records::{PoolRecord, Seen, Want};
 use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
-use crate::routes;
 
 /// After this many aborted attempts, a change of servers is not aborted again. With one copy it runs without copying
 /// items, and then need not wait for requests in flight. With several copies it waits for them.
@@ -139,8 +138,7 @@ fn copy(
     if !may_begin {
         return Copied::NotYet;
     }
-    // New routes have taken the pool away from all routers.
-    if !round.seen.pools.contains_key(pool) && routes::are_same_everywhere(round) {
+    if round.is_unused(pool) {
         return Copied::Partly;
     }
     let targets = copies::targets(record);
@@ -149,6 +147,7 @@ fn copy(
     }
     let is_awaited = want.is_some_and(|want| differs(want, record));
     let (mut done, mut is_over, mut is_busy) = (BTreeSet::new(), true, false);
+    let began = round.since(timer("pull"));
     for source in addresses(&record.old) {
         let job = Job::Copy {
             pool: pool.to_owned(),
@@ -157,6 +156,10 @@ fn copy(
             targets: targets.clone(),
         };
         let rest = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_)).then_some(COPY_REST);
+        // A source that missed its probe is taken for dead only if it still fails a moment later.
+        let has_failed_again = |(_, ended): &(_, Instant)| *ended >= began + COPY_REST;
+        let is_dead =
+            record.silent.contains(&source) && round.seen.outcomes.get(&job).is_some_and(has_failed_again);
         let outcome = round.need(job, rest);
         is_busy |= outcome.is_none();
         is_over &= match outcome {
@@ -170,9 +173,7 @@ fn copy(
                 false
             }
             Some(Outcome::Refused(_)) => round.has_lasted(timer("open"), STAYS_OPEN) || is_awaited,
-            Some(Outcome::Failed(_)) if record.silent.contains(&source) || host::without("copy again") => {
-                true
-            }
+            Some(Outcome::Failed(_)) if is_dead || host::without("copy again") => true,
             Some(Outcome::Failed(why)) => {
                 let gives_up = round.has_lasted(timer(&source), FAILING_MAX);
                 if gives_up {

@@ -20,6 +20,9 @@ const EDITS_MAX: usize = 8;
 /// How long a server that was told to leave may still be discovered. Kubernetes gives a pod this long to stop.
 pub const LEAVE_MAX: Duration = Duration::from_secs(30);
 
+/// The cause of a change that the configurations of all routers call for.
+pub(crate) const CONFIGURATION: &str = "configuration";
+
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
@@ -178,7 +181,7 @@ pub(crate) fn follow_configured_copies(round: &mut Round<'_>, pool: &str, seen: 
         spread: Some(spread),
         found: record.found.clone(),
         unix_ms: round.seen.unix_ms,
-        ..Want::nothing_but(record.new.clone(), "configuration")
+        ..Want::nothing_but(record.new.clone(), CONFIGURATION)
     };
     round.write(("want", pool), 0, &want);
 }

@@ -10,7 +10,6 @@ use coordination::contents::Run;
 use invalidation::{Pace, Rings, SweepOrder, Swept};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
-use servers::proxy::{self, ServerKind};
 use servers::server::Server;
 use servers::tls::Tls;
 use tokio::time::{sleep, timeout};
@@ -27,23 +26,33 @@ const WATCH_TICK: Duration = Duration::from_millis(500);
 /// How long a server that did not answer, or a proxy, is left alone.
 const SILENT_TICK: Duration = Duration::from_secs(1);
 const PROXY_TICK: Duration = Duration::from_secs(60);
+/// A server with at most this many items may have only those that routers store for themselves.
+const ROUTERS_ITEMS_MAX: u64 = 4;
 
-pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
+pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
     let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
-    let probed = timeout(patience, count_items(server, tls)).await;
+    let probed = timeout(patience, count_items(shared, server)).await;
     probed
         .map_err(io::Error::from)
         .flatten()
         .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
 }
 
-async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
-    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
+    let tls = &shared.settings.tls;
+    if shared.invalidations.is_proxy(server).await? {
         return Ok(Outcome::Proxy);
     }
     let stats = open(server, tls).await?.stats().await?;
     let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
     let mut count = number("curr_items").unwrap_or(0);
+    if (1..=ROUTERS_ITEMS_MAX).contains(&count) {
+        match has_items_of_clients(server, tls).await {
+            Ok(false) => count = 0,
+            Err(InspectError::Unreachable(error)) => return Err(error),
+            Ok(true) | Err(InspectError::Refused(_)) => {}
+        }
+    }
     if count > 0 {
         count -= u64::from(other_routers::has_record(server, tls).await?);
     }
@@ -51,8 +60,19 @@ async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
     Ok(Outcome::Items { count, are_saved })
 }
 
+/// Whether the server has other items than those in which routers keep their own state.
+async fn has_items_of_clients(server: &Server, tls: &Tls) -> Result<bool, InspectError> {
+    let mut list = KeyList::begin(open(server, tls).await?).await?;
+    while let Some(line) = list.next().await? {
+        if listed_key(&line).is_some_and(|key| !invalidation::is_routers_item(&key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Polls a server until the outcome differs from the `last` one.
-pub(super) async fn watch(server: &Server, tls: &Tls, last: Option<Outcome>) -> Outcome {
+pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome>) -> Outcome {
     match &last {
         Some(Outcome::Proxy) => sleep(PROXY_TICK).await,
         Some(Outcome::Failed(_)) => sleep(SILENT_TICK).await,
@@ -60,10 +80,10 @@ pub(super) async fn watch(server: &Server, tls: &Tls, last: Option<Outcome>) -> 
     }
     let patience = server.server_timeout.max(PROBE_MIN);
     let poll = async {
-        if timeout(server.connect_timeout + patience, proxy::kind(server, tls)).await?? == ServerKind::Proxy {
+        if timeout(server.connect_timeout + patience, shared.invalidations.is_proxy(server)).await?? {
             return Ok(Outcome::Proxy);
         }
-        let mut connection = connection(server, tls, patience).await?;
+        let mut connection = connection(server, &shared.settings.tls, patience).await?;
         loop {
             let stats = connection.stats().await?;
             let text = |name: &str| stats.get(name).map_or("", String::as_str);
@@ -148,7 +168,7 @@ pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Dou
 /// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
 async fn survey(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(u64, u64), InspectError> {
     let tls = &shared.settings.tls;
-    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+    if shared.invalidations.is_proxy(server).await? {
         return Ok((0, 0));
     }
     let mut list = KeyList::begin(open(server, tls).await?).await?;

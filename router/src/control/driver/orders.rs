@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use cluster::Spread;
-use cluster::transition::{Phase, Server};
+use cluster::transition::{Phase, Server, addresses};
 use control::{LEAVE_MAX, Offer, Pool};
 use coordination::records::{Want, fingerprint};
 use servers::clock;
 
 use super::state::{Driver, Own, Waiter};
 use crate::control::builder::expect_same_hashes;
+use crate::control::doubts::{Doubt, Share};
 use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement};
 use crate::control::order::{Answer, KeyMigration, ListChange, Order};
@@ -174,6 +175,14 @@ impl Driver {
         let is_in_force = record.is_some_and(|record| {
             !control::differs(&want, record) && want.spread_after(record) == record.spread
         });
+        if is_in_force && want.force && host::without("a repeated list changes nothing") {
+            let joined = record.map(|record| &addresses(&record.new) - &addresses(&record.old));
+            for address in joined.unwrap_or_default() {
+                self.doubts
+                    .add(Doubt::new(&address, vec![Share::Any], Vec::new()));
+            }
+            self.watch_doubts();
+        }
         if self.is_alone() && is_in_force && self.open_want(pool).is_none() {
             return;
         }
