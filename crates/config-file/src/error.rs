@@ -22,6 +22,32 @@ impl ConfigError {
     }
 }
 
+/// Why a configuration cannot be loaded from its files.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError {
+    /// One of the files cannot be read as text, or converted from YAML. It may be missing or incomplete only
+    /// while it is being replaced.
+    #[error(transparent)]
+    Unreadable(ConfigError),
+    /// The files that were read contain a mistake.
+    #[error(transparent)]
+    Invalid(ConfigError),
+}
+
+impl LoadError {
+    /// Whether another attempt can succeed although the files that were read stay the same.
+    pub const fn is_retryable(&self) -> bool {
+        matches!(self, Self::Unreadable(_))
+    }
+}
+
+impl From<LoadError> for ConfigError {
+    fn from(error: LoadError) -> Self {
+        let (LoadError::Unreadable(error) | LoadError::Invalid(error)) = error;
+        error
+    }
+}
+
 /// Prefixes of JSON keys that are comments and are ignored. No mcrouter setting starts with one.
 pub const REMARKS: [&str; 3] = ["_", "//", "#"];
 

@@ -1,8 +1,8 @@
 //! Turns the text of a configuration into plain JSON: removes comments, expands macros, and reads pools and
 //! imports from other files.
 //!
-//! The result is not checked here. The router checks pools and routes. No [`error::ConfigError`] goes away by
-//! a retry: the file must change first.
+//! The result is not checked here. The router checks pools and routes. [`error::LoadError`] says whether a
+//! retry can help, and a [`Watcher`] loads the files again when they change.
 //!
 //! ```
 //! let config = config_file::parse(r#"{"route": "NullRoute" /* no servers yet */}"#)?;
@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use error::ConfigError;
+use error::{ConfigError, LoadError};
 
 /// The prefix that marks a pool as defined in a separate file.
 const FILE: &str = "file:";
@@ -35,7 +35,7 @@ const FILE: &str = "file:";
 const FILE_MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// Parameters that every file can use as `%name%`, with mcrouter's names.
-pub type Params = BTreeMap<String, Value>;
+type Params = BTreeMap<String, Value>;
 
 /// Returns the parameters that macros can use: the built-in ones, such as `hostid`, and those of
 /// `--config-params`.
@@ -68,24 +68,86 @@ pub fn params(
 #[derive(Debug, Clone)]
 pub struct Source {
     pub value: Value,
-    /// The paths and contents of all files read, the main file first.
-    pub files: Vec<(PathBuf, String)>,
+    pub files: Files,
 }
 
-impl Source {
-    /// Whether all files still have the same contents.
-    pub fn unchanged(files: &[(PathBuf, String)]) -> bool {
-        files
-            .iter()
-            .all(|(path, known)| text(path).is_ok_and(|now| now == *known))
+/// The paths and contents of the files that a configuration was read from, the main file first.
+pub type Files = Vec<(PathBuf, String)>;
+
+/// Loads a configuration again when one of its files changes.
+#[derive(Debug)]
+pub struct Watcher {
+    path: PathBuf,
+    /// The files that the last attempt read, even if it failed.
+    files: Files,
+    failure: Option<LoadError>,
+}
+
+impl Watcher {
+    /// Watches the configuration at `path`. `files` are those that the running configuration was read from.
+    pub const fn new(path: PathBuf, files: Files) -> Self {
+        Self {
+            path,
+            files,
+            failure: None,
+        }
+    }
+
+    /// Loads the configuration if its files have changed, or if the last error is retryable. Returns `None` if
+    /// there is nothing new, so that the caller reports each error once.
+    pub fn load_if_changed(&mut self, outside: &BuildContext) -> Option<Result<Source, LoadError>> {
+        // Each path is followed anew, so that a swapped symbolic link counts as a change.
+        let is_same = |(path, known): &(PathBuf, String)| text(path).is_ok_and(|now| now == *known);
+        let retried = self.failure.clone().filter(LoadError::is_retryable);
+        if retried.is_none() && !self.files.is_empty() && self.files.iter().all(is_same) {
+            return None;
+        }
+        let loaded = self.load(outside);
+        (loaded.is_ok() || self.failure != retried).then_some(loaded)
+    }
+
+    /// Loads the configuration, whether or not its files have changed. Errors name the main file.
+    pub fn load(&mut self, outside: &BuildContext) -> Result<Source, LoadError> {
+        let mut reader = Reader::default();
+        let value = match reader.open(&self.path) {
+            Ok(text) => {
+                expand(&self.path, &text, outside, &mut reader).map_err(|error| error.of_file(&self.path))
+            }
+            Err(message) => Err(ConfigError {
+                path: self.path.display().to_string(),
+                message,
+            }),
+        };
+        let value = value.map_err(match reader.has_failed {
+            true => LoadError::Unreadable,
+            false => LoadError::Invalid,
+        });
+        self.failure = value.as_ref().err().cloned();
+        self.files.clone_from(&reader.files);
+        Ok(Source {
+            value: value?,
+            files: reader.files,
+        })
+    }
+}
+
+/// Reads the files of one configuration, and keeps their contents.
+#[derive(Default)]
+struct Reader {
+    files: Files,
+    has_failed: bool,
+}
+
+impl Reader {
+    fn open(&mut self, path: &Path) -> Result<String, String> {
+        let text = text(path).inspect_err(|_| self.has_failed = true)?;
+        self.files.push((path.to_owned(), text.clone()));
+        Ok(text)
     }
 }
 
 /// Reads a configuration file as JSON text. A YAML file is converted.
-///
-/// # Errors
-/// Returns the reason why the file cannot be read.
-pub fn text(path: &Path) -> Result<String, String> {
+fn text(path: &Path) -> Result<String, String> {
     let text = as_saved(path)?;
     if from_yaml::is_yaml(&text) {
         return from_yaml::json(&text);
@@ -123,18 +185,22 @@ pub struct BuildContext {
     pub runtime_vars: Option<PathBuf>,
 }
 
-/// Parses and expands the configuration `text` that was read from `path`.
-pub fn read(path: &Path, text: String, outside: &BuildContext) -> Result<Source, ConfigError> {
+/// Parses and expands a configuration that is given as text. Its imports are relative to the current folder.
+pub fn read(text: &str, outside: &BuildContext) -> Result<Value, ConfigError> {
+    expand(Path::new("."), text, outside, &mut Reader::default())
+}
+
+/// Parses and expands the configuration `text`. Its imports are relative to the folder of `path`.
+fn expand(
+    path: &Path,
+    text: &str,
+    outside: &BuildContext,
+    reader: &mut Reader,
+) -> Result<Value, ConfigError> {
     let params = &outside.params;
-    let parsed = parse(&text)?;
-    let mut files = vec![(path.to_owned(), text)];
-    let folder = path.parent().unwrap_or(Path::new(".")).to_owned();
-    let mut open = |written: &str| {
-        let path = folder.join(written.strip_prefix(FILE).unwrap_or(written));
-        let text = self::text(&path)?;
-        files.push((path, text.clone()));
-        Ok(text)
-    };
+    let parsed = parse(text)?;
+    let folder = path.parent().unwrap_or(Path::new("."));
+    let mut open = |written: &str| reader.open(&folder.join(written.strip_prefix(FILE).unwrap_or(written)));
     let mut value = jsonm::expand(parsed, params, &mut open)?;
     if let Some(pools) = value.get_mut("pools").and_then(Value::as_object_mut) {
         for (name, pool) in pools {
@@ -155,12 +221,11 @@ pub fn read(path: &Path, text: String, outside: &BuildContext) -> Result<Source,
             path: vars.display().to_string(),
             message,
         };
-        let text = self::text(vars).map_err(place)?;
+        let text = reader.open(vars).map_err(place)?;
         let inside = parse(&text).map_err(|error| place(error.to_string()))?;
         runtime_vars::write_into(&mut value, &inside)?;
-        files.push((vars.clone(), text));
     }
-    Ok(Source { value, files })
+    Ok(value)
 }
 
 fn too_large(bytes: u64) -> String {
@@ -231,7 +296,7 @@ pub fn parse(text: &str) -> Result<Value, ConfigError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BuildContext, Source, params, read};
+    use super::{BuildContext, Watcher, params};
     use serde_json::json;
 
     #[test]
@@ -248,23 +313,50 @@ mod tests {
             params: params("h7", 1, None, &[("host".to_owned(), "10.0.0.1".to_owned())]),
             runtime_vars: Some(folder.path().join("vars.json")),
         };
-        let source = read(&path, text.to_owned(), &outside).expect("a good configuration");
+        let mut watcher = Watcher::new(path, Vec::new());
+        let source = watcher.load(&outside).expect("a good configuration");
         assert_eq!(
             source.value,
             json!({"pools": {"A": {"servers": ["10.0.0.1:1"]}}, "route": "PoolRoute|A"})
         );
-        assert!(Source::unchanged(&source.files));
-        write("vars.json", "{\"range\": [0, 1]}");
-        assert!(!Source::unchanged(&source.files));
-        write("vars.json", "{}");
-        assert!(Source::unchanged(&source.files));
-        write("pool.json", "{\"servers\": []}");
-        assert!(!Source::unchanged(&source.files));
+        assert!(watcher.load_if_changed(&outside).is_none());
+        for (name, text) in [
+            ("vars.json", "{\"range\": [0, 1]}"),
+            ("pool.json", "{\"servers\": []}"),
+        ] {
+            write(name, text);
+            assert!(matches!(watcher.load_if_changed(&outside), Some(Ok(_))), "{name}");
+            assert!(watcher.load_if_changed(&outside).is_none(), "{name}");
+        }
         std::fs::remove_file(folder.path().join("pool.json")).expect("removed");
-        let error = read(&path, text.to_owned(), &outside).expect_err("a file is gone");
+        let error = watcher.load(&outside).expect_err("a file is gone");
         assert!(
             error.to_string().contains("pools.A: file:pool.json: cannot read"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn an_error_in_any_file_is_reported_once_and_its_repair_is_noticed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [main, pool] = ["config.json", "pool.json"].map(|name| folder.path().join(name));
+        let mut watcher = Watcher::new(main.clone(), Vec::new());
+        let mut expect = |outcome: Result<(), bool>| {
+            let outside = BuildContext::default();
+            let loaded = watcher.load_if_changed(&outside).expect("something new");
+            assert_eq!(loaded.map(drop).map_err(|error| error.is_retryable()), outcome);
+            assert!(watcher.load_if_changed(&outside).is_none());
+        };
+        let (unreadable, invalid) = (Err(true), Err(false));
+        expect(unreadable);
+        for (path, text, outcome) in [
+            (&main, r#"{"pools": {"A": "file:pool.json"}}"#, unreadable),
+            (&pool, r#"{"servers": []}"#, Ok(())),
+            (&pool, r#"{"servers": ["#, invalid),
+            (&pool, r#"{"servers": []}"#, Ok(())),
+        ] {
+            std::fs::write(path, text).expect("written");
+            expect(outcome);
+        }
     }
 }

@@ -39,20 +39,15 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
         let Some(path) = config_path(options) else {
             // Like mcrouter, accept inline JSON instead of a path. There is then no file to watch.
             let here = std::path::Path::new("--config");
-            let source = config_file::read(here, said.into_owned(), &settings.outside)
-                .map_err(|error| error.of_file(here))?;
+            let source = config_file::read(&said, &settings.outside).map_err(|error| error.of_file(here))?;
             return Ok(ConfigOrigin {
-                source: source.value,
+                source,
                 file: None,
                 files: None,
             });
         };
-        let text = config_file::text(&path).map_err(|message| ConfigError {
-            path: path.display().to_string(),
-            message,
-        })?;
-        let source =
-            config_file::read(&path, text, &settings.outside).map_err(|error| error.of_file(&path))?;
+        let loaded = config_file::Watcher::new(path.clone(), Vec::new()).load(&settings.outside);
+        let source = loaded.map_err(ConfigError::from)?;
         return Ok(ConfigOrigin {
             source: source.value,
             file: Some(path),
