@@ -16,6 +16,9 @@ use super::store::{SESSION_TTL, SessionId, Store, StoreError, Swap, Swapped};
 const RENEWAL: Duration = Duration::from_secs(2);
 /// How long to wait after the store has failed.
 const STORE_REST: Duration = Duration::from_millis(500);
+/// How long to wait after the store has refused a request. It is shorter than [`RENEWAL`], so that a refused
+/// write does not cost the session.
+const REFUSAL_REST: Duration = Duration::from_secs(1);
 
 /// Why a router cannot take part in its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +98,10 @@ impl Link {
                 continue;
             }
             let seen = view.as_ref().ok().cloned();
+            let rest = match &view {
+                Err(LinkError::Store(error)) if !error.is_retryable() => REFUSAL_REST,
+                _ => STORE_REST,
+            };
             // Drop queued writes while the store is unreachable. They are based on records that may be outdated
             // when the store is back.
             while seen.is_none()
@@ -111,7 +118,7 @@ impl Link {
             }
             let Some(view) = seen else {
                 self.reading.note_change(News::Anything);
-                sleep(STORE_REST).await;
+                sleep(rest).await;
                 continue;
             };
             let is_brief = !*reads_all.borrow()
