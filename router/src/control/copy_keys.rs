@@ -548,7 +548,7 @@ async fn ask_all(
         replies.push(match request {
             Some(_) => {
                 let client::Reply { kind, bytes } = connection.reply().await?;
-                Some(Reply::Said { kind, bytes })
+                Some(Reply::Encoded { kind, bytes })
             }
             None => None,
         });

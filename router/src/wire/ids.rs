@@ -39,7 +39,7 @@ pub(crate) enum ReplyTo {
     /// A suspended request, whose handles wait for the reply.
     Call(CallId),
     /// The reply is discarded.
-    Nobody,
+    Discard,
     /// The health probe of a TKO server.
     Probe,
 }

@@ -92,7 +92,7 @@ impl RequestSink for Core {
         upstream.commit(asked, self.now);
         self.writing = None;
         self.crowding
-            .queued(upstream.out().len(), matches!(to, ReplyTo::Nobody));
+            .queued(upstream.out().len(), matches!(to, ReplyTo::Discard));
         if !upstream.dirty {
             upstream.dirty = true;
             self.dirty_servers.push(server);
@@ -105,7 +105,7 @@ impl RequestSink for Core {
             ReplyTo::Client { id, seq } => self.sessions.answer_client((id, seq), target, reply),
             ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
-            ReplyTo::Nobody => self.sessions.count_discarded_reply(target, reply),
+            ReplyTo::Discard => self.sessions.count_discarded_reply(target, reply),
             ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
         }
     }
@@ -127,7 +127,7 @@ impl RequestSink for Core {
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => {
                 self.sessions.multigets.get(id).map(|retrieval| retrieval.client)
             }
-            ReplyTo::Nobody => self.serving,
+            ReplyTo::Discard => self.serving,
             ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => None,
         }
     }
@@ -148,7 +148,7 @@ impl RequestSink for Core {
                 }
             }
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => self.abandon_retrieval(id),
-            ReplyTo::Call(_) | ReplyTo::Task { .. } | ReplyTo::Nobody | ReplyTo::Probe => {}
+            ReplyTo::Call(_) | ReplyTo::Task { .. } | ReplyTo::Discard | ReplyTo::Probe => {}
         }
     }
 
@@ -232,7 +232,7 @@ impl Core {
             _ if op.may_land_late() && error.may_have_been_done() => Entries::LateWrites,
             _ => return,
         };
-        if !matches!(self.calls.origin(to), ReplyTo::Nobody) {
+        if !matches!(self.calls.origin(to), ReplyTo::Discard) {
             self.withhold(self.client(to), server, entries);
         }
     }
@@ -289,7 +289,7 @@ impl Core {
     /// Delivers the replies in `input`. Returns the bytes consumed and the bytes still needed for the next
     /// reply, or `None` if the connection was closed. A panic affects only the recipient of that reply.
     fn deliver_replies(&mut self, id: ServerId, input: &[u8]) -> Option<(usize, usize)> {
-        let (mut used, mut to) = (0, ReplyTo::Nobody);
+        let (mut used, mut to) = (0, ReplyTo::Discard);
         loop {
             let before = used;
             match self.contain(|core| core.deal_out_from(id, input, (&mut used, &mut to))) {
@@ -331,7 +331,7 @@ impl Core {
                             self.shared.invalidations.miss(&upstream.destination, key);
                         }
                     }
-                    if matches!(to, ReplyTo::Nobody) && !given_up && !is_missed {
+                    if matches!(to, ReplyTo::Discard) && !given_up && !is_missed {
                         self.crowding.silent_ended();
                     }
                     let gets = upstream.destination.get_errors;
@@ -387,7 +387,7 @@ impl Core {
             self.sessions.counters.get_hits.add(hits as u64 - 1);
             self.sessions.usual_value.learn(body.len() / hits);
         }
-        let reply = ReplyRef::Said { kind, bytes: body };
+        let reply = ReplyRef::Encoded { kind, bytes: body };
         walk::deliver(self, &target(entry, &[]), reply);
     }
 
@@ -446,7 +446,7 @@ impl Core {
             return;
         };
         let asked = PendingRequest {
-            to: ReplyTo::Nobody,
+            to: ReplyTo::Discard,
             op: retrieval.op,
             expect: ReplyFormat::Retrieval,
             quiet: false,
@@ -501,17 +501,17 @@ impl Core {
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
-                ReplyRef::Said { kind, bytes: body }
+                ReplyRef::Encoded { kind, bytes: body }
             } else if let Some(value) = values.iter().find(|value| value.key == place) {
                 whole.clear();
                 whole.extend_from_slice(&body[value.range()]);
                 whole.extend_from_slice(protocol::encode::response::END);
-                ReplyRef::Said {
+                ReplyRef::Encoded {
                     kind: Kind::Hit,
                     bytes: &whole,
                 }
             } else {
-                ReplyRef::Said {
+                ReplyRef::Encoded {
                     kind: Kind::Miss,
                     bytes: protocol::encode::response::END,
                 }
@@ -545,12 +545,12 @@ impl Core {
         let server = Arc::clone(&upstream.destination);
         let gets = server.get_errors;
         let mut failures = failures.iter();
-        let at_hand = Cell::new(ReplyTo::Nobody);
+        let at_hand = Cell::new(ReplyTo::Discard);
         let mut notify = |core: &mut Self| {
             for (entry, error, note) in failures.by_ref() {
                 let to = entry.tag.to;
                 at_hand.set(to);
-                if let ReplyTo::Nobody = to {
+                if let ReplyTo::Discard = to {
                     core.crowding.silent_ended();
                 }
                 if entry.tag.op.leaves_old(error.may_have_been_done()) {
@@ -633,7 +633,7 @@ impl Core {
                         (true, ReplyFormat::MetaSet) => (Kind::NotStored, [b"NS", echo, b"\r\n"].concat()),
                         (true, _) => (Kind::NotStored, protocol::encode::response::NOT_STORED.to_vec()),
                     };
-                    self.answer(&target, ReplyRef::Said { kind, bytes: &line });
+                    self.answer(&target, ReplyRef::Encoded { kind, bytes: &line });
                 }
                 Waiter::Client { to, quiet } => {
                     let target = ReplyTarget {
@@ -647,7 +647,7 @@ impl Core {
                         true => (Kind::NotFound, protocol::encode::response::NOT_FOUND),
                         false => (Kind::ServerError, UpstreamError::NotSpooled.line()),
                     };
-                    self.answer(&target, ReplyRef::Said { kind, bytes });
+                    self.answer(&target, ReplyRef::Encoded { kind, bytes });
                 }
             }
         }

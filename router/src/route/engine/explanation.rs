@@ -59,7 +59,7 @@ impl Explanation {
             error: UpstreamError::Timeout,
             gets: FailureReply::Error,
         };
-        let missed = ReplyRef::Said {
+        let missed = ReplyRef::Encoded {
             kind: Kind::Miss,
             bytes: protocol::encode::response::END,
         };

@@ -317,7 +317,7 @@ impl TaskContext {
 
     /// Sends the request to `handle` in the background and discards the reply.
     pub(crate) fn detach(&self, handle: &Handle, request: &Rc<OwnedRequest>) {
-        self.begin(handle, request, ReplyTo::Nobody);
+        self.begin(handle, request, ReplyTo::Discard);
     }
 
     fn begin(&self, handle: &Handle, request: &Rc<OwnedRequest>, to: ReplyTo) {

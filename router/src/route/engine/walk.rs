@@ -187,7 +187,7 @@ impl RequestTable {
     /// Follows a chain of suspended requests and returns the recipient at its end.
     pub(crate) fn end(&self, mut to: ReplyTo) -> ReplyTo {
         while let ReplyTo::Call(id) = to {
-            to = self.calls.get(id).map_or(ReplyTo::Nobody, |call| call.to);
+            to = self.calls.get(id).map_or(ReplyTo::Discard, |call| call.to);
         }
         to
     }
@@ -197,7 +197,7 @@ impl RequestTable {
         match self.end(to) {
             ReplyTo::Task { id, .. } => match self.tasks.get(id) {
                 Some(task) => self.origin(task.to),
-                None => ReplyTo::Nobody,
+                None => ReplyTo::Discard,
             },
             to => to,
         }
@@ -445,9 +445,9 @@ fn not_sent<C: RequestSink>(
 #[cold]
 fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detached: Vec<Detached>) {
     for beside in detached {
-        contain(sink, ReplyTo::Nobody, |sink| match &beside.request {
-            Some(other) => begin(sink, &beside.handle, &other.into(), ReplyTo::Nobody, false),
-            None => begin(sink, &beside.handle, request, ReplyTo::Nobody, false),
+        contain(sink, ReplyTo::Discard, |sink| match &beside.request {
+            Some(other) => begin(sink, &beside.handle, &other.into(), ReplyTo::Discard, false),
+            None => begin(sink, &beside.handle, request, ReplyTo::Discard, false),
         });
     }
 }
@@ -707,7 +707,7 @@ pub(crate) fn begin_task<C: RequestSink>(
     (to, quiet): (ReplyTo, bool),
 ) {
     let calls = sink.calls();
-    if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Nobody | ReplyTo::Task { .. }) {
+    if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Discard | ReplyTo::Task { .. }) {
         calls.worker.counters.background_dropped.add(1);
         let busy = ReplyRef::Failed {
             error: UpstreamError::Busy,

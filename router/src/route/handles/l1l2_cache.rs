@@ -222,7 +222,7 @@ impl Route for RefreshRoute {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
-            let Some(look) = request.look() else {
+            let Some(look) = request.read_metadata() else {
                 return Reply::nothing(&request);
             };
             // The negative item serves as a claim, because any write to L1 changes its cas unique.

@@ -113,7 +113,7 @@ impl L1L2SizeSplitRoute {
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 64);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, reply.cas());
         bytes.extend_from_slice(encode::response::END);
-        Reply::Said {
+        Reply::Encoded {
             kind: Kind::Hit,
             bytes: bytes.freeze(),
         }

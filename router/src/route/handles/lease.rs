@@ -289,7 +289,7 @@ impl LeaseRoute {
             _ if !is_plain(op, cx.request.expect) => {}
             None if self.worker.reloads.is_under_way() => cx.memo = NO_VERSION,
             None => cx.memo = values.version(key, self.now()),
-            Some(ReplyRef::Said {
+            Some(ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
             }) => values.keep(key, op, bytes, cx.memo, self.now()),
@@ -306,7 +306,7 @@ impl LeaseRoute {
 
     fn stale(&self, bytes: Bytes) -> Reply {
         self.worker.counters.stale_hits.add(1);
-        Reply::Said {
+        Reply::Encoded {
             kind: Kind::Hit,
             bytes,
         }

@@ -40,7 +40,7 @@ impl Route for LoggingRoute {
         if !cx.explains {
             let op = cx.request.op.name();
             let result = match reply {
-                ReplyRef::Said { kind, .. } => kind.name(),
+                ReplyRef::Encoded { kind, .. } => kind.name(),
                 ReplyRef::Failed { error, .. } => error.name(),
             };
             let micros = now.saturating_sub(cx.memo);

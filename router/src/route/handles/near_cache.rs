@@ -144,7 +144,7 @@ impl Route for NearCacheRoute {
             return Step::Forward(&self.target);
         }
         if let Some(reply) = cx.last {
-            if let ReplyRef::Said {
+            if let ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
             } = reply
@@ -159,7 +159,7 @@ impl Route for NearCacheRoute {
         }
         if let Some(bytes) = self.kept(key) {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));
-            return Step::Reply(Reply::Said {
+            return Step::Reply(Reply::Encoded {
                 kind: Kind::Hit,
                 bytes,
             });

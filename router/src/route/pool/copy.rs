@@ -260,7 +260,9 @@ struct PastClaims {
 impl PastClaims {
     /// Deletes another request's claim on the key. Returns whether there was a claim.
     async fn end(&self, request: &OwnedRequest, cx: &TaskContext) -> bool {
-        let Some(look) = request.look() else { return false };
+        let Some(look) = request.read_metadata() else {
+            return false;
+        };
         let found = cx.ask(&self.target, &Rc::new(look)).await;
         if !found.is_claim() {
             return false;
@@ -298,7 +300,9 @@ impl Route for PastClaims {
             }
             if request.op == Op::Delete && !request.has_condition() {
                 // Pipeline the read and the delete on the same connection.
-                let look = request.look().map(|look| cx.ask(&self.target, &Rc::new(look)));
+                let look = request
+                    .read_metadata()
+                    .map(|look| cx.ask(&self.target, &Rc::new(look)));
                 let deleted = cx.ask(&self.target, &request);
                 let was_claim = match look {
                     Some(look) => look.await.is_claim(),

@@ -12,7 +12,7 @@ impl Reply {
     /// Converts this reply to the [classic form](OwnedRequest::in_classic) of `original` into a meta reply.
     /// If the classic reply has no cas unique, 0 is returned, as by a memcached with cas uniques disabled.
     pub(crate) fn in_meta(self, original: &OwnedRequest) -> Self {
-        let Self::Said { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes } = &self else {
             return self;
         };
         let response = responses(bytes).next();
@@ -73,7 +73,7 @@ impl Reply {
             Some(data) => encode::end_with_data(&mut out, data),
             None => encode::end(&mut out),
         }
-        Self::Said {
+        Self::Encoded {
             kind: *kind,
             bytes: out.freeze(),
         }
@@ -117,7 +117,7 @@ mod tests {
             ),
         ] {
             let bytes = classic.replace('~', "\r\n").into();
-            let reply = Reply::Said { kind, bytes }.in_meta(&OwnedRequest::spelled(asked));
+            let reply = Reply::Encoded { kind, bytes }.in_meta(&OwnedRequest::spelled(asked));
             let line = String::from_utf8_lossy(reply.bytes().expect("said")).replace("\r\n", "~");
             assert_eq!(line, returned, "{asked}");
         }

@@ -36,7 +36,7 @@ pub(crate) const fn severity(kind: Kind) -> u8 {
 /// A borrowed reply, either in the receive buffer or in a [`Reply`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReplyRef<'a> {
-    Said {
+    Encoded {
         kind: Kind,
         bytes: &'a [u8],
     },
@@ -50,7 +50,7 @@ impl ReplyRef<'_> {
     /// See [`severity`]. A request without a reply ranks worse than a miss or "not stored".
     pub(crate) const fn severity(self) -> u8 {
         match self {
-            Self::Said { kind, .. } => severity(kind),
+            Self::Encoded { kind, .. } => severity(kind),
             Self::Failed { .. } => 5,
         }
     }
@@ -62,7 +62,7 @@ impl ReplyRef<'_> {
 
     pub(crate) const fn kind(self) -> Kind {
         match self {
-            Self::Said { kind, .. } => kind,
+            Self::Encoded { kind, .. } => kind,
             Self::Failed { .. } => Kind::ServerError,
         }
     }
@@ -79,7 +79,7 @@ impl ReplyRef<'_> {
 
     /// The client flags of a classic `VALUE` reply.
     pub(crate) fn client_flags(self) -> Option<u32> {
-        let Self::Said {
+        let Self::Encoded {
             kind: Kind::Hit,
             bytes,
         } = self
@@ -93,7 +93,7 @@ impl ReplyRef<'_> {
 
     pub(crate) fn to_reply(self) -> Reply {
         match self {
-            Self::Said { kind, bytes } => Reply::Said {
+            Self::Encoded { kind, bytes } => Reply::Encoded {
                 kind,
                 bytes: Bytes::copy_from_slice(bytes),
             },
@@ -106,7 +106,7 @@ impl ReplyRef<'_> {
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     /// A protocol reply, from a server or made by a route.
-    Said { kind: Kind, bytes: Bytes },
+    Encoded { kind: Kind, bytes: Bytes },
     /// No reply arrived. `gets` decides whether a get sees this as a miss.
     Failed {
         error: UpstreamError,
@@ -116,7 +116,7 @@ pub(crate) enum Reply {
 
 impl Reply {
     pub(crate) fn said(kind: Kind, bytes: &'static [u8]) -> Self {
-        Self::Said {
+        Self::Encoded {
             kind,
             bytes: Bytes::from_static(bytes),
         }
@@ -124,7 +124,7 @@ impl Reply {
 
     pub(crate) fn as_ref(&self) -> ReplyRef<'_> {
         match self {
-            Self::Said { kind, bytes } => ReplyRef::Said { kind: *kind, bytes },
+            Self::Encoded { kind, bytes } => ReplyRef::Encoded { kind: *kind, bytes },
             Self::Failed { error, gets } => ReplyRef::Failed {
                 error: *error,
                 gets: *gets,
@@ -171,7 +171,7 @@ impl Reply {
 
     /// Creates the reply `SERVER_ERROR <why>`.
     pub(crate) fn server_error(why: &str) -> Self {
-        Self::Said {
+        Self::Encoded {
             kind: Kind::ServerError,
             bytes: format!("SERVER_ERROR {why}\r\n").into(),
         }
@@ -201,7 +201,7 @@ impl RequestRef<'_> {
             self.note(&mut note);
         }
         let kind = nothing(self.op, self.expect, &note, &mut bytes);
-        Reply::Said {
+        Reply::Encoded {
             kind,
             bytes: bytes.into(),
         }

@@ -18,14 +18,14 @@ impl ReplyRef<'_> {
         let is_empty = |bytes: &[u8]| {
             memchr::memchr(b'\r', bytes).is_some_and(|end| bytes[end..].starts_with(b"\r\n\r\n"))
         };
-        matches!(self, Self::Said { kind: Kind::Hit, bytes } if is_empty(bytes))
+        matches!(self, Self::Encoded { kind: Kind::Hit, bytes } if is_empty(bytes))
     }
 
     /// Whether a hit may be a claim. The result is exact for a classic reply. An `mg` reply may lack the
     /// client flags, so an empty value counts as a possible claim.
     pub(crate) fn may_be_claim(self) -> bool {
         // Fast path: most hits have a non-empty value, so their flags need no parsing.
-        let Some(Self::Said { bytes, .. }) = self.is_empty_value().then_some(self) else {
+        let Some(Self::Encoded { bytes, .. }) = self.is_empty_value().then_some(self) else {
             return false;
         };
         let line = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
@@ -45,7 +45,7 @@ impl Reply {
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 48);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, None);
         bytes.extend_from_slice(encode::response::END);
-        Self::Said {
+        Self::Encoded {
             kind: Kind::Hit,
             bytes: bytes.freeze(),
         }
@@ -54,7 +54,7 @@ impl Reply {
     /// Extracts the item from a hit: a `VALUE` reply, or the `VA` reply to [`OwnedRequest::read_item`]. A
     /// `VALUE` reply has no TTL, so the item gets none.
     pub(crate) fn item(&self) -> Option<CopiedItem> {
-        let Self::Said {
+        let Self::Encoded {
             kind: Kind::Hit,
             bytes,
         } = self
@@ -105,7 +105,7 @@ impl Reply {
 
     /// Removes the flags named in `letters` from a meta reply.
     pub(crate) fn without_flags(self, letters: &[u8]) -> Self {
-        let Self::Said { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes } = &self else {
             return self;
         };
         let Some(end) = memchr::memchr(b'\r', bytes).filter(|_| !letters.is_empty()) else {
@@ -122,7 +122,7 @@ impl Reply {
             }
         }
         out.extend_from_slice(&bytes[end..]);
-        Self::Said {
+        Self::Encoded {
             kind: *kind,
             bytes: out.into(),
         }
@@ -156,7 +156,7 @@ impl Reply {
 
     /// Replaces the cas unique in a meta reply, if it has one.
     pub(crate) fn with_cas(self, cas: u64) -> Self {
-        let Self::Said { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes } = &self else {
             return self;
         };
         let Some(end) = memchr::memchr(b'\r', bytes) else {
@@ -175,7 +175,7 @@ impl Reply {
             }
         }
         out.extend_from_slice(&bytes[end..]);
-        Self::Said {
+        Self::Encoded {
             kind: *kind,
             bytes: out.into(),
         }
@@ -192,7 +192,7 @@ impl Reply {
     /// Turns the `HD` reply for an index or sentinel item into the reply for the real value `data`. It sets
     /// the return code, updates `s`, and clears the `hidden` bits in `f`.
     pub(crate) fn with_value(self, data: &[u8], code: &[u8; 2], hidden: u32) -> Self {
-        let Self::Said {
+        let Self::Encoded {
             kind: Kind::Hit,
             bytes,
         } = &self
@@ -224,7 +224,7 @@ impl Reply {
             out.extend_from_slice(data);
             out.extend_from_slice(b"\r\n");
         }
-        Self::Said {
+        Self::Encoded {
             kind: Kind::Hit,
             bytes: out.into(),
         }
@@ -233,7 +233,7 @@ impl Reply {
     /// The reply's bytes, or `None` for a failure.
     pub(crate) fn bytes(&self) -> Option<&Bytes> {
         match self {
-            Self::Said { bytes, .. } => Some(bytes),
+            Self::Encoded { bytes, .. } => Some(bytes),
             Self::Failed { .. } => None,
         }
     }

@@ -8,7 +8,7 @@ use crate::wire::request::{OwnedRequest, ReplyFormat};
 impl Reply {
     /// Replaces the key in this reply with the key of `original`, on VALUE lines and in the meta flag `k`.
     pub(crate) fn naming(self, original: &OwnedRequest) -> Self {
-        let Self::Said { kind, bytes } = self else {
+        let Self::Encoded { kind, bytes } = self else {
             return self;
         };
         let renamed = match original.expect {
@@ -19,7 +19,7 @@ impl Reply {
             | ReplyFormat::MetaArith => on_meta_line(&bytes, original),
             _ => None,
         };
-        Self::Said {
+        Self::Encoded {
             kind,
             bytes: renamed.unwrap_or(bytes),
         }
@@ -71,7 +71,7 @@ mod tests {
     fn named(original: &str, reply: &str) -> String {
         let original = OwnedRequest::spelled(original);
         let bytes = reply.replace('~', "\r\n").into();
-        let Reply::Said { bytes, .. } = (Reply::Said {
+        let Reply::Encoded { bytes, .. } = (Reply::Encoded {
             kind: Kind::Hit,
             bytes,
         })

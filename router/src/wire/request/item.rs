@@ -62,7 +62,7 @@ impl OwnedRequest {
     }
 
     /// Builds an `mg` that reads the client flags, cas unique and size.
-    pub(crate) fn look(&self) -> Option<Self> {
+    pub(crate) fn read_metadata(&self) -> Option<Self> {
         self.meta_get(b"cfs")
     }
 

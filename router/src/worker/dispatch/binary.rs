@@ -256,7 +256,7 @@ impl Core {
     /// Reserves a reply slot for a request of `cost` bytes.
     fn awaited(&mut self, client: ClientId, tag: Tag, key: &[u8], cost: usize) -> ReplyTo {
         let Some(seq) = self.sessions.reserve_reply_slot(client, cost) else {
-            return ReplyTo::Nobody;
+            return ReplyTo::Discard;
         };
         let first_reply = self.sessions.first_reply;
         let client_waits = self.sessions.clients.get(client);

@@ -68,7 +68,7 @@ impl Core {
             return;
         }
         let to = if flush.noreply {
-            ReplyTo::Nobody
+            ReplyTo::Discard
         } else {
             self.place(id)
         };
@@ -116,7 +116,7 @@ impl Core {
             noreply: false,
         };
         let to = if admin.noreply {
-            ReplyTo::Nobody
+            ReplyTo::Discard
         } else {
             self.place(id)
         };
@@ -126,7 +126,7 @@ impl Core {
     /// Reserves the next slot in a client's reply queue.
     pub(super) fn place(&mut self, id: ClientId) -> ReplyTo {
         let place = self.sessions.reserve_reply_slot(id, 0);
-        place.map_or(ReplyTo::Nobody, |seq| ReplyTo::Client { id, seq })
+        place.map_or(ReplyTo::Discard, |seq| ReplyTo::Client { id, seq })
     }
 
     fn every_server(&self) -> Box<[Handle]> {
@@ -145,7 +145,7 @@ impl Core {
             servers: self.every_server(),
             merge,
         });
-        self.serving = matches!(to, ReplyTo::Nobody).then_some(id);
+        self.serving = matches!(to, ReplyTo::Discard).then_some(id);
         walk::begin(
             self,
             &all_servers,

@@ -63,7 +63,7 @@ impl List {
     fn of(replies: &[Reply]) -> Option<Self> {
         let mut list = None;
         for reply in replies {
-            if let Reply::Said {
+            if let Reply::Encoded {
                 kind: Kind::Ok,
                 bytes,
             } = reply
@@ -123,7 +123,7 @@ impl List {
             text.extend_from_slice(protocol::encode::CRLF);
         }
         text.extend_from_slice(lines::END);
-        Reply::Said {
+        Reply::Encoded {
             kind: Kind::Ok,
             bytes: text.into(),
         }
@@ -148,7 +148,7 @@ pub(super) fn general(mut own: Vec<(String, String)>, replies: &[Reply]) -> Repl
             *value = servers.number(name).unwrap_or(0).to_string();
         }
     }
-    Reply::Said {
+    Reply::Encoded {
         kind: Kind::Ok,
         bytes: listed(own).into(),
     }
@@ -178,7 +178,7 @@ mod tests {
 
     fn text_of(reply: Reply) -> String {
         match reply {
-            Reply::Said { bytes, .. } => String::from_utf8_lossy(&bytes).replace("\r\n", "~"),
+            Reply::Encoded { bytes, .. } => String::from_utf8_lossy(&bytes).replace("\r\n", "~"),
             Reply::Failed { error, .. } => error.name().to_owned(),
         }
     }

@@ -187,7 +187,7 @@ impl Core {
         }
         let from = client.from;
         let to = if single.noreply() {
-            ReplyTo::Nobody
+            ReplyTo::Discard
         } else {
             let seq = client.queue.reserve_reply_slot(raw.len());
             if is_large(client.next_reply(self.sessions.first_reply)) {
@@ -215,6 +215,6 @@ impl Core {
     fn detach(&mut self, single: &KeyRequest<'_>, key: &[u8]) {
         let root = Rc::clone(&self.root);
         let request = RequestRef::new(single, key, 0);
-        walk::begin(self, &root, &request, ReplyTo::Nobody, false);
+        walk::begin(self, &root, &request, ReplyTo::Discard, false);
     }
 }

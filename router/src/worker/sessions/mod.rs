@@ -169,7 +169,7 @@ impl Sessions {
         reply: ReplyRef<'_>,
     ) {
         match reply {
-            ReplyRef::Said { kind, bytes } => {
+            ReplyRef::Encoded { kind, bytes } => {
                 count(&self.counters, target.op, kind);
                 let hidden = target.quiet && kind.hidden_when_quiet(target.expect);
                 self.answer((id, seq), bytes.len(), |out| {
@@ -272,7 +272,7 @@ impl Sessions {
         };
         let mut len_bytes = 0;
         match reply {
-            ReplyRef::Said { kind, bytes } => {
+            ReplyRef::Encoded { kind, bytes } => {
                 count(&self.counters, target.op, kind);
                 len_bytes = bytes.len();
             }
@@ -295,13 +295,13 @@ impl Sessions {
             return;
         };
         let block: &[u8] = match reply {
-            ReplyRef::Said {
+            ReplyRef::Encoded {
                 kind: Kind::Hit | Kind::Miss,
                 bytes,
             } => bytes
                 .strip_suffix(protocol::encode::response::END)
                 .unwrap_or_default(),
-            ReplyRef::Said { bytes, .. } => {
+            ReplyRef::Encoded { bytes, .. } => {
                 retrieval.fail_with_line(bytes);
                 &[]
             }
@@ -322,7 +322,7 @@ impl Sessions {
     /// Counts a reply that has no recipient.
     pub(crate) fn count_discarded_reply(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match reply {
-            ReplyRef::Said { kind, .. } => count(&self.counters, target.op, kind),
+            ReplyRef::Encoded { kind, .. } => count(&self.counters, target.op, kind),
             ReplyRef::Failed { error, .. } => self.counters.failures.count(error),
         }
         if reply.severity() > severity(Kind::Miss) {

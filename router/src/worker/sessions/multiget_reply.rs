@@ -317,7 +317,7 @@ impl Multiget {
                 error: *error,
                 gets: FailureReply::Error,
             },
-            Failure::Line(bytes) => ReplyRef::Said {
+            Failure::Line(bytes) => ReplyRef::Encoded {
                 kind: Kind::ServerError,
                 bytes,
             },

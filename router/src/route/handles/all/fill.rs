@@ -84,7 +84,9 @@ struct WritesRoute {
 
 /// Deletes the key's claim at one destination, if there is one. The claim holder's store then fails.
 async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
-    let Some(look) = request.look() else { return };
+    let Some(look) = request.read_metadata() else {
+        return;
+    };
     let found = cx.ask(&at, &Rc::new(look)).await;
     let lease = found.meta_flag(b'c').filter(|_| found.is_claim());
     if let Some(end) = lease.and_then(|lease| request.give_back(lease)) {

@@ -166,7 +166,7 @@ struct Votes {
 impl Votes {
     fn of(&mut self, reply: &Reply) -> &mut usize {
         match reply {
-            Reply::Said { kind, .. } => &mut self.replies_by_kind[kind.index()],
+            Reply::Encoded { kind, .. } => &mut self.replies_by_kind[kind.index()],
             Reply::Failed { error, .. } => &mut self.failed[error.index()],
         }
     }

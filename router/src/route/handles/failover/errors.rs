@@ -26,7 +26,7 @@ impl FailoverError {
     fn is(self, reply: ReplyRef<'_>) -> bool {
         let error = match reply {
             ReplyRef::Failed { error, .. } => error,
-            ReplyRef::Said { kind, .. } => {
+            ReplyRef::Encoded { kind, .. } => {
                 return matches!((self, kind), (Self::RemoteError, Kind::ServerError));
             }
         };

@@ -188,7 +188,7 @@ impl ReplicaServer {
             match Claim::ask(&self.handle, claim, cx).await {
                 Ok(claim) => return Ok(Some(claim)),
                 Err(failed @ Reply::Failed { .. }) => return Err(failed),
-                Err(Reply::Said { .. }) => {}
+                Err(Reply::Encoded { .. }) => {}
             }
         }
         self.delete(request, cx).await.map(|()| None)
@@ -237,7 +237,7 @@ impl ReplicaServer {
             None => return Ok(Found::Unknown),
         };
         if u64::try_from(ttl).is_ok_and(|ttl| ttl <= LEASE.as_secs())
-            && let (Some(look), Some(give_back)) = (request.look(), request.give_back(cas))
+            && let (Some(look), Some(give_back)) = (request.read_metadata(), request.give_back(cas))
         {
             let reply = self.ask(&Rc::new(look), cx).await;
             if reply.meta_flag(b'f') == Some(CLAIM_FLAGS.into()) && reply.meta_flag(b's') == Some(0) {
@@ -341,7 +341,7 @@ struct ReplicatedPoolRoute {
 fn may_have_done(reply: &Reply) -> bool {
     match reply {
         Reply::Failed { error, .. } => error.may_have_been_done(),
-        Reply::Said { .. } => false,
+        Reply::Encoded { .. } => false,
     }
 }
 

@@ -214,7 +214,7 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
     {
         reply = cx.ask(direct, &Rc::new(first)).await;
         if reply.kind() == Kind::Stored {
-            reply = Reply::Said {
+            reply = Reply::Encoded {
                 kind: Kind::Number,
                 bytes: format!("{number}\r\n").into(),
             };
@@ -244,7 +244,7 @@ async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> R
 async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if reply.has_won_stale_item()
-        && let Some(look) = request.look()
+        && let Some(look) = request.read_metadata()
         && let item = cx.ask(direct, &Rc::new(look)).await
         && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
     {
@@ -266,7 +266,7 @@ async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> 
 async fn debug(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if let Some((_, 0..=CLAIM_MAX)) = reply.inspected()
-        && let Some(look) = request.look()
+        && let Some(look) = request.read_metadata()
         && peek(direct, &Rc::new(look), cx).await.is_claim()
     {
         return Reply::nothing(request);

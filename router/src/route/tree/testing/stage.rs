@@ -210,7 +210,7 @@ fn reply(said: &str, expect: ReplyFormat) -> Reply {
         (Response::End, ReplyFormat::Retrieval) => Kind::Miss,
         (response, expect) => Kind::of(response, expect).expect("a reply to the request"),
     };
-    Reply::Said {
+    Reply::Encoded {
         kind,
         bytes: bytes.into(),
     }
@@ -218,7 +218,7 @@ fn reply(said: &str, expect: ReplyFormat) -> Reply {
 
 fn tell(reply: ReplyRef<'_>) -> String {
     match reply {
-        ReplyRef::Said { bytes, .. } => String::from_utf8_lossy(bytes).replace("\r\n", "~"),
+        ReplyRef::Encoded { bytes, .. } => String::from_utf8_lossy(bytes).replace("\r\n", "~"),
         ReplyRef::Failed { error, .. } => error.name().to_owned(),
     }
 }

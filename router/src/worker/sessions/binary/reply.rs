@@ -38,7 +38,7 @@ pub(crate) fn quiet_gets(out: &mut Vec<u8>, retrieval: &Multiget) {
 
 fn write(out: &mut Vec<u8>, tag: Tag, key: &[u8], reply: ReplyRef<'_>) {
     let (kind, bytes) = match reply {
-        ReplyRef::Said { kind, bytes } => (kind, bytes),
+        ReplyRef::Encoded { kind, bytes } => (kind, bytes),
         ReplyRef::Failed {
             gets: FailureReply::Miss,
             ..
@@ -229,7 +229,7 @@ mod tests {
             ),
         ] {
             let bytes = sent.replace('~', "\r\n");
-            let reply = ReplyRef::Said {
+            let reply = ReplyRef::Encoded {
                 kind,
                 bytes: bytes.as_bytes(),
             };
