@@ -7,7 +7,7 @@
 /// ([`Step::Reject`](crate::Step::Reject)) or not ([`Step::Close`](crate::Step::Close)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ProtocolError {
-    /// No such command.
+    /// The command's name is not known.
     #[error("unknown command")]
     UnknownCommand,
     /// Missing or malformed arguments, or a key that is too long.

@@ -24,7 +24,7 @@ impl Exptime {
     /// The largest exptime still read as "seconds from now": 30 days (protocol.txt, "Expiration times").
     pub const RELATIVE_MAX: i64 = 60 * 60 * 24 * 30;
 
-    /// Never expires.
+    /// The exptime of an item that never expires.
     pub const NEVER: Self = Self(0);
 
     /// Converts the exptime to an expiry, given the current time `now`.

@@ -15,7 +15,7 @@ pub enum KeyError {
     /// The key is empty.
     #[error("a key needs at least one byte")]
     Empty,
-    /// More than [`Key::MAX_LEN`] bytes.
+    /// The key has more than [`Key::MAX_LEN`] bytes.
     #[error("a key of {len} bytes is over the limit of {max}", max = Key::MAX_LEN)]
     TooLong {
         /// The length of the rejected key, in bytes.
@@ -30,7 +30,7 @@ impl<'a> Key<'a> {
     /// Creates a key from 1 to 250 bytes.
     ///
     /// # Errors
-    /// [`KeyError`] if `bytes` is empty or too long.
+    /// Returns [`KeyError`] if `bytes` is empty or too long.
     #[inline]
     pub const fn new(bytes: &'a [u8]) -> Result<Self, KeyError> {
         match bytes.len() {

@@ -11,21 +11,21 @@ use crate::scan::{self, Blank, Positions};
 /// One request of a client, borrowing from the input (protocol.txt, "Commands").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request<'a> {
-    /// `get`, `gets`, `gat`, `gats`.
+    /// A retrieval command: `get`, `gets`, `gat` or `gats`.
     Get(Get<'a>),
-    /// `set`, `add`, `replace`, `append`, `prepend`, `cas`.
+    /// A storage command: `set`, `add`, `replace`, `append`, `prepend` or `cas`.
     Store(Store<'a>),
-    /// `delete`.
+    /// The command `delete`.
     Delete(Delete<'a>),
-    /// `incr`, `decr`.
+    /// The command `incr` or `decr`.
     Arith(Arith<'a>),
-    /// `touch`.
+    /// The command `touch`.
     Touch(Touch<'a>),
-    /// `flush_all`.
+    /// The command `flush_all`.
     FlushAll(FlushAll),
-    /// `version`; its arguments are ignored.
+    /// The command `version`. Its arguments are ignored.
     Version,
-    /// `verbosity`.
+    /// The command `verbosity`.
     Verbosity(Verbosity),
     /// `stats` with its trimmed arguments, which are empty for plain `stats`.
     Stats(&'a [u8]),
@@ -33,17 +33,17 @@ pub enum Request<'a> {
     Quit,
     /// An admin command, such as `shutdown` or `lru_crawler`.
     Admin(Admin<'a>),
-    /// `mg`.
+    /// The meta get command, `mg`.
     MetaGet(meta::Get<'a>),
-    /// `ms`.
+    /// The meta set command, `ms`.
     MetaSet(meta::Set<'a>),
-    /// `md`.
+    /// The meta delete command, `md`.
     MetaDelete(meta::Delete<'a>),
-    /// `ma`.
+    /// The meta arithmetic command, `ma`.
     MetaArith(meta::Arith<'a>),
     /// `mn`: the server replies `MN` and immediately sends all earlier replies.
     MetaNoop,
-    /// `me`.
+    /// The meta debug command, `me`.
     MetaDebug(meta::Debug<'a>),
 }
 
@@ -97,7 +97,7 @@ pub struct Store<'a> {
     pub flags: u32,
     /// The item's expiry. `append` and `prepend` ignore it.
     pub exptime: Exptime,
-    /// The value, any bytes.
+    /// The value to store, which may contain any bytes.
     pub data: &'a [u8],
     /// Whether the command has `noreply`, so that the server sends no reply.
     pub noreply: bool,
@@ -195,21 +195,21 @@ pub struct Admin<'a> {
 /// The name of an admin command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum AdminVerb {
-    /// `cache_memlimit MB`.
+    /// The command `cache_memlimit MB`, which changes the memory limit.
     CacheMemlimit,
-    /// `shutdown [graceful]`.
+    /// The command `shutdown [graceful]`.
     Shutdown,
-    /// `lru_crawler …`.
+    /// The command `lru_crawler`, with any subcommand.
     LruCrawler,
-    /// `lru …`.
+    /// The command `lru`, with any subcommand.
     Lru,
-    /// `slabs …`.
+    /// The command `slabs`, with any subcommand.
     Slabs,
-    /// `watch …`.
+    /// The command `watch`, which streams log events.
     Watch,
-    /// `refresh_certs`.
+    /// The command `refresh_certs`, which reloads the TLS certificates.
     RefreshCerts,
-    /// `extstore …`.
+    /// The command `extstore`, with any subcommand.
     Extstore,
     /// `config get cluster`: ElastiCache's auto discovery, which memcached itself does not have.
     Config,

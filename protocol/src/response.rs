@@ -15,24 +15,24 @@ pub enum Response<'a> {
         flags: u32,
         /// The cas unique, present in replies to `gets` and `gats`.
         cas: Option<u64>,
-        /// The value.
+        /// The item's value.
         data: &'a [u8],
     },
     /// `END`: the last line of the reply to a retrieval, `stats` or a key dump.
     End,
-    /// `STORED`.
+    /// The reply `STORED`: the item was stored.
     Stored,
-    /// `NOT_STORED`.
+    /// The reply `NOT_STORED`: the condition of a storage command was not met.
     NotStored,
     /// `EXISTS`: a `cas` failed because the item's cas unique has changed.
     Exists,
-    /// `NOT_FOUND`.
+    /// The reply `NOT_FOUND`: there is no item with this key.
     NotFound,
-    /// `DELETED`.
+    /// The reply `DELETED`: the item was deleted.
     Deleted,
-    /// `TOUCHED`.
+    /// The reply `TOUCHED`: the item has its new expiry.
     Touched,
-    /// `OK`.
+    /// The reply `OK`: a command such as `flush_all` succeeded.
     Ok,
     /// A bare number: the answer to `incr` and `decr`.
     Number(u64),

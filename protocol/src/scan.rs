@@ -8,8 +8,8 @@ pub(crate) trait Class {
     /// the class set.
     fn marks(word: u64) -> u64;
 
-    /// A cheaper `marks` in which only the lowest set bit is reliable, because subtraction borrows into the
-    /// higher bytes.
+    /// Finds the first of the eight bytes in `word` that belongs to the class, more cheaply than `marks`.
+    /// Only the lowest set bit of the result is reliable, because subtraction borrows into the higher bytes.
     fn first_mark(word: u64) -> u64;
 
     /// Whether a byte is of the class.
@@ -60,7 +60,7 @@ impl Class for NoText {
     }
 }
 
-/// The byte repeated eight times.
+/// Returns a 64-bit word that has this byte in all eight positions.
 const fn repeat(byte: u8) -> u64 {
     u64::from_le_bytes([byte; 8])
 }

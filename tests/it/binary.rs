@@ -21,11 +21,12 @@ const SILENCE: Duration = Duration::from_millis(80);
 /// One element of a frame in the test vector file.
 enum Piece {
     Byte(u8),
-    /// `??`: any byte.
+    /// `??` in a test vector matches any byte.
     Any,
-    /// `[c1]`: a cas unique, remembered by its name.
+    /// A name such as `[c1]` in a test vector stands for a cas unique, which the test remembers under that
+    /// name.
     Cas(String),
-    /// `[fill N]`: N bytes of `x`.
+    /// `[fill N]` in a test vector stands for N bytes of `x`.
     Fill(usize),
     /// `[stats]`: any number of STAT frames with a key, ended by one without a key.
     Stats,

@@ -129,7 +129,8 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
     lead_to(&primary, &first);
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let more = ["--sharded", &node.addr().to_string()];
-    // A repeated delete of the whole table would remove the keys of the last step.
+    // Turn off repeated deletes. A repeated delete of the whole table would remove the keys that the test
+    // stores in its last step.
     let rules = "repeat_after = '0s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
     let running = router(folder.path(), 0, rules, &more, &url(Kind::Postgres, &primary));
     wait_for_a_reader(std::slice::from_ref(&running));
@@ -185,7 +186,8 @@ fn the_router_confirms_no_synchronous_commit_and_its_slot_advances() {
     let end = sql.query("SELECT pg_current_wal_flush_lsn()").concat();
     expect_left(&router, &["user:1"], &["user:2"]);
     eventually(PATIENCE, "the slot advances", || {
-        // PostgreSQL counts only replicas that report a flush position.
+        // The router must not report a flush position, because PostgreSQL would then count it as a
+        // synchronous replica.
         assert_eq!(
             sql.query("SELECT count(flush_lsn) FROM pg_stat_replication"),
             ["0"]

@@ -111,7 +111,7 @@ impl Applications {
         }
     }
 
-    /// Waits until a number of rows have changed.
+    /// Waits until the simulated applications have changed `updates` more rows.
     #[track_caller]
     fn go_on(&self, updates: u64) {
         let until = self.updates.load(Ordering::Relaxed) + updates;

@@ -124,7 +124,7 @@ fn the_database_is_verified(kind: Kind) {
         };
         let [root, stranger] = ["root.pem", "stranger.pem"].map(cert);
 
-        // The certificate is for localhost and 127.0.0.1.
+        // The database's certificate is valid for localhost and 127.0.0.1.
         for (host, settings, more) in [
             ("localhost", format!("sslrootcert={root}"), vec![]),
             (

@@ -41,7 +41,7 @@ fn a_router_drains_under_load_and_exits_with_0() {
     drains(cluster.router.as_mut().expect("a router"));
 }
 
-/// Requests that were all sent before the signal are all answered.
+/// Checks that a stopping process answers all requests that were sent before the signal.
 fn what_was_asked_is_answered(process: &mut Process) {
     let mut client = Client::connect(process.addr());
     client.set("k", vec![b'x'; 100_000]);

@@ -30,7 +30,8 @@ fn kill_and_restart_under_load(layout: Layout) {
     tally.assert_sound();
     assert_eq!(tally.closed, 0, "the router closed connections: {tally:?}");
     assert!(tally.hits > 0 && tally.stored > 0, "{tally:?}");
-    // One server in four is gone for a third of the run.
+    // Only a limited share of the requests may fail, because one server in four is down for a third of the
+    // run.
     assert!(
         tally.error_count() < tally.requests() / 4,
         "more errors than a dead quarter explains: {tally:?}"

@@ -57,7 +57,7 @@ fn a_hanging_server_gets_one_request_and_costs_one_timeout() {
     let waited = asked.elapsed();
     assert!(waited >= TIMEOUT && waited < 2 * TIMEOUT, "{waited:?}");
     let mut asked = hung.asked();
-    // The router asks for the kind of server on a connection of its own.
+    // Ignore the `stats` request with which the router detects the kind of server, on a separate connection.
     asked.retain(|line| line != "stats");
     assert_eq!(asked, ["get a"]);
 }

@@ -114,7 +114,8 @@ fn items_on_flash_are_counted_from_the_start() {
     }
     stop(&mut node);
 
-    // A router drops the pending deletes of a restarted node that reports no items.
+    // The restarted node must count its items on flash. A router drops the pending deletes of a restarted
+    // node that reports no items.
     let node = start(folder.path(), &[]);
     let mut client = Client::connect(node.addr());
     assert_eq!(client.stat("curr_items"), 3);
@@ -129,7 +130,7 @@ fn items_on_flash_are_counted_from_the_start() {
     assert_eq!(client.stat("curr_items"), 2);
 }
 
-/// The contents id, the generation, and whether items were restored.
+/// Returns the id of the node's contents, their generation, and whether the node restored items at its start.
 fn identity(node: &Process) -> [u64; 3] {
     let mut client = Client::connect(node.addr());
     ["contents_id", "contents_generation", "contents_restored"].map(|name| client.stat(name))

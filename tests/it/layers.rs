@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// Folders whose `mod.rs` lists layers, as their crate's `src` folder and their module path.
 const LAYERED_FOLDERS: [(&str, &[&str]); 1] = [("router/src", &["route"])];
 
-/// Whether the imports of test code count.
+/// Whether the check of layers also looks at the imports of test code.
 #[derive(Clone, Copy, PartialEq)]
 enum TestCode {
     Checked,
@@ -135,7 +135,7 @@ impl Modules {
             self.0
                 .contains_key(&[folder, std::slice::from_ref(name)].concat())
         };
-        // The module behind each name that the folder's own file imports.
+        // For each name that the folder's `mod.rs` imports, find the submodule that defines it.
         let own = paths_in(&self.0[folder], folder, "use ");
         let own = own.iter().filter_map(|path| path.strip_prefix(folder));
         let passed_on: BTreeMap<_, _> = own.filter_map(|path| path.last().zip(path.first())).collect();
@@ -162,7 +162,7 @@ impl Modules {
         imports
     }
 
-    /// Lists each import between the modules of `folder` that does not go to an earlier paragraph.
+    /// Lists each import between the modules of `folder` that does not go to a lower layer.
     fn upward_imports(&self, folder: &[&str]) -> Vec<String> {
         let folder: ItemPath = folder.iter().map(|name| (*name).to_owned()).collect();
         let paragraphs = self.0[&folder].split("\n\n").enumerate();
@@ -211,7 +211,7 @@ fn reaches(imports: &Imports, start: &String, goal: &String) -> bool {
     seen.contains(goal)
 }
 
-/// The start of the tests at the end of a file.
+/// The text with which the test module at the end of a source file begins.
 const INLINE_TESTS: &str = "#[cfg(test)]\nmod tests {";
 
 /// Removes the comments and, if asked, the test modules.
@@ -237,7 +237,8 @@ fn declared_module(line: &str) -> Option<&str> {
     (visibility.is_empty() || visibility.starts_with("pub")).then_some(name)
 }
 
-/// The paths in the code of `module` that begin with `start`, each from the crate's root.
+/// Finds the paths in the code of `module` that begin with `start`, and returns each as a full path from the
+/// crate's root.
 fn paths_in(code: &str, module: &[String], start: &str) -> Vec<ItemPath> {
     let mut paths = Vec::new();
     for (at, _) in code.match_indices(start) {
@@ -252,13 +253,14 @@ fn is_in_name(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// Reads `a::{b, c::d}` at the start of `text`, and adds each of its paths behind `path`. Returns the rest.
+/// Parses a `use` tree such as `a::{b, c::d}` at the start of `text`, and collects each of its paths,
+/// prefixed with `path`. Returns the remaining text.
 fn read_tree<'t>(text: &'t str, mut path: ItemPath, paths: &mut Vec<ItemPath>) -> &'t str {
     let text = text.trim_start();
     if let Some(mut rest) = text.strip_prefix('{') {
         loop {
             rest = read_tree(rest, path.clone(), paths);
-            // Skip `*` and `as NAME`.
+            // Skip a glob (`*`) or a rename (`as NAME`) in the `use` tree.
             let end = rest.find([',', '}']).expect("the end of the braces");
             let is_last = rest[end..].starts_with('}');
             rest = &rest[end + 1..];

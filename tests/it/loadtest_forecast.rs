@@ -14,7 +14,7 @@ use tests::{
 
 use crate::router_tls::cert;
 
-/// Clients that read 300 keys until they are dropped.
+/// Client processes that keep reading 300 keys until this value is dropped.
 struct Traffic(Child);
 
 impl Traffic {
@@ -55,7 +55,8 @@ fn loadtest(args: &[&[&str]], expected: i32) -> String {
         .join(" ")
 }
 
-/// On a busy machine, servers drop events, and `forecast` then refuses the recording.
+/// Sets the count of lost events in a recording to 0. On a busy machine, servers drop `watch` events, and
+/// `forecast` would then refuse the recording.
 fn forgive_lost_events(recording: &str) {
     let text = fs::read_to_string(recording).expect("the recording");
     let lines = text.lines().map(|line| match line.split_once(" lost=") {

@@ -19,7 +19,8 @@ fn rounds() -> u64 {
     wanted.unwrap_or(300)
 }
 
-/// Pieces that real requests are made of, so that the noise gets past the first byte.
+/// Keywords and other pieces of real requests. Random input is built from them, so that the parser does not
+/// reject it at the first byte.
 const WORDS: &[&str] = &[
     "get",
     "gets",
@@ -263,7 +264,8 @@ fn announced_lengths_cost_nothing(cluster: &Cluster, process: &Process) {
             1 => b"ms k 1000000 T0\r\nx",
             2 => b"set k 0 0 2000000000\r\nx",
             3 => b"append k 0 0 900000\r\nx",
-            // APPEND in the binary protocol, with a key of one byte and almost a mebibyte to come.
+            // A binary APPEND that announces a key of one byte and a value of almost 1 MiB, which is never
+            // sent.
             _ => b"\x80\x0e\0\x01\0\0\0\0\0\x0f\0\0\0\0\0\0\0\0\0\0\0\0\0\0kx",
         };
         client.send(line);
@@ -324,7 +326,7 @@ fn a_router_survives_a_thousand_hang_ups() {
 fn a_frame_with_impossible_lengths_closes_its_connection() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
     let mut client = cluster.client();
-    // NOOP, and a GET whose header announces four gigabytes.
+    // Send a NOOP, and then a GET whose header announces a body of 4 GB.
     let mut request = vec![0x80, 0x0a];
     request.extend([0; 22]);
     request.extend([

@@ -238,7 +238,8 @@ fn no_router_reads_a_key_that_another_router_deleted() {
             let reply = reads.try_set(&key(index), 0, b"third").expect("a reply");
             lost += u32::from(reply != "STORED" || reads.get(&key(index)).is_none());
         }
-        // memcached cannot fence the dead router's connection, so the keys of its unanswered sets stay in doubt.
+        // memcached cannot be told to ignore the dead router's connection, so its unanswered sets may still
+        // be executed. Their keys may therefore stay unreadable.
         let in_doubt = scrape::sum(
             &scrape::metrics(reader.admin()),
             "router_invalidations_in_doubt",

@@ -1,5 +1,5 @@
-//! A fault costs only the keys that it touches, and no fault of a router, a connection or the coordinator brings
-//! an old value back.
+//! Tests that a fault causes misses only for the keys that it affects, and that no fault of a router, a
+//! connection or the coordinator brings an old value back.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -16,7 +16,7 @@ use tests::{
 const PATIENCE: Duration = Duration::from_secs(60);
 const KEYS: usize = 30;
 
-/// A server behind a proxy, for `cache-node` and for memcached if it is installed.
+/// Starts each kind of server behind a fault proxy: `cache-node`, and memcached if it is installed.
 fn servers() -> impl Iterator<Item = (Process, FaultProxy)> {
     let programs = [Program::CacheNode, Program::Memcached].into_iter();
     let installed = programs.filter(|program| match program.locate() {
@@ -39,7 +39,7 @@ fn router(state: &Path, args: &[&str]) -> Process {
     Process::start(Program::Router, &[&common, args].concat())
 }
 
-/// A router that coordinates, and one that reaches it through a proxy.
+/// Two routers. The first is the coordinator, and the second reaches it through a fault proxy.
 struct Pair {
     first: Process,
     second: Process,
@@ -113,7 +113,8 @@ fn await_metric(router: &Process, name: &str, expected: f64) {
     });
 }
 
-/// Sends `set price old` over a connection that stands still.
+/// Sends `set price old` through a router whose connection to the server is stalled, and checks that the set
+/// fails.
 fn set_stalls(router: &Process) {
     let reply = Client::connect(router.addr())
         .try_set("price", 0, b"old")
@@ -121,7 +122,8 @@ fn set_stalls(router: &Process) {
     assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
 }
 
-/// Lets the stalled write go, and checks that the router never returns it.
+/// Resumes the stalled connection, so that the delayed set may reach the server. Checks that the router never
+/// returns that set's value.
 fn release(server: &Process, link: &FaultProxy, router: &Process) {
     let mut direct = Client::connect(server.addr());
     let connections = direct.stat("curr_connections");
@@ -204,7 +206,7 @@ fn notices_pass_through_the_servers_while_the_coordinator_is_away() {
         for number in 0..KEYS {
             store(&pair.first, &format!("user:{number}"), "new");
         }
-        // The router that has the pending deletes cannot send them.
+        // Freeze the router that holds the pending deletes, so that only the other router can carry them out.
         pair.first.freeze();
         link.set(Fault::None);
         let [mut client, mut direct] = [&pair.second, &server].map(|process| Client::connect(process.addr()));

@@ -134,7 +134,8 @@ fn an_unreachable_or_wrong_coordinator_is_reported_and_a_new_router_is_not_ready
         // the same one.
         assert_eq!(post(&router, r#""other=127.0.0.1:1""#, ""), 202);
         uses(&router, &["n0"]);
-        // Its own list may not be the cluster's, so it must not acknowledge any write.
+        // A router without its coordinator may have an outdated server list, so it must not acknowledge any
+        // write.
         assert_eq!(scrape::get(router.admin(), "/readyz").0, 503);
         let refused = Client::connect(router.addr()).ask("delete k");
         assert!(refused.contains("does not reach its coordinator"), "{refused}");

@@ -98,7 +98,7 @@ fn three_thousand_requests_are_answered_in_order_through_a_router_over_memcached
     holds_in_order(Against::RouterOverMemcached);
 }
 
-/// One get of many keys, spread over every server.
+/// Checks the reply to one multiget whose keys are spread over all servers.
 fn multiget_holds(against: Against) {
     let cluster = match against.start() {
         Ok(cluster) => cluster,

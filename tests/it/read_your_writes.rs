@@ -160,7 +160,7 @@ const ROUTES: &[(&str, &str)] = &[
         "WarmUpRoute",
         r#"{"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B"}"#,
     ),
-    // Combinations of route handles that each send extra requests of their own.
+    // The following routes combine handles that each send extra requests of their own.
     (
         "near",
         r#"{"type": "NearCacheRoute", "admit": "all", "target": {"type": "CoalesceRoute", "target": "ReplicatedPoolRoute|ABC"}}"#,

@@ -1,4 +1,5 @@
-//! A router serves only what its record says, and a restart continues where the record stands.
+//! Tests that a router follows its saved record of a server change, and continues from that record after a
+//! restart.
 
 use std::{fs, path::Path};
 
@@ -18,7 +19,7 @@ use tests::{
 use crate::operator_mistakes::{PATIENCE, nodes, post, router, says, uses};
 use crate::rejoining_servers::{KEYS, list, read, write};
 
-/// The keys that [`write`] leaves with a value.
+/// The number of keys that still have a value after [`write`].
 const STORED: usize = KEYS - KEYS / 3;
 const AT_REST: &str = r#""phase":"steady""#;
 
@@ -58,7 +59,8 @@ fn a_broken_connection_to_either_server_does_not_end_the_copying() {
         let links = [0, 1].map(|at| FaultProxy::start(servers[at].addr()));
         let router = router(&["--sharded", &format!("old={}", links[0].addr())]);
         write(&mut Client::connect(router.addr()), "kept");
-        // More than any probe gets, and less than the replies of a copy.
+        // Cut the link after 4,000 bytes of replies. No health probe gets that many, so the cut happens while
+        // keys are being copied.
         links[broken].cut_after(Side::Server, 4000);
         post(&router, &format!(r#""new={}""#, links[1].addr()), "");
         uses(&router, &["new"]);
@@ -201,7 +203,7 @@ fn routes_that_move_keys_wait_until_all_routers_have_them() {
     }
 }
 
-/// A copy of a state folder that `tests/stored/router/README.md` describes.
+/// Copies one of the saved state folders that `tests/stored/router/README.md` describes.
 fn stored(name: &str) -> TempDir {
     let folder = TempDir::new().expect("a scratch folder");
     let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -240,7 +242,7 @@ fn changes_that_earlier_processes_have_stored_continue() {
     ] {
         let folder = stored(name);
         let router = router(&[args, &["--state", &folder.path().display().to_string()]].concat());
-        // The servers do not run, so the copies do not end.
+        // The servers in the saved state are not running, so the router stays in the phase that copies keys.
         says(&router, r#""copied""#);
         let change = crate::operator_mistakes::change(&router);
         for pool in pools {

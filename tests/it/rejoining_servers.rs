@@ -49,7 +49,7 @@ impl Pool {
         }
     }
 
-    /// Makes these servers the pool; returns once the router uses them.
+    /// Changes the pool to these servers, and returns once the router uses them.
     #[track_caller]
     fn change(&self, to: &[usize]) {
         let list = list(&self.servers, to);

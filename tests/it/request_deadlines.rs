@@ -62,7 +62,8 @@ fn requests_that_time_out_in_the_queue_never_reach_the_server() {
             other => Err(format!("{other:?}")),
         }
     });
-    // The router deletes the keys of all these sets, so only the node's count of bytes shows what it got.
+    // Check by the node's count of bytes read that the expired sets were never sent. The keys cannot show it,
+    // because the router deletes them all.
     let bytes_read = Client::connect(node.addr()).stat("bytes_read");
     let sent_max = (SETS - never_sent.len()) * VALUE_LEN_BYTES + VALUE_LEN_BYTES / 2;
     assert!(

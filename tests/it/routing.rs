@@ -237,7 +237,7 @@ fn a_clients_placement_is_proven_on_a_key_that_it_has_stored() {
 
 #[test]
 fn the_routers_own_commands_do_not_need_a_server() {
-    // Point the router at a port on which nothing listens.
+    // Give the router a server address on which nothing listens.
     let router = Process::start(Program::Router, &["--sharded", "127.0.0.1:1"]);
     let mut client = Client::connect(router.addr());
     client.expect_nothing_more();

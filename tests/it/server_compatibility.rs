@@ -18,7 +18,7 @@ const KEYS: usize = 300;
 /// The time limit for the router to use a server again.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Servers of one kind.
+/// A group of test servers that are all of the same kind.
 enum Servers {
     Memcached(Vec<Process>),
     Old(Vec<OldMemcached>),
@@ -200,8 +200,8 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
     }
 }
 
-/// Longer than the one second of idleness after which the router suspects that a firewall has dropped a
-/// connection.
+/// This pause is longer than the one idle second after which the router suspects that a firewall has dropped
+/// a connection.
 const IDLE: Duration = Duration::from_millis(1200);
 
 #[test]

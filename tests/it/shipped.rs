@@ -64,14 +64,14 @@ enum Ipv6 {
     Missing,
 }
 
-/// A machine with its own `/etc` and `/var`.
+/// A simulated machine with its own `/etc` and `/var`.
 struct Host {
     machine: Machine,
     ipv6: Ipv6,
     root: TempDir,
 }
 
-/// A program on a host. Dropping it ends the program and its children.
+/// A program that runs on a simulated machine. Dropping it ends the program and its children.
 struct Running<'h> {
     host: &'h Host,
     child: Child,
@@ -195,7 +195,8 @@ impl Running<'_> {
         });
     }
 
-    /// Waits until the program increments a counter. A router cannot answer that without a server.
+    /// Waits until the program answers a request that increments a counter. A router can do that only if it
+    /// reaches a server.
     fn serves(&mut self, address: &str) {
         self.answers(address, "ma counter N0 v\r\n", "VA ");
     }
@@ -257,7 +258,7 @@ fn each_program_starts_without_options() {
         assert_ne!(second.exit_code(), Some(0), "two nodes must not share a port");
         assert!(second.log().contains("another program"), "{}", second.log());
 
-        // A router has no default servers.
+        // A router without options must refuse to start, because it has no default servers.
         let mut router = host.program(Program::Router, "router");
         assert_eq!(router.exit_code(), Some(2));
         assert!(router.log().contains("--sharded"), "{}", router.log());
@@ -326,7 +327,7 @@ fn the_command_of_the_image_serves() {
     on_each_kernel(|[host]| host.hearth(&line).serves_everywhere(11211, Some(9111)));
 }
 
-/// `ExecStart` of a unit, with its variable expanded.
+/// Returns the `ExecStart` command line of a systemd unit, with its variable expanded.
 fn unit(name: &str) -> Vec<String> {
     let unit = shipped(&format!("systemd/{name}.service"));
     let variable = line_after(&unit, "Environment=").trim_matches('"');

@@ -138,7 +138,8 @@ fn greedy_requests(number: usize) -> Vec<u8> {
         ]
         .concat(),
         1 => {
-            // SET of the binary protocol with flags, expiry and a key of one byte; the last byte of its value is missing.
+            // Build a binary SET with flags, expiry and a key of one byte, but leave out the last byte of its
+            // value.
             let body = u32::try_from(VALUE + 9).expect("a short value").to_be_bytes();
             let mut frame = vec![0x80, 1, 0, 1, 8, 0, 0, 0];
             frame.extend(body);

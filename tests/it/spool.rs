@@ -355,7 +355,8 @@ fn other_routers_stop_reading_a_replica_with_pending_deletes() {
     }
     assert_eq!(replicas.metric(1, "router_replica_stale", 2), 1.0);
     assert_eq!(replicas.metric(1, "router_replica_readable", 2), 0.0);
-    // A router that starts now must see the notice about n2 before it reads from n2.
+    // A router that starts now must learn from the others that n2 has missed deletes, before it reads from
+    // n2.
     let list = (0..3).map(|replica| format!("n{replica}={}", replicas.nodes[replica].addr()));
     let list = list.collect::<Vec<_>>().join(",");
     let spool = replicas.folder().join("third");
@@ -383,7 +384,7 @@ fn other_routers_stop_reading_a_replica_with_pending_deletes() {
         replicas.await_paid(router, 2);
     }
     for key in &keys {
-        // Keys whose leader is n2 may miss, because the replay deleted them there.
+        // A key may miss if n2 is its first replica, because the pending deletes removed it there.
         let value = there.get(key);
         assert!(
             value.is_none() || value.as_deref() == Some(b"new"),

@@ -22,7 +22,7 @@ use tests::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Longer than a pending delete normally takes to be replayed to a responsive server.
+/// This time is longer than a pending delete normally takes to reach a responsive server.
 const READABLE_WITHIN: Duration = Duration::from_secs(3);
 
 /// A proxy that stalls a connection as soon as a request contains `old`, until the test releases it.

@@ -1,4 +1,5 @@
-//! Everything in the saved surface of the last release (`tests/surface/`) still exists. Additions pass, and removals fail.
+//! Checks that all flags, routes, metrics and settings of the last release, as saved in `tests/surface/`,
+//! still exist. Additions pass, and removals fail.
 
 use std::{collections::BTreeSet, fs, io::Read as _, path::Path, time::Duration};
 
@@ -10,7 +11,8 @@ use tests::{
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// No program knows this flag. It makes each probe end with a usage error, so a probe starts nothing.
+/// A flag that no program knows. A test adds it when it checks for another flag, so that the program ends
+/// with a usage error instead of starting.
 const UNKNOWN: &str = "--no-such-flag";
 
 /// Reads a file, by its path from `tests/`.

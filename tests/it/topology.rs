@@ -12,7 +12,7 @@ use tests::{
     scrape,
 };
 
-/// `[{"name":"n0","address":"127.0.0.1:1"},…]` of these servers.
+/// Formats these servers as JSON: `[{"name":"n0","address":"127.0.0.1:1"},…]`.
 fn servers_json(servers: &[(&str, &Process)]) -> String {
     let one =
         |(name, server): &(&str, &Process)| format!(r#"{{"name":"{name}","address":"{}"}}"#, server.addr());
@@ -51,7 +51,7 @@ fn key(index: usize) -> String {
     format!("key-{index}")
 }
 
-/// How many of `count` keys are found.
+/// Reads `count` keys, and returns how many of them hit.
 fn found(client: &mut Client, count: usize) -> usize {
     (0..count)
         .filter(|index| client.get(&key(*index)).is_some())

@@ -1,4 +1,4 @@
-//! The page of a cache-node.
+//! Tests the status page of a cache-node.
 
 use std::{
     net::SocketAddr,

@@ -1,4 +1,4 @@
-//! The page of a router, while a server of its fleet is lost and replaced.
+//! Tests the status page of a router while one of its servers is lost and replaced.
 
 use std::{
     net::SocketAddr,

@@ -98,7 +98,7 @@ impl Client {
         Ok(())
     }
 
-    /// The next `count` bytes.
+    /// Reads the next `count` bytes from the server.
     pub fn try_read_exact(&mut self, count: usize) -> io::Result<Vec<u8>> {
         while self.received.len() - self.at < count {
             self.fill()?;
@@ -112,7 +112,7 @@ impl Client {
         Ok(bytes)
     }
 
-    /// The next line, without its end (CRLF or a bare LF).
+    /// Reads the next line from the server, without its end (CRLF or a bare LF).
     pub fn try_read_line(&mut self) -> io::Result<Vec<u8>> {
         let mut scanned = self.at;
         loop {
@@ -239,7 +239,7 @@ impl Client {
             let Some(length) = length else {
                 return Err(io::Error::other(format!("header {text:?}")));
             };
-            // Values come in the order asked, each at most once.
+            // A multiget returns its values in the order of the requested keys, each at most once.
             let Some(place) = (values.len()..keys.len()).find(|place| keys[*place] == answered) else {
                 return Err(io::Error::other(format!("asked for {keys:?}, got {text:?}")));
             };
@@ -264,7 +264,7 @@ impl Client {
         }
     }
 
-    /// A data block of `length` bytes and the end of its line.
+    /// Reads a data block of `length` bytes and the line ending after it.
     fn try_read_data(&mut self, length: usize) -> io::Result<Vec<u8>> {
         let mut data = self.try_read_exact(length + 2)?;
         data.truncate(length);
@@ -297,7 +297,7 @@ impl Client {
         }
     }
 
-    /// `stats ARGS`: names and values, in the order of their names.
+    /// Sends `stats ARGS`, and returns the statistics by name.
     #[track_caller]
     pub fn stats(&mut self, args: &str) -> BTreeMap<String, String> {
         let request = format!("stats {args}").trim_end().to_owned() + "\r\n";
@@ -316,7 +316,7 @@ impl Client {
         }
     }
 
-    /// One counter of `stats`.
+    /// Returns one counter from the reply to `stats`.
     #[track_caller]
     pub fn stat(&mut self, name: &str) -> u64 {
         let stats = self.stats("");

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-/// Now, on the monotonic clock.
+/// Returns the current time of the monotonic clock.
 #[expect(clippy::disallowed_methods, reason = "the tests' clock")]
 pub fn now() -> Instant {
     Instant::now()

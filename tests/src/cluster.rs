@@ -10,9 +10,9 @@ use crate::{
 /// How the router uses its servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// Each key on one server.
+    /// Each key is stored on one server.
     Sharded,
-    /// Each key on every server.
+    /// Each key is stored on every server.
     Replicated,
 }
 
@@ -44,7 +44,7 @@ impl Cluster {
         }
     }
 
-    /// `count` servers behind a router.
+    /// Starts `count` servers and a router in front of them.
     #[track_caller]
     pub fn routed(layout: Layout, program: Program, count: usize, router_args: &[&str]) -> Self {
         let servers: Vec<Process> = (0..count)
@@ -62,7 +62,7 @@ impl Cluster {
         }
     }
 
-    /// Where a client connects.
+    /// The address to which clients of the test cluster connect.
     pub fn addr(&self) -> SocketAddr {
         self.router
             .as_ref()
@@ -96,7 +96,7 @@ impl Cluster {
     }
 }
 
-/// What a server of a test cluster is started with: one thread and little memory.
+/// The arguments for a server of a test cluster: one thread and little memory.
 fn server_args(program: Program) -> &'static [&'static str] {
     match program {
         Program::CacheNode | Program::Memcached | Program::CurrentMemcached => &["-m", "64", "-t", "1"],

@@ -41,7 +41,7 @@ impl Kind {
     }
 }
 
-/// Where clients find a database.
+/// The address at which clients connect to a test database.
 #[derive(Clone, Debug)]
 pub struct Address {
     kind: Kind,
@@ -300,7 +300,7 @@ impl Database {
         }
     }
 
-    /// A client with a connection of its own.
+    /// Opens a new client connection to the database.
     #[track_caller]
     pub fn client(&self) -> Sql {
         self.address().client()
@@ -339,7 +339,7 @@ impl Address {
         command
     }
 
-    /// A client with a connection of its own.
+    /// Opens a new client connection to the database.
     #[track_caller]
     pub fn client(&self) -> Sql {
         let mut command = self.client_command();

@@ -90,7 +90,7 @@ impl Etcd {
         });
     }
 
-    /// Writes a key.
+    /// Stores a value under a key in etcd.
     #[track_caller]
     pub fn put(&self, key: &str, value: &str) {
         let [key, value] = [key, value].map(|text| BASE64.encode(text));
@@ -103,7 +103,7 @@ impl Etcd {
     /// The TLS URL for a router's `--coordinator` flag.
     ///
     /// # Panics
-    /// If etcd was started without TLS.
+    /// Panics if etcd was started without TLS.
     pub fn secured_url(&self) -> String {
         let secured = self.secured.as_ref().expect("started so");
         format!("etcds://{}", secured.address)
@@ -119,7 +119,7 @@ impl Etcd {
         format!("etcd://{}", self.client)
     }
 
-    /// Sends `signal`.
+    /// Sends `signal` to the etcd process.
     #[track_caller]
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("it runs");

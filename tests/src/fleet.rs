@@ -176,7 +176,7 @@ impl Fleet {
         }
     }
 
-    /// The router, if it runs.
+    /// Returns the router's process, if it is running.
     pub fn router(&self, router: usize) -> Option<&Process> {
         self.routers[router].process.as_ref()
     }

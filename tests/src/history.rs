@@ -41,7 +41,7 @@ pub struct Since(u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Fresh,
-    /// The value is old, but its write got no reply and may have taken effect late.
+    /// The value is old, but the write that stored it got no reply, so that write may have taken effect late.
     Unanswered,
     Stale(String),
 }

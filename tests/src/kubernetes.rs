@@ -25,7 +25,7 @@ struct State {
     pods: Vec<Pod>,
 }
 
-/// The API, on loopback without TLS, as `kubectl proxy` offers it.
+/// A fake Kubernetes API on loopback without TLS, as `kubectl proxy` offers it.
 #[derive(Debug)]
 pub struct Api {
     address: SocketAddr,

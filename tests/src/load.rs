@@ -37,7 +37,7 @@ pub struct Plan {
     pub keys_per_get: usize,
     /// Share of single gets, sets and deletes that are meta commands.
     pub meta: f64,
-    /// Bytes of padding in a value, at most.
+    /// The maximum number of padding bytes in a generated value.
     pub padding: usize,
     pub seed: u64,
 }
@@ -67,13 +67,13 @@ pub struct Tally {
     pub deletes: u64,
     /// The number of error replies, by error text.
     pub errors: BTreeMap<String, u64>,
-    /// Connections that the other side closed.
+    /// The number of connections that the server or router closed.
     pub closed: u64,
-    /// Requests without an answer within the reply deadline.
+    /// The number of requests that got no reply before the deadline.
     pub hangs: u64,
-    /// Hits with a value that was never set.
+    /// The hits that returned a value that was never set.
     pub wrong: Vec<String>,
-    /// Hits older than the last acknowledged set of their key.
+    /// The number of hits whose value was older than the last acknowledged set of their key.
     pub stale: u64,
     pub slowest: Duration,
 }
@@ -119,7 +119,7 @@ impl Tally {
     }
 }
 
-/// Running workers.
+/// The running threads of the load generator.
 #[derive(Debug)]
 pub struct Load {
     stop: Arc<AtomicBool>,
@@ -349,14 +349,15 @@ impl Worker {
     }
 }
 
-/// `key:version:padding`, the padding made from the other two so that every byte can be checked.
+/// Builds the test value `key:version:padding`. The padding is derived from the key and the version, so that
+/// every byte can be checked.
 fn value(key: &str, version: u64, padding: usize) -> Vec<u8> {
     let head = format!("{key}:{version}:");
     let filler = head.bytes().cycle().take(padding);
     head.bytes().chain(filler).collect()
 }
 
-/// The version, if `data` is a value of `key` byte for byte.
+/// Returns the version of a test value, if `data` is exactly a value that was generated for `key`.
 fn version_of(key: &str, data: &[u8]) -> Option<u64> {
     let rest = data.strip_prefix(key.as_bytes())?.strip_prefix(b":")?;
     let end = rest.iter().position(|byte| *byte == b':')?;

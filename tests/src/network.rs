@@ -14,7 +14,7 @@ use std::{
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// A switch that every machine is plugged into.
+/// A simulated network switch to which every simulated machine is connected.
 pub struct Network {
     switch: Namespace,
 }

@@ -31,7 +31,7 @@ impl Release {
     }
 }
 
-/// A running server; it ends when this is dropped.
+/// A running imitation of an old memcached. It ends when this is dropped.
 #[derive(Debug)]
 pub struct OldMemcached {
     addr: SocketAddr,

@@ -15,7 +15,7 @@ const BLOCKS: u16 = 400;
 
 /// The ports that belong to one test process.
 struct Reserved {
-    /// A locked file for each block. The system unlocks them when the process ends.
+    /// A locked file for each reserved block of ports. The system unlocks them when the process ends.
     locks: Vec<File>,
     /// The ports of the newest block that are not yet handed out.
     left: Range<u16>,
@@ -29,7 +29,8 @@ impl Reserved {
 
     fn next_port(&mut self) -> u16 {
         loop {
-            // A probe by `bind` could leak into a child that another thread is starting, and block the port.
+            // Test a port by connecting to it, not by binding it. A bound socket could leak into a child
+            // process that another thread is starting, and block the port.
             let is_free = |port: &u16| TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).is_err();
             match self.left.find(is_free) {
                 Some(port) => return port,
@@ -42,7 +43,7 @@ impl Reserved {
         let user = rustix::process::geteuid().as_raw();
         let folder = std::env::temp_dir().join(format!("hearth-test-ports-{user}"));
         fs::create_dir_all(&folder).expect("a folder for the locks");
-        // Begin at a random block, so that a test seldom gets the ports of the one before it.
+        // Begin at a random block of ports, so that a test seldom gets the ports of the test before it.
         let start = rand::random_range(0..BLOCKS);
         let mut blocks = (0..BLOCKS).map(|step| FIRST_PORT + (start + step) % BLOCKS * BLOCK_PORTS);
         let locked = blocks.find_map(|first| {
@@ -72,7 +73,8 @@ mod tests {
 
     use super::Reserved;
 
-    /// Each `Reserved` stands for a process. Without locks, two of 100 would almost surely choose the same block.
+    /// The test simulates 100 processes that each reserve a block of ports. Without file locks, two of them
+    /// would almost surely choose the same block.
     #[test]
     fn processes_never_get_the_same_port() {
         let mut processes = [Reserved::NONE; 100];

@@ -45,7 +45,7 @@ pub enum Program {
 }
 
 impl Program {
-    /// The binary, or why there is none on this machine.
+    /// Returns the path of the program's binary, or the reason why this machine has none.
     pub fn locate(self) -> Result<PathBuf, String> {
         match self {
             Self::CacheNode => ours("cache-node"),
@@ -258,13 +258,13 @@ impl Process {
         self.program
     }
 
-    /// Where clients connect.
+    /// The address on which the process accepts clients.
     #[track_caller]
     pub fn addr(&self) -> SocketAddr {
         self.ready.tcp.expect("the process announced a tcp address")
     }
 
-    /// Where `/healthz` and `/metrics` are.
+    /// The address of the process's admin port, which serves `/healthz` and `/metrics`.
     #[track_caller]
     pub fn admin(&self) -> SocketAddr {
         self.ready.admin.expect("the process announced an admin address")
@@ -350,12 +350,12 @@ impl Process {
             * 1024
     }
 
-    /// Resident memory in bytes.
+    /// Returns the process's resident memory in bytes.
     pub fn rss(&self) -> u64 {
         self.memory("VmRSS")
     }
 
-    /// Open file descriptors.
+    /// Returns the number of file descriptors that the process has open.
     #[track_caller]
     pub fn fds(&self) -> usize {
         fs::read_dir(format!("/proc/{}/fd", self.child.id()))

@@ -107,7 +107,7 @@ impl Prometheus {
         }
     }
 
-    /// The values of an instant query, those that are numbers.
+    /// Runs an instant query in Prometheus, and returns those of its values that are numbers.
     pub fn query(&self, expression: &str) -> Result<Vec<f64>, String> {
         let data = self.ask("query", &[("query", expression)])?;
         let samples = data["result"].as_array().cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ impl Prometheus {
         self.label("__name__", "{__name__!=\"\"}").unwrap_or_default()
     }
 
-    /// Values of a label over the series that match.
+    /// Returns the values that a label has in the matching Prometheus series.
     pub fn label(&self, label: &str, series: &str) -> Result<Vec<String>, String> {
         let values = self.ask(&format!("label/{label}/values"), &[("match[]", series)])?;
         let values = values.as_array().cloned().unwrap_or_default();
@@ -149,7 +149,7 @@ fn hurried(text: &str) -> String {
     text.lines().map(hurry).collect()
 }
 
-/// Percent-encoded, all but letters and digits.
+/// Percent-encodes every character except letters and digits.
 fn encoded(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {

@@ -8,13 +8,13 @@ use std::{
 
 use crate::client::REPLY_DEADLINE;
 
-/// `GET path`: status and body.
+/// Sends `GET path` to an admin port, and returns the status and the body.
 #[track_caller]
 pub fn get(admin: SocketAddr, path: &str) -> (u16, String) {
     request(admin, "GET", path, "", "")
 }
 
-/// `POST path` with a JSON body: status and body.
+/// Sends `POST path` with a JSON body to an admin port, and returns the status and the body.
 #[track_caller]
 pub fn post(admin: SocketAddr, path: &str, json: &str) -> (u16, String) {
     request(admin, "POST", path, "", json)
@@ -70,7 +70,7 @@ fn dechunk(mut body: &str) -> String {
     joined
 }
 
-/// `/metrics` as `name{labels}` to value.
+/// Reads `/metrics`, and returns a map from `name{labels}` to value.
 #[track_caller]
 pub fn metrics(admin: SocketAddr) -> BTreeMap<String, f64> {
     let (status, body) = get(admin, "/metrics");

@@ -36,14 +36,14 @@ pub struct Case {
     skips: Vec<Subject>,
 }
 
-/// One line of a case.
+/// One line of a transcript's test case: a request or an expected reply.
 #[derive(Clone, Debug)]
 pub enum Step {
     Send(Vec<Piece>),
     Hear(Vec<Piece>),
 }
 
-/// A part of a line.
+/// A part of a line in a transcript: literal bytes, or a placeholder for a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     Bytes(Vec<u8>),
@@ -59,13 +59,13 @@ pub enum Piece {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     CacheNode,
-    /// A router, whatever is behind it.
+    /// The server under test is a router, whatever is behind it.
     Router,
-    /// Stock memcached of any version, also behind a router.
+    /// The server under test is stock memcached of any version, directly or behind a router.
     Memcached,
-    /// Stock memcached older than this, also behind a router.
+    /// The server under test is stock memcached older than this version, directly or behind a router.
     MemcachedBefore(Version),
-    /// Stock memcached of this version.
+    /// The server under test is stock memcached of exactly this version.
     MemcachedIs(Version),
 }
 
@@ -75,11 +75,11 @@ pub type Version = [u32; 3];
 /// How a transcript's requests are split into writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// Each request in one write, its reply awaited.
+    /// Each request is sent in one write, and its reply is awaited before the next request.
     Whole,
-    /// Each byte in its own write. Long data blocks use writes of an odd length.
+    /// Each byte of a request is sent in its own write. Long data blocks use writes of an odd length.
     Bytewise,
-    /// All requests in one write, then all replies.
+    /// All requests are sent in one write, and then all replies are read.
     Pipelined,
 }
 
@@ -136,13 +136,13 @@ fn skip(directive: &str) -> Option<Subject> {
     })
 }
 
-/// Reads `1.6.18`, and `1.6.18 something`.
+/// Parses a memcached version such as `1.6.18`, and ignores any words after it.
 pub fn version(text: &str) -> Option<Version> {
     let numbers = text.split(' ').next()?.split('.').map(|part| part.parse().ok());
     numbers.collect::<Option<Vec<u32>>>()?.try_into().ok()
 }
 
-/// Splits a line into bytes and `${…}`, undoing escapes.
+/// Splits a transcript line into literal bytes and `${…}` placeholders, and decodes its escapes.
 fn pieces(line: &str) -> Result<Vec<Piece>, String> {
     let mut pieces = Vec::new();
     let mut bytes = Vec::new();
@@ -177,7 +177,7 @@ fn pieces(line: &str) -> Result<Vec<Piece>, String> {
     Ok(pieces)
 }
 
-/// Undoes the escape that starts after the backslash; gives the rest of the line.
+/// Decodes the escape sequence that starts after a backslash, and returns the rest of the line.
 fn unescape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Result<&'a str, String> {
     let simple = [("r", b'\r'), ("n", b'\n'), ("t", b'\t'), ("0", 0), ("\\", b'\\')];
     for (letter, byte) in simple {

@@ -14,7 +14,7 @@ impl Identity {
     /// certificate of these CAs.
     ///
     /// # Errors
-    /// `provider` has no cipher suite for any of `versions`.
+    /// Fails if `provider` has no cipher suite for any of `versions`.
     pub fn server_config(
         &self,
         clients: Option<&(Authorities, Presence)>,

@@ -22,7 +22,7 @@ impl Authorities {
     /// Loads CA certificates from a PEM file.
     ///
     /// # Errors
-    /// The file cannot be read, or has no usable CA certificate.
+    /// Fails if the file cannot be read, or has no usable CA certificate.
     pub fn load(file: &Path) -> Result<Self, Error> {
         Self::of(file, certificates(file)?)
     }
@@ -30,7 +30,7 @@ impl Authorities {
     /// Uses the last certificate of our own chain as the CA. This is for setups that configure no CA file.
     ///
     /// # Errors
-    /// The file cannot be read, or has no usable CA certificate.
+    /// Fails if the file cannot be read, or has no usable CA certificate.
     pub fn behind(chain_file: &Path) -> Result<Self, Error> {
         let last = certificates(chain_file)?.pop();
         Self::of(chain_file, last.into_iter().collect())

@@ -34,7 +34,7 @@ impl Identity {
     /// Loads the certificate chain and the private key.
     ///
     /// # Errors
-    /// A file cannot be used, or the key does not match the certificate.
+    /// Fails if a file cannot be used, or if the key does not match the certificate.
     pub fn load(chain_file: &Path, key_file: &Path, format: KeyFormat) -> Result<Self, Error> {
         let chain = certificates(chain_file)?;
         let key = match format {

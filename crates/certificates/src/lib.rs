@@ -27,7 +27,7 @@ pub enum Error {
     /// The file cannot be read, or has no certificate or key.
     #[error("{path}: {why}")]
     File {
-        /// The file.
+        /// The path of the certificate or key file.
         path: PathBuf,
         /// What is wrong with the file.
         why: String,
@@ -37,9 +37,9 @@ pub enum Error {
         "the private key in {key} does not match the certificate in {chain}; use the key that the certificate was made for"
     )]
     Mismatch {
-        /// The file of the certificate.
+        /// The path of the certificate file.
         chain: PathBuf,
-        /// The file of the key.
+        /// The path of the private key file.
         key: PathBuf,
     },
 }

@@ -74,7 +74,7 @@ impl Page<'_> {
     /// Renders the whole HTML page. The page's script gets `data` by calling `pageData()`.
     ///
     /// # Panics
-    /// If `data` cannot be written as JSON: a map has keys that are not text.
+    /// Panics if `data` cannot be written as JSON, because a map has keys that are not text.
     #[must_use]
     pub fn html(&self, data: &impl Serialize) -> String {
         let style = format!("{STYLE}{}", self.style);

@@ -6,7 +6,7 @@ use protocol::{Request, Response};
 /// The set of replies that are valid for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyFormat {
-    /// VALUE blocks and END.
+    /// The reply to a get: VALUE blocks and END.
     Retrieval,
     Store,
     Delete,

@@ -22,7 +22,7 @@ pub(super) fn is_yaml(text: &str) -> bool {
 /// Converts YAML text to JSON text.
 ///
 /// # Errors
-/// Invalid YAML, or YAML with no JSON equivalent, with its line.
+/// Returns a message with the line number if the YAML is invalid or has no JSON equivalent.
 pub(super) fn json(text: &str) -> Result<String, String> {
     let mut writer = Writer::default();
     if let Some(node) = yaml::read(text)? {
@@ -73,7 +73,7 @@ fn quoted(value: &str) -> String {
     serde_json::Value::from(value).to_string()
 }
 
-/// Builds the JSON text.
+/// Builds the JSON text for a YAML configuration.
 #[derive(Default)]
 struct Writer {
     json: String,

@@ -54,7 +54,8 @@ fn ranges(fields: &mut Map<String, Value>, vars: &Value) -> Result<(), ConfigErr
         let Some(name) = fields.get(named_by).and_then(Value::as_str) else {
             continue;
         };
-        // Key fractions may be grouped under `key_fractions`, by a shorter name.
+        // The file of runtime variables may group key fractions under `key_fractions`, where their names lack
+        // the prefix `key_fraction_range_`.
         let short = name.strip_prefix("key_fraction_range_").unwrap_or(name);
         let range = match vars
             .get("key_fractions")

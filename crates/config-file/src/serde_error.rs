@@ -1,4 +1,4 @@
-//! Turns serde's complaints into messages for the person who wrote the file.
+//! Turns serde's errors into messages for the person who wrote the configuration file.
 
 use std::fmt::Display;
 

@@ -1,4 +1,5 @@
-//! Reads YAML into a tree whose values know their lines. The router's own files and twemproxy's both pass here.
+//! Parses YAML into a tree in which each value has its line number. It reads both the router's files and
+//! twemproxy's.
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
 
@@ -33,7 +34,7 @@ pub(super) struct Entry {
 /// Reads one document. Returns `None` if the text has only comments.
 ///
 /// # Errors
-/// Invalid YAML, an alias, or a name that is no scalar, with its line.
+/// Returns a message with the line number for invalid YAML, for an alias, and for a key that is not a scalar.
 pub(super) fn read(text: &str) -> Result<Option<Node>, String> {
     let text = text
         .trim_start_matches('\u{feff}')

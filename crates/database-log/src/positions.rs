@@ -119,7 +119,8 @@ impl Positions {
         state.finished = Reached::default();
     }
 
-    /// Resumes after the transactions `finished`. Resets the file offsets, which differ after a failover.
+    /// Continues with the log after the transactions `finished`. It resets the file offsets, because they
+    /// differ between servers after a failover.
     pub(crate) fn go_on(&self, finished: &Gtids) {
         let mut state = self.state.lock();
         state.applied.offset = 0;

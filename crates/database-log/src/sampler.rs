@@ -10,7 +10,7 @@ use servers::clock;
 use service::counter::Counter;
 use service::histogram::Histogram;
 
-/// One in this many keys is sampled.
+/// One in this many keys is sampled to measure stale reads.
 const KEYS_PER_SAMPLE: u32 = 16;
 /// Maximum number of recent reads that are kept.
 const READS_MAX: usize = 16_384;

@@ -1,6 +1,6 @@
 //! Parses `--database`, a URL in the format of PostgreSQL and MySQL clients.
 //!
-//! The crate `url` cannot do this. It refuses `postgres://user@/db`, and ends a password at a `#`.
+//! The crate `url` cannot parse these URLs. It refuses `postgres://user@/db`, and ends a password at a `#`.
 
 use std::net::Ipv6Addr;
 use std::path::PathBuf;

@@ -80,7 +80,7 @@ impl StubResolver {
         let options = builder.options_mut();
         options.timeout = TRY_MAX;
         options.attempts = TRIES;
-        // Disable the cache, because we track TTLs ourselves.
+        // Disable the DNS library's cache, because this crate tracks the TTLs of records itself.
         options.cache_size = 0;
         // Prefer IPv4. Using both address families would count one server twice.
         options.ip_strategy = LookupIpStrategy::Ipv4thenIpv6;

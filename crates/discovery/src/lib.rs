@@ -149,7 +149,8 @@ impl Querier {
                 (Answer::members(found.into_iter().map(at)), until)
             }
             Query::Members(Source::Service(name)) => dns()?.members(name).await?,
-            // These sources block until something changes, so their answers have no TTL.
+            // Lookups at these discovery sources block until the server list changes, so their answers have
+            // no TTL.
             Query::Members(source @ Source::Endpoints { .. }) => {
                 (self.kubernetes.members(source).await?, clock::now())
             }
@@ -165,9 +166,9 @@ impl Querier {
 
 /// A command to the resolver thread.
 enum Command {
-    /// Keep exactly these queries up to date from now on.
+    /// The resolver thread must keep exactly these queries up to date from now on.
     Want(BTreeSet<Query>),
-    /// Look these up, then drop the sender to signal completion.
+    /// The resolver thread must look these queries up, and then drop the sender to signal that it is done.
     Ask(Vec<Query>, channel::Sender<()>),
 }
 
@@ -287,14 +288,14 @@ impl Resolver {
         }
         let (asking, asked) = channel::channel();
         self.send(Command::Ask(unknown, asking));
-        // Nothing is ever sent. The closing of the channel signals completion.
+        // The resolver thread never sends on this channel. It closes the channel when the lookups are done.
         let _ = asked.recv_timeout(patience);
     }
 
-    /// Like [`Self::ask`], without blocking the caller's thread.
+    /// Waits until the unresolved `queries` have been looked up, without blocking the caller's thread.
     pub async fn resolve(&self, queries: BTreeSet<Query>, patience: Duration) {
         let resolver = Self(Arc::clone(&self.0));
-        // A panic has been logged, and leaves the names unresolved.
+        // Ignore a panic of the lookup. It has been logged, and the names stay unresolved.
         let _ = tokio::task::spawn_blocking(move || resolver.ask(&queries, patience)).await;
     }
 
@@ -307,13 +308,15 @@ impl Resolver {
                 .name("router-names".to_owned())
                 .spawn(move || run(&inner, receiver));
             match spawned {
-                // The thread stops when all senders are dropped.
+                // The resolver thread need not be joined. It stops when all senders of its commands are
+                // dropped.
                 Ok(_detached) => *commands = Some(sender),
                 Err(error) => warn!(%error, "cannot resolve names"),
             }
         }
         if let Some(commands) = commands.as_ref() {
-            // If the thread has stopped, it has already logged why.
+            // Ignore a failure to send the command. If the resolver thread has stopped, it has already logged
+            // why.
             let _ = commands.send(command);
         }
     }

@@ -97,7 +97,7 @@ impl Clusters {
             seeds,
             role: Role::Router(port),
         });
-        // The task stops when the membership is dropped.
+        // The gossip task need not be joined. It stops when the membership is dropped.
         tokio::spawn(part);
         tokio::spawn(estimate(membership.changes(), round_trips));
         Joined {

@@ -32,7 +32,7 @@ impl Default for Coordinate {
 }
 
 impl Coordinate {
-    /// Returns `None` if a component is out of range.
+    /// Returns the network coordinate, or `None` if one of its components is out of range.
     pub(crate) fn checked(self) -> Option<Self> {
         let limit = TIME_MAX.as_secs_f32() * 1e3;
         let is_sound = self.place.iter().all(|part| part.abs() <= limit)

@@ -31,7 +31,8 @@ pub(crate) const MEMBERS_MAX: usize = 10_000;
 /// Maximum clock skew between two members. An older packet may be a replay.
 pub(crate) const CLOCKS_APART_MAX: Duration = Duration::from_secs(60);
 
-/// Size of the replay window. A packet that this many later packets have overtaken is dropped.
+/// A gossip packet is dropped as a possible replay if this many later packets of its sender have already
+/// arrived.
 const OVERTAKEN_MAX: usize = 8;
 
 /// Why a packet is rejected.
@@ -43,7 +44,7 @@ pub(crate) enum Refused {
     /// The packet belongs to the named other cluster.
     #[error("it is of the cluster {0:?}: --cluster is not the same there")]
     OtherCluster(String),
-    /// The sender does not have our key.
+    /// The packet's sender does not have this cluster's secret key.
     #[error("its sender has another key: --cluster-key is not the same there")]
     OtherKey,
     /// The packet's timestamp is this many seconds off, more than clock skew allows.
@@ -90,7 +91,7 @@ impl Refused {
 /// Validates a cluster name, which appears in packets, paths and logs.
 ///
 /// # Errors
-/// A description of valid names.
+/// Returns a description of valid names if the name is invalid.
 pub fn cluster_name(text: &str) -> Result<String, String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     match (1..=NAME_MAX).contains(&text.len()) && text.bytes().all(is_plain) {
@@ -185,7 +186,7 @@ impl Envelope {
         let length = rest.try_get_u8().map_err(garbage)?;
         let (name, mut rest) = rest.split_at_checked(length.into()).ok_or(Refused::Garbage)?;
         if name != self.cluster.as_bytes() {
-            // The name will be logged, so it must be short and printable.
+            // The cluster name in the packet will be logged, so accept it only if it is short and printable.
             let is_name = name.len() <= NAME_MAX && name.iter().all(u8::is_ascii_graphic);
             let name = str::from_utf8(name).ok().filter(|_| is_name);
             return Err(name.map_or(Refused::Garbage, |name| Refused::OtherCluster(name.to_owned())));

@@ -6,7 +6,7 @@
 //!   mark it dead.
 //! - Timers that pause while this process is stalled, so that it does not mark others dead afterwards.
 //!
-//! Must not use sockets or clocks.
+//! This module must not use sockets or clocks.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -42,9 +42,10 @@ const LOOKED_FOR_ALONE: usize = 16;
 const LOOKED_FOR: usize = 3;
 /// How long dead members are remembered and contacted again.
 const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
-/// Limit for pending timers. Each death adds one. Above the limit, dead members are remembered for longer.
+/// The limit for pending timers. Each member that dies adds a timer to forget it. Above the limit, that timer
+/// is not set, and the dead member stays remembered.
 const EVENTS_MAX: usize = 4 * MEMBERS_MAX;
-/// A wakeup that is later than this means that the process was stalled.
+/// If a timer fires later than this after it was due, the process is assumed to have been stalled.
 const LATE: Duration = Duration::from_millis(100);
 
 /// The message that asks a joining member to repeat its announcement, to prove that it is not a replayed
@@ -62,8 +63,8 @@ pub(crate) struct Now {
 }
 
 impl Now {
-    /// Whether the wall clock has jumped since `then`. Other members would find our earlier identity too old
-    /// or too new.
+    /// Whether the wall clock has jumped since `then`. If so, other members would find the timestamps of this
+    /// member's earlier identity too old or too new.
     pub(crate) fn was_set_since(self, then: Self) -> bool {
         let passed = self.monotonic.saturating_sub(then.monotonic);
         self.unix.abs_diff(then.unix + passed) > CLOCKS_APART_MAX
@@ -74,13 +75,13 @@ impl Now {
 #[derive(Debug)]
 enum Event {
     Swim(Timer<Node>),
-    /// Notify a member that it is suspected.
+    /// The timer that notifies a member that it is suspected of being dead.
     Appeal {
         to: Node,
         incarnation: u16,
         left: u32,
     },
-    /// Contact absent seeds and lost members.
+    /// The timer that contacts absent seeds and lost members.
     ContactAbsent,
 }
 
@@ -164,7 +165,8 @@ fn settings() -> Config {
         probe_period: PROBE_PERIOD,
         probe_rtt: ROUND_TRIP,
         num_indirect_probes: number(3),
-        // Each update is sent 12 times: three times the logarithm of the largest cluster size.
+        // Each membership update is sent 12 times, which is three times the logarithm of the largest cluster
+        // size.
         max_transmissions: NonZeroU8::new(12).expect("it is not 0"),
         suspect_to_down_after: SUSPICION,
         remove_down_after: Some(REMEMBERED),
@@ -256,7 +258,7 @@ impl Gossip {
     /// Handles a packet. After a stall, pass in all queued packets before calling `on_wakeup`.
     ///
     /// # Errors
-    /// Why the packet was rejected.
+    /// Returns the reason if the packet is rejected.
     pub(crate) fn on_packet(&mut self, packet: &[u8], from: SocketAddr, now: Now) -> Result<(), Refused> {
         self.set_time(now);
         let opened = self.outside.envelope.open(packet, now.unix)?;
@@ -312,7 +314,8 @@ impl Gossip {
                     incarnation,
                     ..
                 }) if self.suspect(member_id, incarnation).is_none() => {}
-                // `foca` only fails here after clock jumps, and it recovers by itself.
+                // Ignore errors of the SWIM library `foca`. Its timers fail only after clock jumps, and it
+                // recovers by itself.
                 Event::Swim(timer) => drop(self.swim.handle_timer(timer, &mut self.outside)),
                 Event::Appeal {
                     to,

@@ -136,7 +136,7 @@ async fn take_part(
     loop {
         let socket = tokio::select! {
             socket = listen(config.role, &mut seeds) => socket,
-            // We have not joined yet, so there is nothing to announce.
+            // This member was told to stop before it joined the cluster, so it has nothing to announce.
             () = async { while !matches!(orders.recv().await, None | Some(Order::End)) {} } => return,
         };
         let Some((socket, me)) = socket else { return };
@@ -210,7 +210,8 @@ impl Part {
                     }
                 },
                 Ok(()) = seeds.changed() => self.gossip.seeded(seeds.borrow_and_update().clone()),
-                // A leaving member does not rejoin.
+                // Check whether the member must rejoin because its address or clock changed. A member that is
+                // leaving does not rejoin.
                 _ = check_address.tick(), if !is_leaving => {
                     let is_elsewhere = has_moved(role, address.ip(), &seeds.borrow());
                     if is_elsewhere || clock.now().was_set_since(begun) {

@@ -13,10 +13,10 @@ const NAME: &str = "history";
 /// The maximum size of a history file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The history in this folder; `None` if there is no file.
+/// Loads the history of metrics from this folder. Returns `None` if there is no file.
 ///
 /// # Errors
-/// The file cannot be read, or is damaged.
+/// Fails if the file cannot be read, or is damaged.
 pub fn load(folder: &Path) -> io::Result<Option<History>> {
     let file = match File::open(folder.join(NAME)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -33,7 +33,7 @@ pub fn load(folder: &Path) -> io::Result<Option<History>> {
 /// Atomically replaces the history file in this folder.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub fn save(folder: &Path, history: &History) -> io::Result<()> {
     atomic_file::replace(&folder.join(NAME), &history.to_bytes(), Survives::ProcessCrash)
 }

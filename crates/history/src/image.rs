@@ -1,4 +1,4 @@
-//! A history as bytes, in format 1. All numbers are little-endian.
+//! Encodes a history of metrics as bytes, in version 1 of the file format. All numbers are little-endian.
 //!
 //! ```text
 //! "hearth history\n"   u32 format   3 × u64 newest step of each level
@@ -108,7 +108,7 @@ impl History {
     /// Parses the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
-    /// The bytes have another format, or are truncated or corrupt.
+    /// Fails if the bytes have another format, or are truncated or corrupt.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Damaged> {
         let (content, checksum) = bytes.split_last_chunk().ok_or(Damaged)?;
         if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {

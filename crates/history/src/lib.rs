@@ -45,7 +45,8 @@ pub struct History {
 }
 
 impl History {
-    /// Whether the next step of the finest level has begun, so that [`record`](Self::record) should be called.
+    /// Whether a new time step has begun at the finest resolution, so that [`record`](Self::record) should be
+    /// called.
     #[must_use]
     pub fn is_due(&self, now: u64) -> bool {
         now / LEVELS[0].seconds != self.last[0]

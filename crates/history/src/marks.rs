@@ -1,4 +1,4 @@
-//! Events on the time axis.
+//! Events, such as a server failure, that are marked on the time axis of the charts.
 
 use serde::Serialize;
 
@@ -29,7 +29,7 @@ impl Tone {
     pub(crate) const ALL: [Self; 4] = [Self::Plain, Self::Good, Self::Warn, Self::Bad];
 }
 
-/// One event.
+/// An event that is marked on the time axis of the charts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Mark {
     /// When the event occurred, in Unix seconds.

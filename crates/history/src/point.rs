@@ -29,7 +29,7 @@ const UNITS: [f64; MEASURES] = [1e-3, 1e-3, 1e-3, 1e-3, 1e-3, 1024.0, 1e-7, 1e-7
 
 /// The stored code for a missing value.
 pub(crate) const UNKNOWN: u16 = u16::MAX;
-/// Bits of the mantissa. Values are exact to 1 in 4096.
+/// The number of mantissa bits in a stored metric value. Values are exact to 1 in 4096.
 const MANTISSA_BITS: u32 = 11;
 const MANTISSA: u64 = 1 << MANTISSA_BITS;
 /// The largest value that can be stored. Larger values are clamped to it.
@@ -120,7 +120,8 @@ fn pack(value: f64) -> u16 {
     }
     let shift = value.ilog2() - MANTISSA_BITS;
     let rounded = (value + ((1 << shift) >> 1)) >> shift;
-    // Rounding up can carry into the exponent.
+    // Add the exponent and the mantissa instead of joining their bits, because rounding the mantissa up can
+    // carry into the exponent.
     ((u64::from(shift) << MANTISSA_BITS) + rounded) as u16
 }
 
@@ -137,13 +138,13 @@ fn unpack(code: u16) -> Option<f64> {
 /// A snapshot of monotonic request counters.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Counted {
-    /// Requests.
+    /// The total number of requests.
     pub requests: u64,
-    /// Gets that found their item.
+    /// The number of gets that found their item.
     pub hits: u64,
-    /// Gets that missed.
+    /// The number of gets that missed.
     pub misses: u64,
-    /// Failed requests.
+    /// The number of failed requests.
     pub errors: u64,
 }
 

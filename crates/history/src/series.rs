@@ -11,7 +11,8 @@ pub(crate) struct Level {
     pub(crate) steps: usize,
 }
 
-/// The last hour, day and week. A step of each level is a whole number of steps of the level before.
+/// The resolutions for the last hour, day and week. A time step of each is a whole number of steps of the one
+/// before.
 pub(crate) const LEVELS: [Level; 3] = [
     Level {
         seconds: 10,
@@ -39,9 +40,9 @@ pub(crate) const NAME_LEN_MAX: usize = 255;
 pub enum Kind {
     /// The total over everything that the program serves.
     All,
-    /// A pool.
+    /// The time series describes one pool.
     Pool,
-    /// A server.
+    /// The time series describes one server.
     Server,
 }
 
@@ -52,14 +53,15 @@ impl Kind {
 /// The pool, server or total that a time series describes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
 pub struct Subject {
-    /// The subject's type.
+    /// Whether the time series describes a pool, a server or the total.
     pub kind: Kind,
     /// The name of the pool or server in the configuration.
     pub name: String,
 }
 
 impl Subject {
-    /// A subject. Names beyond 255 bytes are cut.
+    /// Creates the description of a pool, server or total that has a time series. Names beyond 255 bytes are
+    /// cut.
     #[must_use]
     pub fn new(kind: Kind, name: &str) -> Self {
         let name = &name[..name.floor_char_boundary(NAME_LEN_MAX)];

@@ -33,7 +33,7 @@ fn an_hour_becomes_steps_of_a_day_and_of_a_week() {
     let hour = requests(&history, Range::Hour);
     assert_eq!((hour.len(), hour[0], hour[359]), (360, Some(2.0), Some(2.0)));
     let day: Vec<f64> = requests(&history, Range::Day).into_iter().flatten().collect();
-    // 33 complete steps of 30 points, and the present one.
+    // The view of the day has 33 complete time steps of 30 points each, plus the current step.
     assert_eq!((day.len(), day[0], day[33]), (34, 1.0, 2.0));
     assert!((day[16] - 1.333).abs() < 0.01, "{}", day[16]);
     let week: Vec<f64> = requests(&history, Range::Week).into_iter().flatten().collect();

@@ -46,7 +46,7 @@ struct Figures {
     p99_seconds: Vec<Option<f64>>,
 }
 
-/// Rounds, so that the JSON has few digits.
+/// Rounds a value, so that it has few digits in the JSON.
 fn rounded(value: f64, parts: f64) -> f64 {
     (value * parts).round() / parts
 }

@@ -13,9 +13,9 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// The result of parsing input from a client that has not logged in.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Attempt<'a> {
-    /// At least this many bytes are missing.
+    /// The login request is incomplete, and at least this many bytes are missing.
     NeedMore { additional: usize },
-    /// A user and a password.
+    /// The client has sent a user name and a password.
     Token {
         user: &'a [u8],
         password: &'a [u8],

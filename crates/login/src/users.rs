@@ -45,7 +45,7 @@ impl Users {
     /// Loads the users file.
     ///
     /// # Errors
-    /// The file cannot be read or parsed.
+    /// Fails if the file cannot be read or parsed.
     pub fn load(path: &Path) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
@@ -62,7 +62,7 @@ impl Users {
     /// Reloads the users file.
     ///
     /// # Errors
-    /// The file cannot be read or parsed. The previous users stay in effect.
+    /// Fails if the file cannot be read or parsed. The previous users then stay in effect.
     pub fn reload(&self) -> io::Result<()> {
         let known = read(&self.path)?;
         *self.known.write() = known;

@@ -7,14 +7,16 @@
 
 use super::Micros;
 
-/// Client behaviour is remembered for three of these periods. Time during a database outage does not count.
+/// Whether clients store their misses is remembered for three periods of this length. Time during a database
+/// outage does not count.
 const PERIOD: Micros = 10_000_000;
-/// Minimum number of miss outcomes before any conclusion is drawn.
+/// At least this many misses must have been observed before the limiter decides whether clients store their
+/// misses.
 const OUTCOMES_MIN: u32 = 8;
 /// Clients count as storing their misses if at least one in this many misses is followed by a store.
 const STORED_SHARE: u32 = 20;
-/// If stored misses outnumber unstored ones by this factor, an unstored miss is assumed to be still waiting
-/// for the database.
+/// If misses with a store outnumber those without by this factor, a miss without a store is assumed to be
+/// still waiting for the database.
 const NEARLY_ALL: u32 = 20;
 /// Connections count as shared if, for at least one in this many stores, another request used the connection
 /// between the miss and the store.
@@ -25,7 +27,8 @@ const DOUBTS: u32 = 4;
 const DOUBTS_GAP: Micros = 30_000_000;
 /// After this long without a store, assume that the clients have changed and that there is no outage.
 const OUTAGE_MAX: Micros = 3_600_000_000;
-/// Slots in the table of key histories. Colliding keys replace each other.
+/// The number of slots in the table that remembers whether each key was stored after its misses. Keys with
+/// the same slot replace each other.
 const PLACES: usize = 65_536;
 
 /// Whether clients, taken together, store values after a miss.
@@ -42,8 +45,8 @@ enum Past {
     Nothing,
     Stored,
     NotStored,
-    /// Not stored after two or more misses in a row. Such a key misses equally often in a warm cache, so the
-    /// database already carries that load.
+    /// The key was not stored after two or more misses in a row. Such a key misses equally often in a warm
+    /// cache, so the database already carries that load.
     NeverStored,
 }
 
@@ -57,7 +60,7 @@ impl Past {
 struct Outcomes {
     stored: u32,
     not_stored: u32,
-    /// Stores that came after another request had used the connection of the miss.
+    /// The number of stores before which another request had used the connection on which the key missed.
     went_on: u32,
 }
 
@@ -65,7 +68,8 @@ struct Outcomes {
 pub(super) struct Clients {
     outcomes: [Outcomes; 3],
     period: Micros,
-    /// For each slot, 14 bits of the key's hash and its [`Past`].
+    /// The history of recently missed keys. Each slot has 14 bits of a key's hash, and whether the key was
+    /// stored ([`Past`]).
     keys: Box<[u16]>,
     stored_at: Micros,
     /// The evidence of a database outage: how many keys in a row were missed and, unlike before, not stored,
@@ -152,8 +156,8 @@ impl Clients {
             self.doubts = (if goes_on { count + 1 } else { 1 }, now);
             if self.doubts.0 >= DOUBTS && self.away_since.is_none() {
                 self.away_since = Some(now);
-                // Forget the "not stored" histories, because the outage has also given them to keys that
-                // exist.
+                // The database now counts as down. Forget which keys were not stored after a miss, because
+                // the outage has done that to keys that exist, too.
                 self.keys.iter_mut().for_each(|known| {
                     if *known & 3 != Past::Stored as u16 {
                         *known = 0;
@@ -191,7 +195,7 @@ impl Clients {
         }
         if now >= self.period + PERIOD {
             let [latest, before, _] = self.outcomes;
-            // After a long time without traffic, discard all outcomes.
+            // After a long time without traffic, discard all counts of stored and unstored misses.
             self.outcomes = match now >= self.period + 3 * PERIOD {
                 true => Default::default(),
                 false => [Outcomes::default(), latest, before],

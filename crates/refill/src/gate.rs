@@ -14,8 +14,8 @@ pub const LEVELS: usize = 9;
 /// Maximum number of misses tracked to measure response times. Additional misses are returned but not
 /// measured.
 const TRACKED_MAX: usize = 32_768;
-/// A miss counts as a database read in progress for this many response times, because its client may never
-/// store a value.
+/// A miss stops counting as a database read in progress after this many of the database's response times,
+/// because its client may never store a value.
 const HOLD_RESPONSES: f64 = 4.0;
 const HOLD_MIN: Micros = 20_000;
 const HOLD_MAX: Micros = 1_000_000;
@@ -23,7 +23,8 @@ const HOLD_MAX: Micros = 1_000_000;
 const HOLD_UNKNOWN: Micros = 200_000;
 /// A store later than this after a miss is not attributed to that miss.
 const LATE: Micros = 10_000_000;
-/// The limit shrinks when clients are waiting and no read has finished for this long.
+/// The limit on concurrent database reads shrinks when clients are waiting and no read has finished for this
+/// long.
 const SILENCE: Micros = 1_000_000;
 /// The settings of the gate, which limits how many cache misses reach the database at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +118,8 @@ impl Figures {
 struct Fill {
     began: Micros,
     client: Option<u64>,
-    /// Whether a store is still expected. If so, the miss counts as a read in progress.
+    /// Whether the client is still expected to store the missed key. If so, the miss counts as a database
+    /// read in progress.
     counts: bool,
     /// Whether the client's connection has sent another request since the miss.
     went_on: bool,
@@ -141,7 +143,8 @@ struct Waiter<T> {
     keys: Vec<u64>,
     client: Option<u64>,
     level: usize,
-    /// True if the client is queued for its turn. False if it waits for another client's value.
+    /// True if the client waits for its turn to read the database. False if it waits for another client's
+    /// value.
     is_queued: bool,
 }
 
@@ -162,8 +165,8 @@ pub struct Gate<T> {
     /// Waiting clients, by arrival number.
     waiters: HashMap<u64, Waiter<T>, Hashed>,
     arrivals: u64,
-    /// Arrival numbers of waiting clients: all of them, by key, and by priority level. These may contain
-    /// entries that have ended.
+    /// The arrival numbers of the waiting clients, in three indexes: all of them, by key, and by priority
+    /// level. These may contain clients that no longer wait.
     waiting: VecDeque<u64>,
     of_key: HashMap<u64, Vec<u64>, Hashed>,
     queues: [VecDeque<u64>; LEVELS],
@@ -250,8 +253,8 @@ impl<T> Gate<T> {
         Decision::Wait
     }
 
-    /// Like `missed`, for a key whose server is down. The client waits only for the limit of database reads,
-    /// because no other client can store the value.
+    /// Decides a request for a key whose server is down. The client waits only for the limit of database
+    /// reads, because no other client can store the value.
     pub fn unanswered(
         &mut self,
         now: Micros,
@@ -483,7 +486,8 @@ impl<T> Gate<T> {
             self.limit.not_answered(self.hold());
         }
         self.clients.not_stored(now, key, began);
-        // Clients that waited for this value now queue for their own turn.
+        // The value will not come, so the clients that waited for it now queue to read the database
+        // themselves.
         for number in self.of_key.get(&key).into_iter().flatten() {
             if let Some(waiter) = self.waiters.get_mut(number)
                 && !std::mem::replace(&mut waiter.is_queued, true)

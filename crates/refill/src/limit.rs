@@ -23,13 +23,15 @@ const QUEUE_TARGET_US: f64 = 50_000.0;
 const QUEUE_LONG_US: f64 = 2.0 * QUEUE_TARGET_US;
 /// The minimum number of database responses between two changes of the concurrency limit.
 const RESPONSES_MIN: f64 = 8.0;
-/// Time constant with which the unloaded response time follows measurements under light load.
+/// How slowly the estimate of the database's response time without a queue follows measurements under light
+/// load, as a time constant.
 const FOLLOW_US: f64 = 10_000_000.0;
 /// How often the database's unloaded response time is measured while clients wait. It is measured sooner if
 /// the database's queue is long.
 const DRAIN_EVERY: Micros = 5_000_000;
 const DRAIN_SOON: Micros = 1_000_000;
-/// The limit must be saturated for this long before the queue is drained for a measurement.
+/// The limit on concurrent reads must be reached for this long before it is lowered briefly, to measure the
+/// database's response time without a queue.
 const DRAIN_AFTER: Micros = 2_000_000;
 /// While the database's queue is drained for a measurement: the fraction of the concurrency limit that applies,
 /// the responses needed, and the maximum duration.
@@ -48,9 +50,9 @@ pub struct Limit {
     responses: Responses,
     drain: Option<Drain>,
     drain_at: Micros,
-    /// The last mean response time and its margin of error.
+    /// The database's last mean response time and its margin of error, in microseconds.
     measured_us: Option<(f64, f64)>,
-    /// Since when the limit has been saturated.
+    /// Since when the concurrent database reads have been at their limit.
     reached_since: Option<Micros>,
     is_overloaded: bool,
     /// The concurrency limit before it was reduced because the database's queue was long.
@@ -97,7 +99,7 @@ impl Responses {
         self.sum_us / self.count
     }
 
-    /// The mean's margin of error: two standard errors.
+    /// Returns the margin of error of the mean response time, which is two standard errors.
     fn chance_us(&self) -> f64 {
         let mean = self.mean_us();
         2.0 * ((self.squares / self.count - mean * mean).max(0.0) / self.count).sqrt()
@@ -137,7 +139,7 @@ impl Limit {
         let recent_us = *recent_us;
         let responses = &mut self.responses;
         responses.in_flight_max = responses.in_flight_max.max(in_flight);
-        // Ignore reads that began under the previous limit.
+        // Ignore database reads that began before the concurrency limit last changed.
         if began >= responses.since {
             responses.count += 1.0;
             responses.sum_us += took_us;
@@ -190,8 +192,8 @@ impl Limit {
         };
     }
 
-    /// Ends a drain and records the unloaded response time. If the queue was long, lowers the limit to
-    /// shorten it.
+    /// Ends the period with a low limit, and records the database's response time without a queue. If the
+    /// queue was long before, lowers the limit to shorten it.
     fn end_drain(&mut self, now: Micros, drain: Drain) {
         self.drain = None;
         self.drain_at = (now + 1).next_multiple_of(DRAIN_EVERY);
@@ -206,7 +208,8 @@ impl Limit {
             if factor < 1.0 {
                 self.limit = (self.limit * factor).max(LIMIT_MIN);
             } else if let Some(uncut) = uncut {
-                // The database is slow but not overloaded, so undo the earlier cut.
+                // The database is slow but not overloaded, so restore the concurrency limit from before it
+                // was cut.
                 self.limit = self.limit.max(uncut);
             }
         }

@@ -4,7 +4,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
-/// Maximum number of tracked reads. At the limit all are dropped, and their stores are not measured.
+/// Maximum number of tracked database reads for keys whose server is down. At the limit all are forgotten,
+/// and their response times are not measured.
 const READS_MAX: usize = 32_768;
 
 /// The state of one client's database read for a missed key.

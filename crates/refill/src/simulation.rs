@@ -311,7 +311,7 @@ impl Run {
         );
     }
 
-    /// Applies a router's decisions and schedules its next wakeup.
+    /// Applies the decisions of a simulated router's miss limiter, and schedules its next wakeup.
     fn hear(&mut self, now: Micros, router: usize) {
         let decided: Vec<_> = self.gates[router].decided().collect();
         for ((key, since, connection), outcome) in decided {

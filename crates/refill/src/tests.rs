@@ -174,8 +174,8 @@ fn the_most_important_is_next_and_then_the_newest_once_there_are_too_many() {
         gate.decided().map(|(who, _)| who).collect::<Vec<_>>()
     };
     assert_eq!(next(1, START + 5 * MS), ["old"]);
-    // By now the remaining initial reads no longer count as in flight, and the concurrency limit is
-    // unchanged.
+    // By this time the first database reads no longer count as in progress, so all waiting clients get their
+    // turn. The concurrency limit is unchanged.
     let all = next(2, START + 110 * MS);
     assert_eq!(all, ["newest", "new", "unimportant"]);
 }

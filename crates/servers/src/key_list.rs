@@ -10,7 +10,8 @@ use super::plain::{Connection, connection};
 use crate::server::Server;
 use crate::tls::Tls;
 
-/// Read timeout. It is generous because a server lists keys while it serves clients.
+/// The read timeout while a server lists its keys. It is generous, because the server serves clients at the
+/// same time.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for another client's LRU crawl to finish.
 const BUSY_MAX: Duration = Duration::from_secs(60);

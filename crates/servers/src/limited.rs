@@ -21,7 +21,7 @@ pub enum Lack {
 }
 
 impl Lack {
-    /// All variants, for metrics.
+    /// All features that a server may lack, for metrics.
     pub const ALL: [Self; 3] = [Self::MetaCommands, Self::CasUniques, Self::KeyLists];
 
     /// Returns the metric label for this missing server feature.

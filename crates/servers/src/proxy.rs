@@ -31,7 +31,8 @@ pub async fn kind(server: &Server, tls: &Tls) -> io::Result<ServerKind> {
     match probe_kind(server, tls).await? {
         Seen::Router => Ok(ServerKind::Proxy),
         Seen::Cache => Ok(ServerKind::Cache),
-        // A server that is shutting down also closes connections, so check a second time.
+        // A proxy closes the connection on `stats`, but so does a server that is shutting down. Check a
+        // second time.
         Seen::ClosedOnStats => match probe_kind(server, tls).await? {
             Seen::Cache => Ok(ServerKind::Cache),
             Seen::Router | Seen::ClosedOnStats => Ok(ServerKind::Proxy),
@@ -53,7 +54,8 @@ async fn probe_kind(server: &Server, tls: &Tls) -> io::Result<Seen> {
         return Ok(Seen::Router);
     }
     if &line[..] != b"END" {
-        // Any other reply is an error. For example, the server may be at its connection limit.
+        // The reply to the get is neither a hit nor a miss, so it is an error. For example, the server may be
+        // at its connection limit.
         let text = String::from_utf8_lossy(&line).into_owned();
         return Err(io::Error::other(text));
     }

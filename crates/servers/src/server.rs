@@ -123,10 +123,10 @@ pub struct NamedAddress {
 }
 
 impl NamedAddress {
-    /// Parses one server.
+    /// Parses one server of a configuration, such as `n1=cache.local:11211`.
     ///
     /// # Errors
-    /// A message for the user.
+    /// Returns a message for the user if the text is not a valid server.
     pub fn read(text: &str) -> Result<Self, String> {
         // Trim whitespace, because the name decides which keys a server gets.
         let text = text.trim();
@@ -272,7 +272,7 @@ impl Listed {
     /// Parses one entry of a server list.
     ///
     /// # Errors
-    /// A message for the user.
+    /// Returns a message for the user if the text is not a valid entry.
     pub fn read(text: &str) -> Result<Self, String> {
         let text = text.trim();
         check_name(text)?;

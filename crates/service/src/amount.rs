@@ -50,7 +50,7 @@ const SIZE: Units = Units {
         ("GB", 1 << 30),
         ("MB", 1 << 20),
         ("kB", 1 << 10),
-        // The spellings that Kubernetes uses.
+        // The following size units are spelled as in Kubernetes.
         ("Ti", 1 << 40),
         ("Gi", 1 << 30),
         ("Mi", 1 << 20),
@@ -69,23 +69,23 @@ const SHARE: Units = Units {
 /// Parses a duration with its unit.
 ///
 /// # Errors
-/// A message for the user if the unit is missing or the text is not a duration.
+/// Returns a message for the user if the unit is missing or the text is not a duration.
 pub fn time(text: &str) -> Result<Duration, String> {
     TIME.read(text).map(Duration::from_nanos)
 }
 
-/// A size in bytes, with its unit.
+/// Parses a size with its unit, such as `64MiB`, into bytes.
 ///
 /// # Errors
-/// As [`time`].
+/// Returns a message for the user if the unit is missing or the text is not a size.
 pub fn bytes(text: &str) -> Result<u64, String> {
     SIZE.read(text)
 }
 
-/// A percentage, in thousandths.
+/// Parses a percentage, such as `2.5%`, into thousandths.
 ///
 /// # Errors
-/// As [`time`].
+/// Returns a message for the user if the unit is missing or the text is not a percentage.
 pub fn share(text: &str) -> Result<u64, String> {
     SHARE.read(text)
 }

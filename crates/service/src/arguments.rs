@@ -232,7 +232,7 @@ fn values(flag: &Arg) -> usize {
     0
 }
 
-/// Where a flag's name ends.
+/// Returns the offset in an argument at which the flag's name ends.
 fn name_end(text: &str) -> usize {
     text.find(|c: char| c == '=' || c.is_whitespace())
         .unwrap_or(text.len())

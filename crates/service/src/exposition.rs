@@ -14,7 +14,7 @@ const ORIGIN: Metadata<'static> = Metadata::new("service", Level::INFO, None);
 /// The value of a sample.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Figure {
-    /// A number that is whole and not negative. Large ones stay exact.
+    /// A non-negative integer. It is not converted to floating point, so large values stay exact.
     Whole(u64),
     Real(f64),
 }
@@ -133,8 +133,7 @@ impl Exposition {
         }
     }
 
-    /// Like [`Exposition::record`], for a value that is available only as text. A value that is not a number is
-    /// skipped.
+    /// Adds a sample whose value is available only as text. A value that is not a number is skipped.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         let text = value.to_string();
         let figure = text

@@ -63,7 +63,7 @@ impl Histogram {
     }
 }
 
-/// Several histograms added up.
+/// The sum of several latency histograms.
 #[derive(Debug, Clone, Copy)]
 pub struct Totals {
     buckets: [u64; BUCKETS],

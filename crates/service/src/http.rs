@@ -49,7 +49,7 @@ impl Request<'_> {
     /// Sends the request over `stream`, which is connected to `peer`. The caller sets the timeout.
     ///
     /// # Errors
-    /// The connection fails, or the response is no HTTP or too long.
+    /// Fails if the connection breaks, or if the response is not HTTP or is too long.
     pub async fn send(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -85,7 +85,8 @@ impl Request<'_> {
         });
         tokio::select! {
             answer = &mut answer => answer,
-            // The connection has closed, but the response that it read is still buffered.
+            // The server has closed the connection, but its response may still be buffered, so go on reading
+            // it.
             _ = connection => answer.await,
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps the logins of URLs out of messages.
+//! Hides the user names and passwords of URLs in messages.
 
 /// Where the value of a setting such as `password=` begins.
 pub fn password_setting(text: &str) -> Option<usize> {

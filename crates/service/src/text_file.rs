@@ -45,7 +45,7 @@ pub fn read(path: &Path, max_bytes: u64) -> Result<String, TextError> {
     decode(bytes, max_bytes)
 }
 
-/// Like [`read`], for bytes that are already in memory.
+/// Decodes bytes that are already in memory as text, in the way that [`read`] decodes a file.
 pub fn decode(bytes: Vec<u8>, max_bytes: u64) -> Result<String, TextError> {
     if bytes.len() as u64 > max_bytes {
         return Err(TextError::TooLarge { max_bytes });

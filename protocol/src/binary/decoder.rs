@@ -18,7 +18,7 @@ pub struct RequestDecoder {
 /// What the decoder found at the start of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step<'a> {
-    /// A whole request.
+    /// The input starts with a complete request.
     Request {
         /// The request, which borrows from the input.
         request: Request<'a>,

@@ -18,7 +18,7 @@ fn begin(
     key: &[u8],
     value_len: usize,
 ) {
-    // Keys have at most 250 bytes and values at most 1 GiB.
+    // The lengths fit into the header's fields, because keys have at most 250 bytes and values at most 1 GiB.
     let [.., key_high, key_low] = key.len().to_be_bytes();
     let body_len = extras.len() + key.len() + value_len;
     let [.., b0, b1, b2, b3] = body_len.to_be_bytes();

@@ -43,7 +43,7 @@ pub const HEADER_LEN: usize = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum Status {
-    /// Success.
+    /// The request succeeded.
     Ok = 0x00,
     /// There is no such item, or no such group of statistics.
     NotFound = 0x01,
@@ -61,7 +61,7 @@ pub enum Status {
     AuthFailure = 0x20,
     /// SASL authentication is not finished: the client must send another step.
     AuthContinue = 0x21,
-    /// No such opcode.
+    /// The server does not know the request's opcode.
     UnknownCommand = 0x81,
     /// There is no memory for the item.
     OutOfMemory = 0x82,

@@ -29,7 +29,7 @@ pub struct Tag {
 /// A binary protocol command with its arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command<'a> {
-    /// GET, GETK.
+    /// The command GET or GETK reads an item.
     Get {
         /// The item's key.
         key: Key<'a>,
@@ -51,23 +51,23 @@ pub enum Command<'a> {
     /// SET, ADD, REPLACE, APPEND or PREPEND. If the request has a cas unique, SET, ADD and REPLACE all act as a
     /// compare-and-swap.
     Store(Store<'a>),
-    /// DELETE.
+    /// The command DELETE removes an item.
     Delete {
         /// The item's key.
         key: Key<'a>,
     },
-    /// INCREMENT, DECREMENT.
+    /// The command INCREMENT or DECREMENT changes a number.
     Arith(Arith<'a>),
-    /// FLUSH.
+    /// The command FLUSH invalidates all items.
     FlushAll {
         /// When the flush takes effect. Zero means immediately.
         delay: Exptime,
     },
     /// NOOP: does nothing. Its reply shows the client that all earlier requests have been processed.
     Noop,
-    /// VERSION.
+    /// The command VERSION asks for the server's version.
     Version,
-    /// STAT.
+    /// The command STAT asks for statistics.
     Stats {
         /// The group of statistics. Empty for the general statistics.
         group: &'a [u8],
@@ -92,7 +92,7 @@ pub enum Command<'a> {
     },
 }
 
-/// A value to store.
+/// The arguments of a binary storage command, such as SET or APPEND.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Store<'a> {
     /// Which storage command this is.
@@ -103,7 +103,7 @@ pub struct Store<'a> {
     pub flags: u32,
     /// The item's expiry, never negative. Zero for APPEND and PREPEND, which keep the item's expiry.
     pub exptime: Exptime,
-    /// The value, any bytes.
+    /// The value to store, which may contain any bytes.
     pub data: &'a [u8],
 }
 
@@ -124,33 +124,33 @@ pub struct Arith<'a> {
 /// The operation of an opcode. The quiet and normal opcodes map to the same operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// GET, GETK.
+    /// The opcodes GET and GETK.
     Get,
-    /// GAT, GATK.
+    /// The opcodes GAT and GATK (get and touch).
     GetAndTouch,
-    /// TOUCH.
+    /// The opcode TOUCH.
     Touch,
-    /// SET, ADD, REPLACE, APPEND, PREPEND.
+    /// The opcodes SET, ADD, REPLACE, APPEND and PREPEND.
     Store(SetMode),
-    /// DELETE.
+    /// The opcode DELETE.
     Delete,
-    /// INCREMENT, DECREMENT.
+    /// The opcodes INCREMENT and DECREMENT.
     Arith(ArithVerb),
-    /// FLUSH.
+    /// The opcode FLUSH.
     FlushAll,
-    /// NOOP.
+    /// The opcode NOOP.
     Noop,
-    /// VERSION.
+    /// The opcode VERSION.
     Version,
-    /// STAT.
+    /// The opcode STAT.
     Stats,
-    /// QUIT.
+    /// The opcode QUIT.
     Quit,
-    /// SASL LIST.
+    /// The opcode that lists the SASL mechanisms.
     SaslList,
-    /// SASL AUTH.
+    /// The opcode that begins a SASL login.
     SaslAuth,
-    /// SASL STEP.
+    /// The opcode that continues a SASL login.
     SaslStep,
 }
 

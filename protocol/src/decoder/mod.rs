@@ -30,11 +30,11 @@ fn line(input: &[u8], searched: usize) -> Option<Line<'_>> {
 /// The result of looking for a data block and its closing CR LF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Block<'a> {
-    /// The block is complete.
+    /// The data block has arrived completely.
     Whole { data: &'a [u8], end: usize },
     /// The data block is not followed by CR LF at its declared length.
     Bad { end: usize },
-    /// The block is incomplete by this many bytes.
+    /// This many bytes of the data block have not arrived yet.
     Missing(usize),
 }
 

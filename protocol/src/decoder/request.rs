@@ -24,14 +24,16 @@ pub struct RequestDecoder {
 
 #[derive(Debug, Clone, Copy)]
 enum State {
-    /// Before the connection's first byte, which is checked for the binary protocol's magic byte.
+    /// The decoder has not seen the connection's first byte yet. It will check that byte for the binary
+    /// protocol's magic value.
     Start,
     /// The decoder is reading a command line, and has found no LF in its first `searched` bytes.
     Line { searched: usize },
     /// A valid command line of `line_len` bytes has been read, and its `block_len` bytes of data are
     /// incomplete.
     Block { line_len: usize, block_len: usize },
-    /// Discarding the last `left` bytes of a rejected command's data. The error is reported afterwards.
+    /// The decoder is discarding the last `left` bytes of a rejected command's data. It reports the error
+    /// afterwards.
     Swallow {
         left: usize,
         error: ProtocolError,
@@ -47,7 +49,7 @@ impl State {
 /// What the decoder found at the start of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step<'a> {
-    /// A whole request.
+    /// The input starts with a complete request.
     Request {
         /// The request, which borrows from the input.
         request: Request<'a>,
@@ -66,7 +68,7 @@ pub enum Step<'a> {
     /// A `set` or `ms` declared a value over the size limit. The caller must delete the key, so that the old
     /// value is not served any more. A [`Step::Reject`] follows once the data block has been discarded.
     Oversized {
-        /// The key, as sent.
+        /// The key of the oversized value, as the client sent it.
         key: MetaKey<'a>,
         /// The number of input bytes consumed, which is the length of the command line.
         consumed: usize,

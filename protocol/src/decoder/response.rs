@@ -25,7 +25,7 @@ enum State {
 /// What the decoder found at the start of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResponseStep<'a> {
-    /// A whole reply line with its data block.
+    /// The input starts with a complete reply line, and its data block if it has one.
     Response {
         /// The reply, which borrows from the input.
         response: Response<'a>,

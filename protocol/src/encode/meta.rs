@@ -1,4 +1,5 @@
-//! Meta commands and their replies. A line is begun, given flags one by one, and ended:
+//! Encodes meta commands and their replies. The caller begins a line, appends its flags one by one, and ends
+//! it:
 //!
 //! ```
 //! use protocol::{Exptime, Key, encode::meta as encode, meta::MetaKey};
@@ -15,25 +16,25 @@ use bytes::{BufMut, BytesMut};
 
 use crate::meta::{Arith, Code, Debug, Delete, Flags, Get, MetaKey, Response, Set};
 
-/// Begins `mg key`.
+/// Begins a meta get line, `mg key`.
 #[inline]
 pub fn begin_get(out: &mut BytesMut, key: MetaKey<'_>) {
     begin(out, b"mg ", key);
 }
 
-/// Begins `md key`.
+/// Begins a meta delete line, `md key`.
 #[inline]
 pub fn begin_delete(out: &mut BytesMut, key: MetaKey<'_>) {
     begin(out, b"md ", key);
 }
 
-/// Begins `ma key`.
+/// Begins a meta arithmetic line, `ma key`.
 #[inline]
 pub fn begin_arith(out: &mut BytesMut, key: MetaKey<'_>) {
     begin(out, b"ma ", key);
 }
 
-/// Begins `me key`.
+/// Begins a meta debug line, `me key`.
 #[inline]
 pub fn begin_debug(out: &mut BytesMut, key: MetaKey<'_>) {
     begin(out, b"me ", key);
@@ -122,20 +123,20 @@ pub fn begin_value(out: &mut BytesMut, len: usize) {
     super::number(out, len as u64);
 }
 
-/// Appends a flag without argument.
+/// Appends a meta flag that has no argument.
 #[inline]
 pub fn flag(out: &mut BytesMut, letter: u8) {
     out.put_slice(&[b' ', letter]);
 }
 
-/// Appends a flag with a number.
+/// Appends a meta flag with a number as its argument.
 #[inline]
 pub fn flag_number(out: &mut BytesMut, letter: u8, number: u64) {
     flag(out, letter);
     super::number(out, number);
 }
 
-/// Appends a flag with a number that may be negative.
+/// Appends a meta flag whose argument is a number that may be negative.
 #[inline]
 pub fn flag_signed(out: &mut BytesMut, letter: u8, number: i64) {
     flag(out, letter);

@@ -106,7 +106,7 @@ pub fn store(out: &mut BytesMut, store: &Store<'_>) {
 /// 20 characters, spaces, `noreply` and two line endings.
 const STORE_OVERHEAD: usize = 7 + 5 * 21 + 8 + 2 * CRLF.len();
 
-/// Appends `delete`.
+/// Appends a `delete` command.
 #[inline]
 pub fn delete(out: &mut BytesMut, delete: &Delete<'_>) {
     out.put_slice(b"delete");
@@ -119,7 +119,7 @@ pub fn delete(out: &mut BytesMut, delete: &Delete<'_>) {
     end(out, delete.noreply);
 }
 
-/// Appends `incr` or `decr`.
+/// Appends an `incr` or `decr` command.
 #[inline]
 pub fn arith(out: &mut BytesMut, arith: &Arith<'_>) {
     out.put_slice(match arith.verb {
@@ -131,7 +131,7 @@ pub fn arith(out: &mut BytesMut, arith: &Arith<'_>) {
     end(out, arith.noreply);
 }
 
-/// Appends `touch`.
+/// Appends a `touch` command.
 #[inline]
 pub fn touch(out: &mut BytesMut, touch: &Touch<'_>) {
     out.put_slice(b"touch");
@@ -140,7 +140,7 @@ pub fn touch(out: &mut BytesMut, touch: &Touch<'_>) {
     end(out, touch.noreply);
 }
 
-/// Appends `flush_all`.
+/// Appends a `flush_all` command.
 pub fn flush_all(out: &mut BytesMut, flush: &FlushAll) {
     out.put_slice(b"flush_all");
     if let Some(Exptime(delay)) = flush.delay {
@@ -149,7 +149,7 @@ pub fn flush_all(out: &mut BytesMut, flush: &FlushAll) {
     end(out, flush.noreply);
 }
 
-/// Appends `verbosity`.
+/// Appends a `verbosity` command.
 pub fn verbosity(out: &mut BytesMut, verbosity: &Verbosity) {
     out.put_slice(b"verbosity");
     space_number(out, u64::from(verbosity.level));

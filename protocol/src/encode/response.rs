@@ -75,8 +75,8 @@ struct Backwards {
 }
 
 impl Backwards {
-    /// 64 bytes are enough. Three 20-digit numbers with spaces and CR LF would need 65, but the flags have at
-    /// most 10 digits.
+    /// The numbers at the end of a VALUE line fit into 64 bytes. Three 20-digit numbers with spaces and CR LF
+    /// would need 65, but the client flags have at most 10 digits.
     const LEN: usize = 64;
 
     /// The initial buffer, which holds only CR LF.

@@ -62,8 +62,8 @@ impl<'a> MetaKey<'a> {
     /// Prepares a key for sending: as plain text if possible, otherwise encoded as base64 in `scratch`.
     ///
     /// # Errors
-    /// [`KeyError::TooLong`] if the key needs base64 and is longer than 186 bytes, because its encoding would
-    /// exceed 250 bytes.
+    /// Returns [`KeyError::TooLong`] if the key needs base64 and is longer than 186 bytes, because its
+    /// encoding would exceed 250 bytes.
     pub fn sendable(key: Key<'a>, scratch: &'a mut Base64Scratch) -> Result<Self, KeyError> {
         if key.is_text() {
             return Ok(Self {
@@ -96,7 +96,8 @@ impl<'a> MetaKey<'a> {
     /// A key written in base64; `wire` is the base64 form.
     ///
     /// # Errors
-    /// [`KeyError`] when `wire` is empty, longer than 250 bytes, or does not decode to at least one byte.
+    /// Returns [`KeyError`] if `wire` is empty, is longer than 250 bytes, or does not decode to at least one
+    /// byte.
     pub fn base64(wire: &'a [u8]) -> Result<Self, KeyError> {
         Key::new(wire)?;
         let mut scratch = KeyScratch::new();

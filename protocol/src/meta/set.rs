@@ -10,7 +10,7 @@ pub struct Set<'a> {
     pub key: MetaKey<'a>,
     /// All flags in request order. The reply returns its flags in the same order.
     pub flags: Flags<'a>,
-    /// The value, any bytes.
+    /// The value to store, which may contain any bytes.
     pub data: &'a [u8],
     /// `F`: the client flags. The default is 0.
     pub client_flags: u32,

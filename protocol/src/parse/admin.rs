@@ -66,7 +66,7 @@ fn admin(verb: AdminVerb, args: &[u8], noreply: bool) -> Command<'_> {
     }))
 }
 
-/// `flush_all [exptime] [noreply]`.
+/// Parses `flush_all [exptime] [noreply]`.
 fn flush_all(args: &[u8], noreply: bool) -> Command<'_> {
     let mut words = tokens(args);
     let first = words.next();
@@ -84,7 +84,7 @@ fn flush_all(args: &[u8], noreply: bool) -> Command<'_> {
     )
 }
 
-/// `verbosity level [noreply]`.
+/// Parses `verbosity level [noreply]`.
 fn verbosity(args: &[u8], noreply: bool) -> Command<'_> {
     let level = tokens(args)
         .next()

@@ -27,12 +27,12 @@ pub(super) fn delete(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     Ok(accept_or_reject(request, noreply))
 }
 
-/// `incr k delta [noreply]`.
+/// Parses `incr key delta [noreply]`.
 pub(super) fn incr(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     arith(args, ArithVerb::Incr)
 }
 
-/// `decr k delta [noreply]`.
+/// Parses `decr key delta [noreply]`.
 pub(super) fn decr(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     arith(args, ArithVerb::Decr)
 }
@@ -49,7 +49,7 @@ fn arith(args: &[u8], verb: ArithVerb) -> Result<Command<'_>, ProtocolError> {
     })
 }
 
-/// `touch k exptime [noreply]`.
+/// Parses `touch key exptime [noreply]`.
 pub(super) fn touch(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     key_and_number(args, |key, exptime, noreply| {
         let exptime = strict_i32(exptime).ok_or(ProtocolError::InvalidExptime)?;

@@ -118,7 +118,7 @@ pub(crate) fn set(args: &[u8], value_len_bytes: usize) -> Read<'_, (Store<'_>, u
 pub(crate) fn delete(args: &[u8]) -> Read<'_, Delete<'_>> {
     let (key, rest) = key(args)?;
     let (noreply, rest) = end(rest)?;
-    // A final `noreply` counts as the option even when it is also the key. Leave that case to the grammar.
+    // In `delete noreply`, the word is both the key and the option. Leave that case to the full parser.
     if key.as_bytes() == b"noreply" {
         return None;
     }

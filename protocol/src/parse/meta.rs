@@ -18,7 +18,7 @@ use crate::meta::{Arith, ArithMode, Debug, Delete, Flags, Get, MetaKey, Set, Set
 use crate::request::Request;
 use crate::scan;
 
-/// `mg key flag*`.
+/// Parses a meta get, `mg key flag*`.
 pub(super) fn get(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     let (key, flags) = key_and_flags(args)?;
     let options = Options::read(key, flags, 2)?;
@@ -56,7 +56,7 @@ pub(super) fn set(args: &[u8], value_len_bytes: usize) -> Result<Command<'_>, Pr
     })
 }
 
-/// `md key flag*`.
+/// Parses a meta delete, `md key flag*`.
 pub(super) fn delete(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     let (key, flags) = key_and_flags(args)?;
     let options = Options::read(key, flags, 2)?;
@@ -73,7 +73,7 @@ pub(super) fn arith(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     Ok(Command::Request(Request::MetaArith(arith)))
 }
 
-/// `me key [b]`. Other flags are not looked at.
+/// Parses a meta debug command, `me key [b]`. Other flags are ignored.
 pub(super) fn debug(args: &[u8]) -> Result<Command<'_>, ProtocolError> {
     let (key, flags) = key_and_flags(args)?;
     let is_base64 = tokens(flags).next() == Some(b"b");
@@ -141,7 +141,7 @@ const USUAL_PLAIN: u64 = {
     letters
 };
 
-/// Lines with this many flags or more skip the fast path.
+/// Meta commands with this many flags or more go to the full parser instead of the fast one.
 const USUAL_FLAGS_MAX: usize = 16;
 
 /// The parsed flags of any meta command.
@@ -329,7 +329,8 @@ impl<'a> Options<'a> {
                 is_bad = true;
                 match error {
                     ProtocolError::InvalidFlag => return Err(error),
-                    // An invalid `F` flag has no specific message, so keep the current one.
+                    // memcached has no error message of its own for an invalid `F` flag, so keep the message
+                    // of an earlier error.
                     ProtocolError::BadCommandLine => {}
                     other => message = other,
                 }
@@ -383,7 +384,7 @@ impl<'a> Flags<'a> {
     /// Parses space-separated meta flags.
     ///
     /// # Errors
-    /// The error that a server would reply with for these flags.
+    /// Returns the error that a server would reply with if the flags are invalid.
     pub fn parse(wire: &'a [u8]) -> Result<Self, ProtocolError> {
         check_letters(wire, 2)?;
         let options = Options::read(b"key0", wire, 2)?;

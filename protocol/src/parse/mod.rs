@@ -23,7 +23,7 @@ use crate::request::Request;
 /// The result of parsing a command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Command<'a> {
-    /// A whole request.
+    /// The line is a complete request, without a data block.
     Request(Request<'a>),
     /// A storage command line, which is followed by `block_len` bytes of data and CR LF.
     Block { request: Request<'a>, block_len: usize },

@@ -17,7 +17,7 @@ pub(crate) fn digits(token: &[u8]) -> Option<u64> {
         return None;
     }
     let mut number: u64 = 0;
-    // Nineteen digits cannot overflow.
+    // A number of up to 19 digits always fits into 64 bits, so only longer ones need an overflow check.
     let checked = token.len() > 19;
     for &byte in token {
         let digit = byte.wrapping_sub(b'0');

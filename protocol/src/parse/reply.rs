@@ -10,7 +10,7 @@ use crate::scan;
 /// The result of parsing a reply line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reply<'a> {
-    /// A whole reply.
+    /// The line is a complete reply, without a data block.
     Line(Response<'a>),
     /// A reply line that is followed by `block_len` bytes of data and CR LF.
     Block {

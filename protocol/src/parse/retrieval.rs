@@ -1,4 +1,4 @@
-//! get gets gat gats (protocol.txt, "Retrieval command").
+//! Parses `get`, `gets`, `gat` and `gats` (protocol.txt, "Retrieval command").
 
 use nom::Parser;
 use nom::combinator::{all_consuming, consumed, map, peek};

@@ -1,4 +1,4 @@
-//! set add replace append prepend cas (protocol.txt, "Storage commands").
+//! Parses `set`, `add`, `replace`, `append`, `prepend` and `cas` (protocol.txt, "Storage commands").
 
 use nom::Parser;
 use nom::combinator::{map_opt, opt};
@@ -34,7 +34,7 @@ struct Line<'a> {
     unique: Option<&'a [u8]>,
 }
 
-/// `<verb> k flags exptime n [unique] [noreply]`.
+/// Parses a storage command: `<verb> key flags exptime length [cas unique] [noreply]`.
 pub(super) fn storage(args: &[u8], kind: Kind, value_len_bytes: usize) -> Result<Command<'_>, ProtocolError> {
     let (_, line) = line(args).map_err(error_of)?;
     let block_len = line.block_len;

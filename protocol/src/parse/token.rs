@@ -40,7 +40,7 @@ impl<'a> FromExternalError<&'a [u8], Self> for ProtocolError {
 pub(super) fn error_of(error: nom::Err<ProtocolError>) -> ProtocolError {
     match error {
         nom::Err::Error(error) | nom::Err::Failure(error) => error,
-        // This cannot happen, because the parsers are nom's `complete` variants.
+        // nom never reports incomplete input here, because all parsers are its `complete` variants.
         nom::Err::Incomplete(_) => ProtocolError::BadCommandLine,
     }
 }

@@ -31,7 +31,7 @@ pub enum Outcome {
 /// Parses the cases in a corpus file.
 ///
 /// # Panics
-/// If the file is malformed.
+/// Panics if the file is malformed.
 #[must_use]
 pub fn cases(table: &str) -> Vec<Case> {
     let mut rule = String::new();

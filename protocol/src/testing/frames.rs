@@ -60,7 +60,7 @@ fn frames(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<String>, bool) 
 /// Checks that the decoder does not panic on `input`, and gives the same results however the input is split.
 ///
 /// # Panics
-/// If a check fails.
+/// Panics if a check fails.
 pub fn check_frames(input: &[u8]) {
     let small = RequestLimits {
         value_len_bytes: 10,

@@ -24,7 +24,7 @@ pub enum Cut {
 }
 
 impl Cut {
-    /// Every position where a piece ends, the last being `len`.
+    /// Returns the offsets at which the pieces of the test input end. The last one is `len`.
     fn ends(self, len: usize) -> impl Iterator<Item = usize> {
         let mut end = 0;
         let mut state = match self {

@@ -15,7 +15,7 @@ pub type Replies = (Vec<Vec<u8>>, Option<ProtocolError>, bool);
 /// Decodes the replies in `input`, split into pieces according to `cut`.
 ///
 /// # Panics
-/// If a decoder step violates its contract.
+/// Panics if a decoder step violates its contract.
 #[must_use]
 pub fn replies(input: &[u8], reply_len_bytes: usize, cut: Cut) -> Replies {
     decode(input, reply_len_bytes, cut, ResponseDecoder::next)
@@ -66,7 +66,7 @@ fn plain(response: &Response<'_>) -> Vec<u8> {
 /// split, and decodes each re-encoded reply unchanged.
 ///
 /// # Panics
-/// If a check fails.
+/// Panics if a check fails.
 pub fn check_replies(input: &[u8]) {
     for limit in [ResponseDecoder::REPLY_LEN_BYTES, 40] {
         let whole = replies(input, limit, Cut::Whole);

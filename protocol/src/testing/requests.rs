@@ -33,7 +33,7 @@ const SMALL: RequestLimits = RequestLimits {
 /// ends inside a message.
 ///
 /// # Panics
-/// If a decoder step violates its contract.
+/// Panics if a decoder step violates its contract.
 #[must_use]
 pub fn requests(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<Event>, bool) {
     events(input, limits, cut, RequestDecoder::next)
@@ -109,7 +109,7 @@ fn events(input: &[u8], limits: RequestLimits, cut: Cut, next: Next) -> (Vec<Eve
 /// grammar.
 ///
 /// # Panics
-/// If a check fails.
+/// Panics if a check fails.
 pub fn check_requests(input: &[u8]) {
     for limits in [RequestLimits::default(), SMALL] {
         let whole = requests(input, limits, Cut::Whole);

@@ -34,7 +34,7 @@ impl<'a> Source<'a> {
         self.bool().then(|| make(self))
     }
 
-    /// Small numbers are as likely as large ones.
+    /// Generates a number for a test message. Small numbers are as likely as large ones.
     fn u64(&mut self) -> u64 {
         let shift = self.byte() % 64;
         std::array::from_fn::<u8, 8, _>(|_| self.byte())
@@ -80,7 +80,7 @@ impl<'a> Source<'a> {
 /// returns the same message and consumes every byte.
 ///
 /// # Panics
-/// If the check fails.
+/// Panics if the check fails.
 pub fn check_round_trip(recipe: &[u8]) {
     let mut source = Source(recipe);
     check_request(&mut source);
@@ -180,7 +180,8 @@ fn check_meta(source: &mut Source<'_>, wire_flags: &[u8]) {
             assert_eq!(consumed, out.len());
             comes_back(&request);
         }
-        // The modes of ms and ma differ, so flags good for one may not be for the other.
+        // The generated flags may be rejected, because a mode (`M`) that is valid for `ms` can be invalid for
+        // `ma`, and the other way round.
         Step::Reject { .. } | Step::Skipped { .. } => assert!(flags.has(b'M'), "{}", out.escape_ascii()),
         other => panic!("{} became {other:?}", out.escape_ascii()),
     }

@@ -16,8 +16,9 @@ const SAMPLE_EVERY: u32 = 32;
 const COUNTERS: usize = 4096;
 /// Number of sampled requests after which all hot key counts are halved.
 const WINDOW: u64 = 16_384;
-/// Minimum samples before a share is reported: in total, and for the key itself.
+/// No key is reported as hot until this many requests have been sampled in total.
 const SAMPLES_MIN: u64 = 64;
+/// A key is reported as hot only if it has certainly been sampled this often.
 const COUNT_MIN: u64 = 4;
 
 /// The share of all requests above which a key is hot in a pool of `servers` servers: 3 % of one server's
@@ -48,7 +49,8 @@ impl HotKeys {
 
     #[cold]
     fn sample(&self, key: &[u8]) {
-        // Draw a random gap (Marsaglia's xorshift), so that periodic request patterns are sampled too.
+        // Draw a random number of requests to skip until the next sample (Marsaglia's xorshift), so that
+        // periodic request patterns are sampled too.
         let mut random = self.random.get().max(1);
         random ^= random << 13;
         random ^= random >> 17;
@@ -63,7 +65,7 @@ impl HotKeys {
         self.top.lock().share(key)
     }
 
-    /// The shared counters, for reports across all workers.
+    /// Returns this worker's hot key counts, for reports that combine all workers.
     pub(crate) fn shared(&self) -> Arc<Mutex<TopKeys>> {
         Arc::clone(&self.top)
     }
@@ -128,8 +130,8 @@ impl TopKeys {
         }
     }
 
-    /// Finds a smallest counter. The caller increments it, so one sweep of the cursor finds all counters at
-    /// the floor, at a step or two each.
+    /// Finds a tracked key with the lowest count, so that a new key can replace it. The search resumes where
+    /// the last one ended, so it takes a step or two on average.
     fn smallest(&mut self) -> usize {
         for _ in 0..self.counters.len() {
             let place = self.cursor;

@@ -92,7 +92,7 @@ pub(crate) struct WorkerCounter {
 }
 
 impl WorkerCounter {
-    /// Whether the value can go down. `stats reset` does not change such a value.
+    /// Whether this counter's value can go down. `stats reset` does not change such a counter.
     pub(crate) fn is_gauge(&self) -> bool {
         !self.metric.is_empty() && !self.metric.ends_with("_total")
     }
@@ -186,7 +186,7 @@ impl WorkerCounters {
 pub(crate) struct ServerCounters {
     pub requests: Counter,
     pub replies: ByKind,
-    /// Additional hits and misses of multi-key gets. `replies` counts only one per reply.
+    /// The hits and misses of multigets beyond the one that `replies` counts for each reply.
     more_hits: Counter,
     more_misses: Counter,
     pub errors: ByError,
@@ -210,7 +210,8 @@ impl ServerCounters {
             .unwrap_or(ServerState::New)
     }
 
-    /// Counts the additional hits and misses of a reply that found `found` of `keys` keys.
+    /// Counts the keys of a multiget reply that found `found` of `keys` keys, beyond the one that is counted
+    /// with the reply itself.
     pub(crate) fn count_keys(&self, keys: usize, found: usize) {
         let missing = keys.saturating_sub(found) as u64;
         let found = found as u64;
@@ -257,7 +258,7 @@ pub(crate) struct Registry {
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionCounters {
     pub worker: usize,
-    /// The index among the worker's connections to this server.
+    /// The index of this connection among the worker's connections to the server.
     pub lane: usize,
     pub destination: Arc<Server>,
     pub counters: Arc<ServerCounters>,

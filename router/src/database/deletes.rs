@@ -1,7 +1,8 @@
 //! Sends the deletes for database changes over a connection to one of this router's workers. The routes
 //! recognise them as the router's own, and take them to every server from which a client could read the key.
 //!
-//! A delete that only waits for a server rests in the ledger. Any other failure is tried again.
+//! A delete that fails only because a server is down is left to the ledger of pending deletes. After any
+//! other failure, the delete is sent again.
 
 use std::collections::VecDeque;
 use std::io;
@@ -65,7 +66,7 @@ fn encode(key: &[u8], out: &mut BytesMut) {
     }
 }
 
-/// What the reply to a delete says.
+/// The outcome of a delete, as read from its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Said {
     Deleted,
@@ -146,7 +147,8 @@ impl<'d> Sender<'d> {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
-                // Probably too many open files. The deletes stay queued for the retry.
+                // Connecting to a worker failed, probably because of too many open files. The deletes stay
+                // queued for the next attempt.
                 Err(_) => {}
             }
             tokio::time::sleep(RECONNECT).await;

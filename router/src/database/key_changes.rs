@@ -1,7 +1,7 @@
 //! Turns the key templates of a rule into patterns for the keys on the servers, which routes may have changed.
 //!
-//! It is not known here which routes a key passes. The patterns therefore cover every combination, and may
-//! match other keys too.
+//! This module does not know which routes a key passes through. The patterns therefore cover every
+//! combination of key rewrites, and may match other keys too.
 
 use std::collections::BTreeSet;
 
@@ -85,8 +85,8 @@ impl Replacement {
         let Some((head, rest)) = parts.split_first() else {
             return Vec::new();
         };
-        // An outer route may have added the start of the old prefix, so the key only has to match the end of
-        // that prefix.
+        // An outer route may have prepended the first part of the prefix that this route replaces. The key
+        // therefore only has to start with the last part of that prefix.
         let lengths: Vec<usize> = match &self.old {
             None => vec![self.new.len()],
             Some(old) => {
@@ -97,8 +97,8 @@ impl Replacement {
         };
         let replace = |length: usize| match head.get(length..) {
             Some(left) => [&[self.new.clone(), left.to_vec()], rest].concat(),
-            // The replaced prefix extends into a column's value and perhaps beyond, so anything may follow the
-            // new prefix.
+            // The prefix that the route replaces reaches into a part of the key that a database column fills.
+            // Any bytes may therefore follow the new prefix.
             None => vec![self.new.clone(), Vec::new()],
         };
         lengths.into_iter().map(replace).collect()

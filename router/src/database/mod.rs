@@ -221,8 +221,8 @@ impl Database {
         };
         let is_damaged = left.remove(EVERY_KEY);
         noted.extend(is_damaged.then(|| ALL.to_owned()));
-        // Register all tables left by the earlier process first, so that rewriting the file of unfinished
-        // tables loses none.
+        // Register all tables that the previous process left unfinished before working on any. Otherwise
+        // rewriting the file that lists them could lose some.
         let noted: Vec<Noted> = noted.into_iter().map(|table| self.note.add(table)).collect();
         let follow = async {
             for table in noted {

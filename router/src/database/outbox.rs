@@ -6,7 +6,8 @@
 //!          └─────────────────────────────────────────────────┘
 //! ```
 //!
-//! A key is here once, however often its row has changed. One request serves all changes that came before it.
+//! Each key is queued once, however often its row has changed. One delete request covers all changes that
+//! came before it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -30,14 +31,16 @@ pub(crate) struct Delete {
     /// The batch that tracks this delete. The reference is weak, because the batch ends if the caller of `POST
     /// /changes` stops waiting.
     pub batch: Weak<Batch>,
-    /// Keeps the batch alive if the change came from the database log.
+    /// Keeps the batch of this delete alive if the change came from the database log, where no caller waits
+    /// for it.
     _of_log: Option<Arc<Batch>>,
     /// When the second, delayed delete is due. A successful request sent at or after this time finishes the
     /// delete.
     repeat_at: Instant,
-    /// Where the key is registered as unfinished, for reads that name a log position.
+    /// The tracker that lists this key as not yet deleted. Gets that require a database log position consult
+    /// it.
     positions: Option<Arc<Positions>>,
-    /// This delete's share of the limit on queued deletes. `None` for deletes recovered from an earlier
+    /// This delete's permit under the limit on queued deletes. `None` for deletes recovered from an earlier
     /// process.
     _room: Option<OwnedSemaphorePermit>,
 }
@@ -160,7 +163,7 @@ impl Outbox {
         self.entries.len()
     }
 
-    /// The next key to send. The caller must report each one to [`Outbox::answered`].
+    /// Returns the next key whose delete is due. The caller must report the result to [`Outbox::answered`].
     pub(crate) fn next(&mut self, now: Instant) -> Option<Key> {
         let key = match self.next_wakeup() {
             Some(due) if due <= now => self.waiting.pop_first()?.1,
@@ -172,7 +175,7 @@ impl Outbox {
         Some(key)
     }
 
-    /// When the next waiting key is due.
+    /// When the next delete is due to be retried or repeated.
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
         self.waiting.first().map(|(due, _)| *due)
     }
@@ -246,7 +249,7 @@ mod tests {
         *batch.stage().borrow()
     }
 
-    /// Answers the keys that are due, and returns their number.
+    /// Answers all deletes that are due with `outcome`, and returns their number.
     fn send(outbox: &mut Outbox, outcome: Outcome, now: Instant) -> usize {
         let keys: Vec<_> = std::iter::from_fn(|| outbox.next(now)).collect();
         for key in &keys {

@@ -1,7 +1,9 @@
-//! Makes the servers forget all keys of a table, after `TRUNCATE` or after missed changes. The ledger does the
-//! work. This module records it there twice, `repeat_after` apart.
+//! Deletes all cache keys of a table from the servers, after `TRUNCATE` or after missed changes. This module
+//! queues a pending delete for the table's key patterns twice, `repeat_after` apart, and the ledger carries
+//! both out.
 //!
-//! Until both entries are saved, a note in the state folder names the table for the next start.
+//! Until both pending deletes are saved, a file in the state folder lists the table, so that the next start
+//! can finish the work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

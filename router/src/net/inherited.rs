@@ -23,7 +23,8 @@ pub(crate) struct Inherited {
 /// variables.
 pub(crate) fn systemds(pid: u32, variable: impl Fn(&str) -> Option<String>) -> Vec<RawFd> {
     let number = |name| variable(name)?.parse::<u32>().ok();
-    // The variables may be meant for a parent process.
+    // Ignore systemd's variables unless `LISTEN_PID` names this process. They may have been meant for a
+    // parent process.
     if number("LISTEN_PID") != Some(pid) {
         return Vec::new();
     }
@@ -34,7 +35,7 @@ pub(crate) fn systemds(pid: u32, variable: impl Fn(&str) -> Option<String>) -> V
 /// Takes ownership of the descriptors. Nothing else may use them afterwards.
 ///
 /// # Errors
-/// A descriptor is not a listening socket, or is the second of its kind.
+/// Fails if a descriptor is not a listening socket, or if there are two TCP or two Unix sockets.
 pub(crate) fn take(descriptors: &[RawFd]) -> io::Result<Inherited> {
     let mut inherited = Inherited::default();
     for &descriptor in descriptors {

@@ -15,17 +15,17 @@ use parking_lot::Mutex;
 pub(crate) enum Token {
     /// The listening socket has a client to accept.
     Listener,
-    /// A message from the main thread.
+    /// The main thread has sent the worker a message.
     Control,
     /// The worker's timer has fired.
     Timer,
-    /// The previous turn left work unfinished.
+    /// The worker's previous loop iteration left work unfinished.
     Unfinished,
     /// Pending deletes have been saved, so the requests that waited for that can be answered.
     Invalidations,
     /// The socket of the client with this ID is ready.
     Client(u32),
-    /// A server connection, or a connect in progress.
+    /// The server connection with this index is ready, or its connect has made progress.
     Server(u32),
 }
 
@@ -40,8 +40,8 @@ struct State {
 }
 
 impl Readiness {
-    /// Moves the tokens into `into`, which must be empty, and reuses its allocation. The next token that
-    /// arrives wakes `worker`.
+    /// Moves the queued ready events into `into`, which must be empty, and reuses its allocation. The next
+    /// event that arrives wakes `worker`.
     pub(crate) fn take(&self, worker: &Waker, into: &mut Vec<Token>) {
         let mut state = self.0.lock();
         if !state.worker.as_ref().is_some_and(|known| known.will_wake(worker)) {
@@ -50,12 +50,12 @@ impl Readiness {
         std::mem::swap(&mut state.tokens, into);
     }
 
-    /// Queues a token without a wakeup, for a worker that will check the queue anyway.
+    /// Queues a ready event without waking the worker, which is about to check its queue anyway.
     pub(crate) fn requeue(&self, token: Token) {
         self.0.lock().tokens.push(token);
     }
 
-    /// Whether no tokens are queued.
+    /// Whether no socket or other event source is ready.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().tokens.is_empty()
     }
@@ -88,12 +88,13 @@ impl SocketWaker {
         })
     }
 
-    /// Call this when the token is processed, so that it can be queued again.
+    /// Records that the worker is handling this socket's event, so that the next wakeup queues the socket
+    /// again.
     pub(crate) fn taken(&self) {
         self.queued.store(false, Ordering::Release);
     }
 
-    /// Queues the socket's token without waking the worker. Use it when the worker is already running.
+    /// Queues the socket as ready without waking the worker. Use it when the worker is already running.
     pub(crate) fn queue(&self) {
         if !self.queued.swap(true, Ordering::AcqRel) {
             self.ready.requeue(self.token);

@@ -65,7 +65,7 @@ fn send(socket: impl AsFd, bytes: &[u8]) -> io::Result<usize> {
 }
 
 impl Socket {
-    /// The TCP socket, also below TLS.
+    /// Returns the underlying TCP socket, also of a TLS connection.
     pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
@@ -150,7 +150,8 @@ impl Socket {
         self.wait(cx, Read::Drained(length), Read::Full(length))
     }
 
-    /// Registers the read waker and returns `then`, or returns `now` if the socket is already readable.
+    /// Asks to be woken when the socket is readable, and returns `then`. Returns `now` instead if it is
+    /// already readable.
     #[inline]
     fn wait(&mut self, cx: &mut Context<'_>, then: Read, now: Read) -> io::Result<Read> {
         let ready = match self {

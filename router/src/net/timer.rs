@@ -26,7 +26,7 @@ pub(crate) struct Timer {
 #[derive(Default)]
 struct TimerState {
     state: Mutex<State>,
-    /// Notified when the earliest deadline moves earlier, and at shutdown.
+    /// Wakes the timer thread when the earliest deadline moves earlier, and at shutdown.
     changed: Condvar,
 }
 
@@ -47,7 +47,7 @@ impl TimerThread {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The thread cannot be spawned.
+    /// Fails if the thread cannot be spawned.
     pub(crate) fn start() -> io::Result<Self> {
         let timers = Arc::new(TimerState::default());
         #[cfg(test)]
@@ -81,7 +81,6 @@ impl Drop for TimerThread {
         self.timers.state.lock().ended = true;
         self.timers.changed.notify_one();
         if let Some(thread) = self.thread.take() {
-            // The thread returns no result.
             let _ = thread.join();
         }
     }

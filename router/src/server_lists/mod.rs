@@ -33,7 +33,7 @@ pub(crate) struct ServerLists {
     router: String,
     /// Other routers that use the same servers but have a different server list.
     differences: Mutex<Differences>,
-    /// The differences that were already logged.
+    /// The differences between routers' server lists that were already logged.
     reported: Mutex<BTreeSet<String>>,
     /// How long the server lists of routers may differ while a change is rolled out.
     pub rollout: Duration,
@@ -98,7 +98,7 @@ impl ServerLists {
             .flatten()
             .flatten()
             .collect();
-        // Routers with the same list give it the same version.
+        // Routers with the same server list must give clients the same version number for it.
         let same = others.iter().filter(|other| other.list == own.list);
         if let Some(version) = same.map(|other| other.version).max() {
             let mut told = self.published.lock();

@@ -8,7 +8,8 @@
 //! ROUTER UNIX_SECONDS LIST_VERSION LIST POOL=SERVERS POOL=SERVERS …
 //! ```
 //!
-//! `LIST`, `POOL` and `SERVERS` are fingerprints. Each router keeps the others' lines when it writes its own.
+//! `LIST`, `POOL` and `SERVERS` are hashes of the whole server list, of a pool's name and of that pool's
+//! servers. Each router keeps the others' lines when it writes its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,9 +34,11 @@ const LINE_SECONDS_MAX: u64 = 120;
 /// The maximum number of router lines in the item `hearth.routers`, and of pools in one line.
 const LINES_MAX: usize = 64;
 const POOLS_MAX: usize = 32;
-/// Maximum number of servers that store the item. All routers pick the same ones where their lists overlap.
+/// Maximum number of servers that store the item `hearth.routers`. All routers pick the same ones where their
+/// server lists overlap.
 const SERVERS_MAX: usize = 32;
-/// A difference that is no longer seen is dropped after this time, because its router may have stopped.
+/// A router whose differing server list has not been seen for this long is forgotten, because it may have
+/// stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
 
 /// Whether a line of `metadump`, `mgdump` or `cachedump` lists a key in which routers keep their own state.
@@ -133,7 +136,8 @@ fn merged(found: &[Line], own: &Line) -> Vec<Line> {
     lines
 }
 
-/// Writes `own` into the item on a server, and returns the other routers' lines.
+/// Writes this router's line `own` into the item `hearth.routers` on a server, and returns the other routers'
+/// lines.
 pub(crate) async fn exchange(server: &Server, own: &Line, tls: &Tls) -> io::Result<Vec<Line>> {
     let mut connection = open(server, tls).await?;
     connection
@@ -190,7 +194,8 @@ struct Difference {
 pub(crate) struct Differences(BTreeMap<(String, u64), Difference>);
 
 impl Differences {
-    /// Compares other routers' lines with ours and records the differences.
+    /// Compares the server lists that other routers have recorded with this router's, and remembers the
+    /// differences.
     pub(crate) fn record(&mut self, own: &Line, others: &[Line], now: Instant) {
         for other in others {
             for (pool, servers) in &own.pools {

@@ -21,7 +21,8 @@ pub(crate) enum VersionBy<'r> {
     Unknown,
 }
 
-/// The version reported while the real one is unknown. Clients that already have a list keep it.
+/// The server list version that is reported while the real one is unknown. It is so low that clients which
+/// already have a list keep it.
 pub(super) const LOWEST: u64 = 1;
 
 /// The servers of a configuration as `config get cluster` lists them: `HOST|IP|PORT`, in the configuration's order.

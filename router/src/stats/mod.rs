@@ -306,7 +306,8 @@ pub(crate) fn settings(shared: &Shared) -> Stats {
         "lru_crawler" = "no";
         "flush_enabled" = if settings.flush == FlushPolicy::Broadcast { "yes" } else { "no" };
     }
-    // Clients split a line into three words. memcached also shows a missing value as NULL.
+    // Clients expect exactly three words in a STAT line, so an empty setting is shown as NULL, as memcached
+    // does.
     stats.extend(settings.options.iter().map(|(name, value)| {
         let value = if value.is_empty() { "NULL" } else { value };
         (name.clone(), value.to_owned())

@@ -20,7 +20,8 @@ impl Process {
         let page = rustix::param::page_size() as u64;
         let tick = rustix::param::clock_ticks_per_second().max(1);
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The program name in parentheses may contain spaces. The first field after it is number 3.
+        // In /proc/self/stat, the program name in parentheses may contain spaces. Split after it, where field
+        // number 3 begins.
         let behind = stat.rsplit_once(')').map_or("", |(_, behind)| behind);
         let time = |field: usize| {
             let ticks: u64 = behind

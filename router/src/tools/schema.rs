@@ -26,7 +26,8 @@ pub(crate) fn schema() -> String {
     for key in ["name", "inherit"] {
         pool["properties"][key] = json!({"type": "string"});
     }
-    // A pool can inherit all settings from another one.
+    // No setting of a pool is required in the schema, because a pool can inherit all of them from another
+    // pool.
     pool["required"] = json!([]);
     let mut definitions = json!({
         "pool": pool,

@@ -2,8 +2,8 @@
 //!
 //! A sent write can still take effect while the server, or a proxy in front of it, holds its bytes. The
 //! router therefore does not close such a connection itself, but sends `quit`. A server works in order, so it
-//! has executed all earlier requests when it closes. Until then, the keys of those writes are in
-//! doubt. A `cache-node` needs none of this, because the router can fence the connection.
+//! has executed all earlier requests when it closes. Until then, the keys of those writes may hold old
+//! values. A `cache-node` needs none of this, because the router can tell it to ignore the connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -63,7 +63,8 @@ pub(super) fn close_with_quit(
 fn notice_a_dead_peer(socket: &Socket) {
     if let Some(stream) = socket.tcp() {
         let (socket, second) = (SockRef::from(stream), Duration::from_secs(1));
-        // Errors are ignored. Without these options, the connection ends only when the peer closes it.
+        // Ignore a failure to set the keepalive options. Without them, the connection ends only when the peer
+        // closes it.
         #[cfg(target_os = "linux")]
         let _ = socket.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(second).with_interval(second));
@@ -128,7 +129,7 @@ mod tests {
     use super::closed;
     use crate::net::socket::Socket;
 
-    /// Uses a runtime without timers, like a worker's.
+    /// The test uses a runtime without timers, because a worker's runtime has none either.
     #[test]
     fn only_an_orderly_close_proves_that_the_server_has_executed_everything() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();

@@ -7,8 +7,9 @@
 //!                        ▼ │          ▼
 //!                       Pausing ◀── Probing (version sent, nothing else)
 //! ```
-//! Connecting ends with the ledger's greeting. Requests are queued while connecting, and rejected while the server is TKO. There are no callbacks: the
-//! worker pulls the replies and the [`Failures`].
+//! A new connection begins with a handshake that the ledger of pending deletes defines. Requests are queued
+//! while connecting, and rejected while the server is TKO. There are no callbacks: the worker pulls the
+//! replies and the [`Failures`].
 
 use std::cell::Cell;
 use std::future::Future;
@@ -69,7 +70,7 @@ impl Failures {
         self.entries.is_empty()
     }
 
-    /// Yields each failed request with its error and its note.
+    /// Yields each failed request with its error and the bytes that were saved to handle its reply.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Entry, UpstreamError, &[u8])> {
         let mut start = 0;
         self.entries.iter().map(move |(entry, error, end)| {
@@ -86,10 +87,11 @@ pub(super) enum ConnectionState {
     Idle,
     Connecting(Opening<Socket>, Micros),
     Greeting(Opening<(Socket, NamedConnection)>, Micros),
-    /// A probe was sent. The time is the deadline for its reply.
+    /// The server is marked down, and a health probe was sent on this socket. The time is the deadline for
+    /// its reply.
     Probing(Socket, Micros),
     Open(Socket),
-    /// Waiting until this time before reconnecting.
+    /// The connection is closed, and the next attempt to connect waits until this time.
     Pausing(Micros),
 }
 
@@ -108,17 +110,19 @@ pub(crate) struct ServerConnection {
     /// The start of an incomplete reply.
     pub(super) partial: BytesMut,
     pub failures: Failures,
-    /// The key of the current reply's request, if the reply is an error that may leave an old value on the
-    /// server.
+    /// The key of the write that the server has just answered with an error, if the server may still hold its
+    /// old value.
     pub(super) refused_key: Vec<u8>,
-    /// The keys of the current retrieval reply, if a handle watches them and some may have missed.
+    /// The keys of the get that was just answered, if some may have missed and a route handle watches for
+    /// misses.
     pub(super) watched_keys: Vec<u8>,
-    /// Whether any request on this connection was ever watched. If not, the check for watched misses is
-    /// skipped.
+    /// Whether a route handle has ever watched for the misses of a request on this connection. If not,
+    /// replies are not checked for misses.
     pub(super) has_watchers: bool,
-    /// Whether replies can no longer be matched to requests.
+    /// Whether the connection is out of step, so that its replies can no longer be matched to requests.
     pub(super) lost_count: bool,
-    /// The socket that was just abandoned, kept until its in-flight requests have been examined.
+    /// The socket that the router has just given up on. It is kept until the router has checked which
+    /// requests were in flight on it.
     pub(super) parting: Option<Socket>,
     pub(super) health: Health,
     /// When data last arrived. A server that is still sending is not dead, however long its reply takes.
@@ -152,7 +156,7 @@ pub(crate) struct ServerConnection {
     /// Whether some keys may not be read on this server because of pending deletes. It is also true while the
     /// server is drained or removed, so the fast path needs only one check.
     is_special: Arc<AtomicBool>,
-    /// Number of the worker's server connections that have closed.
+    /// The number of the worker's server connections that have closed so far.
     pub ended: Rc<Cell<u64>>,
     pub open_line: Option<OpenLine>,
 }
@@ -161,7 +165,7 @@ pub(crate) struct ServerConnection {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OpenLine {
     pub of: MultigetId,
-    /// Which part of the multiget this line is: see `Multiget`.
+    /// The index of this `get` line among the lines that the multiget sends to its servers.
     pub part: u32,
     /// The offset in the send buffer at which the keys of this get line begin.
     pub keys_at: usize,
@@ -176,7 +180,7 @@ impl ServerConnection {
         ready: Arc<SocketWaker>,
         limits: &UpstreamConfig,
     ) -> Self {
-        // The limits apply per server, so divide them among its connections.
+        // The configured limits apply to a whole server, so divide them among the worker's connections to it.
         let lanes = destination.connections.max(1);
         let account = ledger.replica(&destination);
         Self {
@@ -217,8 +221,8 @@ impl ServerConnection {
         }
     }
 
-    /// Checks whether this connection accepts another request now. Returns [`UpstreamError::Enqueued`] if
-    /// that depends on the request's key.
+    /// Checks whether this connection accepts another request now. Returns [`UpstreamError::Enqueued`] if the
+    /// server has pending deletes, so that the caller must check the request's key.
     #[inline]
     pub(crate) fn admits(&self) -> Result<(), UpstreamError> {
         if self.health.tko().is_some() {
@@ -251,12 +255,14 @@ impl ServerConnection {
         &mut self.out
     }
 
-    /// The buffer for the next request's note: the bytes needed later to handle its reply.
+    /// The buffer in which the next request saves the bytes that are needed to handle its reply, such as its
+    /// key.
     pub(crate) fn note(&mut self) -> &mut Vec<u8> {
         self.flight.note()
     }
 
-    /// Copies a line's keys, from offset `keys_at` of the send buffer, into the request's note.
+    /// Copies the keys of a `get` line from offset `keys_at` of the send buffer, so that they are available
+    /// when the reply arrives.
     pub(crate) fn note_keys(&mut self, keys_at: usize) {
         self.flight.note().extend_from_slice(&self.out[keys_at..]);
     }
@@ -420,8 +426,8 @@ impl ServerConnection {
         self.broke(UpstreamError::Protocol, now);
     }
 
-    /// Abandons the connection after an internal error, which may have left a partial line in the send
-    /// buffer.
+    /// Abandons the server connection after a bug in the router, which may have left a partial line in the
+    /// send buffer.
     pub(crate) fn give_up_connection(&mut self, now: Micros) {
         self.broke(UpstreamError::Protocol, now);
     }

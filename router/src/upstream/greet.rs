@@ -1,4 +1,5 @@
-//! Sends the ledger's greeting on a new connection, before any request.
+//! Runs the handshake on a new server connection, before any request. The ledger of pending deletes supplies
+//! the commands.
 
 use std::future::poll_fn;
 use std::io;

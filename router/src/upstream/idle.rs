@@ -14,7 +14,8 @@ use super::connection::{ConnectionState, ServerConnection};
 
 /// Idle time after which a firewall may have dropped a connection.
 const IDLE_MIN: Duration = Duration::from_secs(1);
-/// Reads are retried on a new connection after the server timeout divided by this number.
+/// After an idle period, unanswered reads are retried on a new connection once the server timeout divided by
+/// this number has passed.
 const SUSPECTED_AFTER: u32 = 4;
 /// Maximum bytes of sent requests that are kept for a retry.
 const KEPT_MAX_BYTES: usize = 64 * 1024;

@@ -25,7 +25,7 @@ pub(crate) struct PendingRequest {
     pub expect: ReplyFormat,
     /// Whether the normal reply is suppressed (`noreply` or the meta flag `q`).
     pub quiet: bool,
-    /// The handle to notify of misses.
+    /// The route handle that must be notified if this get misses.
     pub watcher: Watcher,
     /// Number of keys in the request line.
     pub keys: u16,
@@ -37,5 +37,5 @@ impl Tag for PendingRequest {
     }
 }
 
-/// An in-flight request.
+/// A request that was queued for a server and awaits its reply.
 pub(crate) type Entry = client::Entry<PendingRequest, Micros>;

@@ -43,12 +43,13 @@ fn may_leave_old(op: Op, error: &[u8]) -> bool {
 /// The result of polling a server's socket.
 pub(crate) enum Received {
     Nothing,
-    /// The connection has just opened, so poll again.
+    /// The connection to the server has just opened, so the caller must poll it again.
     Connected,
-    /// The number of bytes read into the scratch buffer, and whether more may be available.
-    Scratch(usize, bool),
-    /// The connection's own buffer, with new bytes appended to an incomplete reply, and whether more may be
+    /// This many bytes were read into the worker's shared buffer. The flag says whether more may be
     /// available.
+    Scratch(usize, bool),
+    /// The new bytes were appended to an incomplete reply in the connection's own buffer. The flag says
+    /// whether more may be available.
     Own(BytesMut, bool),
 }
 
@@ -121,7 +122,8 @@ impl ServerConnection {
         self.partial.extend_from_slice(rest);
     }
 
-    /// Like `keep`, for a reply that is already in its own buffer. The first `used` bytes are discarded.
+    /// Saves an incomplete reply that is already in the connection's own buffer. The first `used` bytes are
+    /// discarded.
     pub(crate) fn keep_own(&mut self, mut partial: BytesMut, used: usize, additional: usize) {
         if used < partial.len() {
             partial.advance(used);
@@ -138,11 +140,12 @@ impl ServerConnection {
         now: Micros,
     ) -> ParsedReply<'a, PendingRequest, Micros> {
         if input.starts_with(b"ERROR T") && input.starts_with(TOO_MANY) {
-            // memcached sends this before reading any request, and then closes the connection.
+            // memcached sends "Too many open connections" before it reads any request, and then closes the
+            // connection.
             return ParsedReply::Broken(FULL);
         }
         if input.starts_with(SERVER_ERROR) {
-            // Save the key now, because matching the reply discards the request's note.
+            // Save the request's key now, because matching the reply to the request discards it.
             self.refused_key.clear();
             if let Some((asked, key)) = self.flight.head()
                 && may_leave_old(asked.op, input)
@@ -187,7 +190,8 @@ impl ServerConnection {
         matched
     }
 
-    /// Saves the keys of the current reply if a handle watches them and some may have missed.
+    /// Saves the keys of the get that is being answered, if some may have missed and a route handle watches
+    /// for misses.
     #[inline]
     fn note_watched(&mut self, input: &[u8]) {
         self.watched_keys.clear();
@@ -208,7 +212,8 @@ impl ServerConnection {
         !self.watched_keys.is_empty()
     }
 
-    /// Takes the requested keys of the last reply, if a handle watches them and some may have missed.
+    /// Takes the keys of the get that was just answered, if some may have missed and a route handle watches
+    /// for misses.
     pub(crate) fn take_watched(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.watched_keys)
     }
@@ -225,7 +230,8 @@ impl ServerConnection {
         is_refused.then_some(&self.refused_key)
     }
 
-    /// Treats the delete that the last reply rejected as a failed request without a reply.
+    /// Reports a delete that the server has just answered with an error as failed, as if no reply had
+    /// arrived.
     pub(crate) fn fail_refused(&mut self, entry: Entry) {
         self.failures
             .push(entry, &self.refused_key, UpstreamError::Refused);
@@ -236,13 +242,15 @@ impl ServerConnection {
         self.flight.take_values()
     }
 
-    /// Finishes the last reply. Returns the reason if the connection must be closed.
+    /// Ends the handling of the reply that was parsed last. Returns the reason if the connection must now be
+    /// closed.
     pub(crate) fn reply_done(&mut self, values: Vec<ValueAt>) -> Result<(), &'static str> {
         self.flight.reply_done(values);
         self.still_agrees()
     }
 
-    /// Like `reply_done`, for callers that need only the number of VALUE blocks.
+    /// Ends the handling of the reply that was parsed last, like `reply_done`, and also returns its number of
+    /// VALUE blocks.
     #[inline]
     pub(crate) fn one_reply_done(&mut self) -> (usize, Result<(), &'static str>) {
         let hits = self.flight.clear_values();

@@ -51,8 +51,8 @@ impl ServerConnection {
                     debug!(server = %self.destination.name, "connect timed out");
                     self.connect_failed(now);
                 } else {
-                    // Expire queued requests without counting a failure, because the connect has its own
-                    // timeout.
+                    // Fail the queued requests that have timed out, but do not count that against the
+                    // server's health. The connect has its own timeout.
                     self.expire(now);
                 }
             }

@@ -15,7 +15,7 @@ pub(crate) enum UpstreamError {
     Late,
     /// The server was removed from the configuration before the request could be sent.
     Removed,
-    /// The server is not read until its pending deletes are applied. Nothing was sent.
+    /// The request was not sent, because the server may not be read until its pending deletes are applied.
     Enqueued,
     /// A server missed the write, and the pending delete could not be saved or announced to other routers.
     /// Other servers may have executed the write.
@@ -72,7 +72,8 @@ impl UpstreamError {
             | Self::Closed
             | Self::Protocol
             | Self::Refused => true,
-            // These errors can occur without the request being assigned to any server.
+            // A request can fail with these errors before it has a server, so there is no server to queue a
+            // pending delete for.
             Self::Busy | Self::Removed | Self::Enqueued | Self::NotSpooled => false,
         }
     }

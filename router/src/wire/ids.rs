@@ -44,11 +44,11 @@ pub(crate) enum ReplyTo {
     Probe,
 }
 
-/// The id of a route handle that is notified of misses.
+/// The id of a route handle that is notified when a get misses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Watcher(pub u8);
 
 impl Watcher {
-    /// No handle watches the request.
+    /// The id for a request whose misses are reported to no route handle.
     pub(crate) const NONE: Self = Self(0);
 }

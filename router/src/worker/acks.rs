@@ -1,4 +1,4 @@
-//! Carries the outcomes of pending deletes from other threads back to a worker.
+//! Tells a worker when another thread has saved the pending deletes that its requests wait for.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -14,9 +14,9 @@ use crate::wire::request::ReplyFormat;
 pub(crate) enum Waiter {
     /// A routing task waits. It gets the result of saving the pending delete in place of a server's reply.
     Task { id: TaskId, place: u32 },
-    /// A client whose delete missed a server.
+    /// A client waits whose delete did not reach its server.
     Client { to: ReplyTo, quiet: bool },
-    /// A client whose set missed a server of a pool with `set_errors: not-stored`.
+    /// A client waits whose set did not reach its server, in a pool with `set_errors: not-stored`.
     Set { to: ReplyTo, expect: ReplyFormat },
     /// A client whose replies are held back until the pending delete for its failed write is saved.
     Withheld(ClientId),
@@ -37,7 +37,8 @@ impl AckQueue {
         })
     }
 
-    /// An acknowledgement that queues its outcome for `waiter` and wakes the worker.
+    /// Creates the callback for a saved pending delete. It queues the result for the request `waiter` and
+    /// wakes the worker.
     pub(crate) fn ack_for(self: &Arc<Self>, waiter: Waiter) -> Ack {
         let queue = Arc::clone(self);
         Ack::new(move |outcome| {
@@ -46,7 +47,8 @@ impl AckQueue {
         })
     }
 
-    /// Removes and returns the queued outcomes.
+    /// Removes and returns the queued results of saving pending deletes, each with the request that waits for
+    /// it.
     pub(crate) fn take(&self) -> Vec<(Waiter, AckOutcome)> {
         std::mem::take(&mut self.outcome.lock())
     }

@@ -12,16 +12,17 @@ use servers::clock::Micros;
 
 /// Length of the window over which the worker's load is measured.
 const WINDOW_US: u64 = 10_000;
-/// One turn in this many is timed, as a sample for all.
+/// To measure its load, a worker times only one in this many event loop iterations.
 const TIMED: u64 = 8;
-/// The delay is at most the servers' response time divided by this number.
+/// The delay for batching requests is at most the servers' response time divided by this number.
 const PART_OF_ROUND_TRIP: u64 = 4;
-/// Shorter delays cost as much as they save and are skipped.
+/// A batching delay below this length costs as much as it saves, so the worker skips it.
 const WORTH_WAITING_US: u64 = 20;
-/// Number of ready sockets in one turn at which the batch is large enough without a delay.
+/// If this many sockets are ready in one event loop iteration, the batch of requests is large enough without
+/// a delay.
 const PLENTY: usize = 24;
-/// Minimum active clients per window for a delay. Fewer clients are all waiting for replies, so nothing would
-/// arrive during it.
+/// The fewest active clients for which a worker delays to batch requests. With fewer, all are waiting for
+/// replies, so no request would arrive during the delay.
 const CLIENTS_MIN: u32 = 32;
 /// The newest response time has a weight of one over this number in the moving average.
 const SMOOTHING: u64 = 16;
@@ -29,18 +30,19 @@ const SMOOTHING: u64 = 16;
 /// One worker's load measurements, from which it decides on a batch delay.
 #[derive(Debug)]
 pub(super) struct BatchDelay {
-    /// The maximum delay.
+    /// The longest time that the worker may sleep to batch requests.
     limit_us: u64,
     /// The moving average of the servers' response time, in microseconds times [`SMOOTHING`].
     round_trip: u64,
     turns: u64,
     window_began: Micros,
-    /// Estimated busy time in this window, extrapolated from the timed turns.
+    /// The worker's estimated busy time in the current measurement window, extrapolated from the loop
+    /// iterations that were timed.
     worked_us: u64,
     /// The sequence number of the current measurement window, and how many clients sent requests in it.
     window: u32,
     clients: u32,
-    /// Whether the last window showed that a delay is worthwhile.
+    /// Whether the load in the last measurement window was high enough to delay and batch requests.
     pays: bool,
 }
 
@@ -63,7 +65,8 @@ impl BatchDelay {
         self.round_trip = self.round_trip - self.round_trip / SMOOTHING + round_trip_us;
     }
 
-    /// Counts a client as active in this window. `seen` is the last window in which it was counted.
+    /// Counts a client as active in the current load measurement window. `seen` is the last window in which
+    /// the client was counted.
     pub(super) fn sent(&mut self, seen: &mut u32) {
         if *seen != self.window {
             *seen = self.window;
@@ -71,14 +74,15 @@ impl BatchDelay {
         }
     }
 
-    /// Counts a turn and returns whether this turn should be timed.
+    /// Counts an event loop iteration, and returns whether the worker should measure its duration.
     pub(super) fn should_time_turn(&mut self) -> bool {
         self.turns += 1;
         self.turns.is_multiple_of(TIMED)
     }
 
-    /// Returns the delay, if any, after a turn that handled `sockets` sockets. `ended` is the turn's end
-    /// time, given only if [`Self::should_time_turn`] returned true.
+    /// Returns how long the worker should sleep to batch requests, after a loop iteration that handled
+    /// `sockets` sockets. `ended` is the iteration's end time, given only if [`Self::should_time_turn`]
+    /// returned true.
     pub(super) fn after_turn(
         &mut self,
         sockets: usize,
@@ -105,7 +109,8 @@ impl BatchDelay {
         if window_us < WINDOW_US {
             return;
         }
-        // Hysteresis: the delay itself lowers the load, so it stays on down to a lower threshold.
+        // The batching delay itself lowers the measured load. Once the delay is on, it therefore stays on
+        // down to a lower load.
         let enough_us = if self.pays { window_us / 3 } else { window_us / 2 };
         self.pays = self.worked_us > enough_us && self.clients >= CLIENTS_MIN;
         self.window_began = ended;

@@ -20,9 +20,10 @@ use crate::worker::dispatch::{ReadOutcome, multiget_send};
 use crate::worker::sessions::Client;
 use crate::worker::sessions::session::ClientProtocol;
 
-/// Memory use from which a client's holding time counts when choosing a client to disconnect.
+/// From this many buffered bytes on, the worker records how long a client holds them. That time decides which
+/// client is disconnected when memory is short.
 const HOLDS_MUCH_BYTES: usize = 64 * 1024;
-/// Maximum reads from one client per turn, for fairness.
+/// Maximum reads from one client in one event loop iteration, so that other clients are not starved.
 const READS_PER_TURN: usize = 4;
 
 impl Core {
@@ -32,7 +33,8 @@ impl Core {
         if self.common.clients.load(Ordering::Relaxed) >= self.settings.conn_limit {
             counters.connections_rejected.add(1);
             if let Socket::Tcp(stream) = &socket {
-                // Best effort: the connection closes whether or not the message is sent.
+                // Ignore a failure to send the "too many connections" error, because the connection is closed
+                // anyway.
                 let _ = stream.try_write(protocol::encode::response::TOO_MANY_CONNECTIONS);
             }
             return;
@@ -84,7 +86,8 @@ impl Core {
                 return;
             };
             if client.closing || client.paused {
-                // No read will happen, so schedule a flush for any data that the TLS session has buffered.
+                // A paused or closing client is not read, and reading is what flushes TLS. Schedule a flush
+                // of the data that its TLS session has buffered.
                 if client.socket.holds_back() {
                     self.sessions.mark(id);
                 }
@@ -265,7 +268,8 @@ impl Core {
         if client.relay.is_some() && client.out.is_empty() && written > 0 {
             client.ready.queue();
         }
-        // Do not close a paused client yet, because it may have buffered requests from before the drain.
+        // Do not close a paused client yet, because the router may still have unprocessed requests from it in
+        // its buffer.
         if client.closing && client.is_settled() && !client.paused {
             self.disconnect(id);
         } else if client.paused && client.may_go_on() {
@@ -339,7 +343,8 @@ impl Core {
     pub(super) fn close_gently(&mut self, scratch: &mut [u8]) {
         let all: Vec<_> = self.sessions.clients.iter().map(|(id, _)| id).collect();
         for id in all {
-            // Read once more, so that requests already sent still get replies.
+            // Read from the client once more before closing it, so that the requests it has already sent get
+            // replies.
             self.client_ready(id.index(), scratch);
             if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.closing = true;
@@ -359,7 +364,7 @@ fn greed(holds: usize, since: Option<Micros>, now: Micros) -> u128 {
     holds as u128 * u128::from(held_us + 1)
 }
 
-/// Which buffer a read went into.
+/// Whether a client's bytes were read into the worker's shared buffer or into the client's own.
 enum BufferOwner {
     Scratch,
     Input,

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// How long a worker blocks its clients at the barrier. Turns take microseconds, but an overloaded machine
-/// can leave a thread unscheduled for much longer.
+/// How long a worker waits for the others to switch configuration, during which it serves no client. They
+/// normally arrive within microseconds, but an overloaded machine can leave a thread unscheduled for much
+/// longer.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The number of workers that have not arrived yet.
+    /// The barrier still waits for this many workers.
     Awaits(usize),
     Met,
     CalledOff,

@@ -1,5 +1,5 @@
-//! A worker's state: its clients, server connections and route tree. Also the end of each turn, when queued
-//! data is sent.
+//! A worker's state: its clients, server connections and route tree. This module also sends the queued data
+//! at the end of each event loop iteration.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ pub(crate) struct Core {
     pub(super) inbox_waker: Arc<SocketWaker>,
     /// The tasks that stream unbounded replies, such as key dumps, from servers.
     pub(crate) relays: JoinSet<()>,
-    /// Whether requests of an earlier configuration may still be on their way.
+    /// Whether requests that started under an earlier configuration may still be in flight.
     has_old_requests: bool,
     number: usize,
 }
@@ -132,7 +132,7 @@ impl Core {
         core
     }
 
-    /// Sets the worker's clock at the start of a turn.
+    /// Sets the worker's clock at the start of an event loop iteration.
     pub(super) fn set_time(&mut self, now: Micros) {
         self.now = now;
         self.calls.worker.now.set(now);
@@ -153,7 +153,7 @@ impl Core {
         };
     }
 
-    /// Tells the other workers when the last request of an earlier configuration has ended.
+    /// Notifies the other workers when this worker's last request from an earlier configuration has ended.
     #[inline]
     pub(super) fn finish_reload(&mut self) {
         if self.has_old_requests && self.retired_routes_are_idle() {
@@ -304,7 +304,7 @@ impl Core {
         }
     }
 
-    /// Schedules a server's send buffer to be flushed at the end of the turn.
+    /// Schedules a server's send buffer to be flushed at the end of this event loop iteration.
     pub(crate) fn mark_server(&mut self, id: ServerId) {
         if let Some(upstream) = self.servers.get_mut(id)
             && !upstream.dirty
@@ -313,10 +313,11 @@ impl Core {
             self.dirty_servers.push(id);
         }
     }
-    /// Ends a turn: polls tasks, then flushes servers, then flushes clients.
+    /// Ends an event loop iteration: polls tasks, then writes to servers, then writes to clients.
     pub(super) fn end_turn(&mut self) {
         self.take_turns();
-        // Send failures can wake tasks again. Repeat a few times and leave the rest to the next turn.
+        // A failed write to a server can wake tasks that send more requests. Repeat a few times, and leave
+        // the rest to the next loop iteration.
         for _ in 0..4 {
             walk::run_tasks(self);
             if self.dirty_servers.is_empty() {

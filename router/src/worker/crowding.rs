@@ -8,7 +8,8 @@ use crate::wire::ids::ClientId;
 pub(super) const UNSENT_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// A client with less buffered input than this is not paused for a full send buffer.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 64 * 1024;
-/// `noreply` requests may use the in-flight limit divided by this number.
+/// Requests with `noreply` may take up only a part of a server's in-flight limit: the limit divided by this
+/// number.
 pub(super) const SILENT_PART: usize = 4;
 
 /// One worker's backpressure state.

@@ -23,7 +23,7 @@ const UNSENT_BYTES: u32 = 128 * 1024;
 pub(crate) enum Place {
     /// The address must be free. Two routers on one port by mistake would each get half of the clients.
     Free,
-    /// The router that this one replaces may still be listening.
+    /// The address may be in use, because the router that this one replaces may still be listening on it.
     Predecessors,
 }
 
@@ -66,7 +66,7 @@ fn open(addr: SocketAddr, shared: bool) -> io::Result<std::net::TcpListener> {
         socket.set_reuse_port(true)?;
     }
     socket.set_nonblocking(true)?;
-    // Accepted sockets inherit this option.
+    // Client connections inherit `TCP_NOTSENT_LOWAT` from the listening socket.
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
     socket.bind(&addr.into())?;

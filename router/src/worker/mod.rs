@@ -54,11 +54,11 @@ use listener::Listeners;
 
 /// Size of the worker's shared read buffer.
 const SCRATCH_BYTES: usize = 64 * 1024;
-/// Maximum connections accepted per turn.
+/// Maximum number of client connections that a worker accepts in one event loop iteration.
 const ACCEPTS_PER_TURN: usize = 64;
 /// Pause before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
-/// Number of consecutive panicking turns after which a worker stops.
+/// A worker stops after this many event loop iterations in a row have panicked.
 const PANICS_MAX: u32 = 100;
 /// Shortest delay for which the worker's timer is set.
 const TICK_MIN: Duration = Duration::from_millis(2);
@@ -74,14 +74,14 @@ pub(crate) enum Control {
     Server(String, AdminState),
     /// Asks the worker for the names of the servers that a request may reach, in order of preference.
     Route(Op, Vec<u8>, oneshot::Sender<Vec<String>>),
-    /// Serve this socket as a client. The router sends its own requests over it.
+    /// The worker must serve this socket as a client connection. The router sends its own requests over it.
     Client(StdUnixStream),
-    /// Accept this client of the simulation with this function.
+    /// In a simulation, the worker must accept this client connection by calling the given function.
     #[cfg(test)]
     Simulated(host::simulation::Stream, fn(&mut Core, Socket)),
-    /// Stop accepting clients, and exit once the existing ones have their replies.
+    /// The worker must stop accepting clients, and exit once the existing ones have their replies.
     Drain,
-    /// Exit immediately.
+    /// The worker must exit immediately.
     Stop,
 }
 /// A worker. As a future, it runs the event loop until it is stopped or drained.
@@ -93,7 +93,7 @@ pub(crate) struct Worker {
     tls: Option<TcpListener>,
     listener_waker: (Arc<SocketWaker>, Waker),
     accept_again: Option<Micros>,
-    /// Whether accepting is failing. The error is already logged.
+    /// Whether the last attempt to accept a client failed. The error is then already logged.
     accept_fails: bool,
     control: mpsc::Receiver<Control>,
     control_waker: Arc<SocketWaker>,
@@ -103,7 +103,8 @@ pub(crate) struct Worker {
     timer_at: Option<Micros>,
     /// When a socket was last ready.
     worked_at: Micros,
-    /// The ready events of this turn. The first `looked_at` of them have been handled.
+    /// The sockets and other event sources that are ready in this loop iteration. The first `looked_at` of
+    /// them have been handled.
     tokens: Vec<Token>,
     looked_at: usize,
     /// The number of consecutive event loop iterations that ended in a panic.
@@ -198,8 +199,8 @@ impl Worker {
         Ok((worker, worker_handle))
     }
 
-    /// Runs one turn and catches a panic, so that the remaining work continues in the next turn. After too
-    /// many consecutive panics, the worker panics and the router exits.
+    /// Runs one event loop iteration and catches a panic, so that the remaining work continues in the next
+    /// one. After too many consecutive panics, the worker panics and the router exits.
     fn contained_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match catch_unwind(AssertUnwindSafe(|| self.turn(cx))) {
             Ok(polled) => {
@@ -227,7 +228,8 @@ impl Worker {
             self.looked_at = 0;
             self.core.ready.take(cx.waker(), &mut self.tokens);
         }
-        // Simulated workers share a thread and cannot wait at the barrier. Each switches before it serves again.
+        // Simulated workers share a thread, so they cannot wait for each other at a configuration change.
+        // Instead, each worker applies the new configuration before it serves another request.
         #[cfg(test)]
         if host::simulation::is_running() && self.handle_control().is_ready() {
             return Poll::Ready(());
@@ -268,7 +270,8 @@ impl Worker {
         Micros(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()))
     }
 
-    /// Sleeps briefly at the end of a turn if that is likely to improve batching.
+    /// Sleeps briefly at the end of an event loop iteration, if more requests are then likely to share one
+    /// write to a server.
     #[expect(
         clippy::disallowed_methods,
         reason = "the thread has nothing else to do, and no runtime's timer is as fine"
@@ -408,7 +411,8 @@ impl Worker {
             touched
         };
         let nearest = nearer(nearest, self.accept_again);
-        // The timer only moves to an earlier time. Otherwise each turn of a busy worker would put it off again.
+        // Never move the timer to a later time. Otherwise a busy worker would postpone it in every loop
+        // iteration, and it would never fire.
         if let Some(nearest) = nearest.map(|nearest| nearest.max(self.core.now.after(TICK_MIN)))
             && self.timer_at.is_none_or(|at| nearest < at)
         {
@@ -417,7 +421,7 @@ impl Worker {
                 .ring_at(self.started + Duration::from_micros(nearest.0));
         }
         if again || !self.core.ready.is_empty() {
-            // Yield, so that the runtime checks for new I/O events before the next turn.
+            // Yield, so that the runtime checks for new I/O events before the worker's next loop iteration.
             let again = std::pin::pin!(tokio::task::yield_now());
             let _ = again.poll(cx);
         }
@@ -465,7 +469,8 @@ impl Future for Worker {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // Disable tokio's cooperative budget. The worker has the thread to itself and limits its own turns.
+        // Disable tokio's cooperative budget. The worker has the thread to itself, and limits the work of
+        // each loop iteration itself.
         let worker = self.get_mut();
         let turn = std::pin::pin!(tokio::task::coop::unconstrained(std::future::poll_fn(|cx| {
             worker.contained_turn(cx)

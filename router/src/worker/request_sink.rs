@@ -22,7 +22,7 @@ use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// Maximum reads from one server per turn, for fairness.
+/// Maximum reads from one server in one event loop iteration, so that other connections are not starved.
 const READS_PER_TURN: usize = 16;
 
 impl RequestSink for Core {
@@ -153,8 +153,9 @@ impl RequestSink for Core {
     }
 
     fn task_began(&mut self, id: TaskId, to: ReplyTo, request: &Rc<OwnedRequest>) {
-        // Track every request except classic gets. A meta read may wait for the server's `version` reply, and
-        // the client's later delete must not overtake it.
+        // Make the client's later requests for this key wait for this one, unless it is a classic get. Meta
+        // reads count too: one may wait for the server's `version` reply, and the client's later delete must
+        // not overtake it.
         if request.op.is_get() && request.expect == ReplyFormat::Retrieval {
             return;
         }
@@ -327,7 +328,8 @@ impl Core {
                         is_missed =
                             entry.tag.op == Op::Delete && self.shared.invalidations.stand_for_deletes();
                         if !is_missed {
-                            // Queue a pending delete too, but return the server's own error to the client.
+                            // The server refused the write, so queue a pending delete of its key. The client
+                            // still gets the server's own error.
                             self.shared.invalidations.miss(&upstream.destination, key);
                         }
                     }
@@ -383,7 +385,8 @@ impl Core {
     #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
         if hits > 1 {
-            // This is a multiget whose keys all went to one server.
+            // Several hits in one reply mean a multiget whose keys all went to one server. Count the hits
+            // after the first here.
             self.sessions.counters.get_hits.add(hits as u64 - 1);
             self.sessions.usual_value.learn(body.len() / hits);
         }
@@ -391,8 +394,8 @@ impl Core {
         walk::deliver(self, &target(entry, &[]), reply);
     }
 
-    /// Delivers a reply for watched keys. The watching handle is notified of the misses and may make the
-    /// client wait.
+    /// Delivers the reply to a get whose misses a route handle watches. That handle is notified of the
+    /// misses, and may make the client wait.
     fn watched_replied(
         &mut self,
         entry: &Entry,
@@ -416,8 +419,8 @@ impl Core {
         self.replied(entry, (kind, body), values.len());
     }
 
-    /// Notifies the watching handle of the missing keys. Returns true if the client must wait. `to` then gets
-    /// its reply later, from a task for the first missing key.
+    /// Reports the missing keys to the route handle that watches for misses. Returns true if the handle makes
+    /// the client wait. The recipient `to` then gets its reply later, from a task for the first missing key.
     fn is_held_back(&mut self, missing: &[&[u8]], asked: PendingRequest, to: ReplyTo) -> bool {
         let (Some(handle), Some(first)) = (self.calls.worker.watching(asked.watcher), missing.first()) else {
             return false;
@@ -436,8 +439,8 @@ impl Core {
         true
     }
 
-    /// Notifies the watching handle of a multiget's misses once all keys have replies. The client may then
-    /// have to wait.
+    /// Reports a multiget's misses to the route handle that watches for them, once all keys have replies. The
+    /// handle may then make the client wait.
     fn end_gather(&mut self, id: MultigetId) {
         let retrieval = self.sessions.multigets.get_mut(id);
         let Some((missing, retrieval)) =
@@ -454,7 +457,8 @@ impl Core {
             keys: 0,
         };
         let Some(key) = missing.first() else { return };
-        // Do this before starting the task, which may reply immediately.
+        // Make the multiget expect one more reply before the task for the missing key starts, because that
+        // task may reply immediately.
         retrieval.wait_again();
         let keys: Vec<&[u8]> = missing.keys().collect();
         if !self.is_held_back(&keys, asked, ReplyTo::Key { id, key })
@@ -573,8 +577,8 @@ impl Core {
         }
     }
 
-    /// Handles a failed line of a multiget. Keys with waiting handles go back to those handles. The others
-    /// become misses or fail the multiget.
+    /// Handles the failure of one server's part of a multiget. If a route handle waits for a key's reply, it
+    /// gets the failure. The other keys become misses or fail the multiget.
     fn line_failed(&mut self, (id, part): (MultigetId, u32), (error, gets): (UpstreamError, FailureReply)) {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;

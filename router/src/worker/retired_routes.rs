@@ -10,15 +10,15 @@ use crate::route::engine::{Handle, Route};
 
 #[derive(Default)]
 pub(super) struct RetiredRoutes {
-    /// The handles of the current tree, and those of earlier trees that requests may still hold.
+    /// The handles of the current route tree, and those of earlier trees that requests may still use.
     current: Vec<Weak<dyn Route>>,
     earlier: Vec<Weak<dyn Route>>,
-    /// When all handles of earlier trees were first found to be dropped.
+    /// When the worker first saw that no request uses a handle of an earlier route tree any more.
     left_at: Option<Micros>,
 }
 
 impl RetiredRoutes {
-    /// Records that a tree with these handles has replaced the current one.
+    /// Records that a route tree with these handles has replaced the current one.
     pub(super) fn replaced<'h>(&mut self, handles: impl Iterator<Item = &'h Handle>) {
         let before = std::mem::replace(&mut self.current, handles.map(Rc::downgrade).collect());
         self.earlier.extend(before);

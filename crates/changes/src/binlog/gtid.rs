@@ -13,7 +13,7 @@ pub struct Gtid {
     pub source: u128,
     /// The ID of the server that first executed the transaction. 0 in MySQL.
     pub server: u32,
-    /// The sequence number.
+    /// The transaction's sequence number within its source.
     pub number: u64,
 }
 

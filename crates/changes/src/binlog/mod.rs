@@ -89,7 +89,7 @@ pub enum Event {
     Definition,
     /// The concatenated events of a compressed transaction, already decompressed.
     Compressed(Vec<u8>),
-    /// A change in an unsupported format. Holds the database setting that fixes this.
+    /// A change in a binlog format that is not supported. The text names the database setting that avoids it.
     Unreadable(&'static str),
     /// An event that changes no rows.
     Other,
@@ -229,7 +229,8 @@ impl Decoder {
             let length = usize::try_from(bytes.length()?).ok()?;
             let mut value = Bytes(bytes.take(length)?);
             match field {
-                // A bitmap of the unsigned numeric columns, most significant bit first.
+                // This field of the table map is a bitmap of the unsigned numeric columns, most significant
+                // bit first.
                 1 => {
                     for (number, kind) in kinds.iter_mut().filter(|kind| kind.is_number()).enumerate() {
                         let byte = value.0.get(number / 8)?;
@@ -263,13 +264,15 @@ impl Decoder {
             let length = usize::from(bytes.u16()?);
             bytes.take(length.checked_sub(2)?)?;
         }
-        // The last row event of a statement may refer to no table map.
+        // The last row event of a statement may name a table for which no table map was sent. It changes no
+        // rows.
         let Some(map) = self.tables.get(&id) else {
             return Some(Event::Other);
         };
         let (map, mut body) = (Arc::clone(map), bytes.0.to_vec());
         if COMPRESSED_ROWS.contains(&event) {
-            // The column count and the bitmaps of present columns are not compressed.
+            // In a compressed row event, the column count and the bitmaps of present columns come first and
+            // are not compressed.
             let bits = map.kinds.len().div_ceil(8);
             bytes.length()?;
             bytes.take(if kind == RowsKind::Update { 2 * bits } else { bits })?;
@@ -374,7 +377,7 @@ impl Rows {
                     (Some(old), Some(self.row(&mut bytes, after, columns)?))
                 }
             };
-            // A row without columns takes no bytes, so the loop would never end.
+            // Reject a row without columns. It takes no bytes, so this loop over the rows would never end.
             if bytes.0.len() == left {
                 return None;
             }
@@ -491,7 +494,8 @@ mod tests {
     fn rows_without_a_column_are_refused() {
         let id = [18, 0, 0, 0, 0, 0, 1, 0];
         let table = [&id[..], b"\x01s\0\x01t\0\x01\x03\0\0"].concat();
-        // An insert, an update and a delete. Their bitmaps list no column, so a row would take no bytes.
+        // The test events are an insert, an update and a delete. Their bitmaps list no column, so a row would
+        // take no bytes.
         for (kind, bitmaps) in [(23, &[0][..]), (24, &[0, 0]), (25, &[0])] {
             let mut decoder = Decoder::default();
             decoder.event(&event(19, &table)).expect("a table");

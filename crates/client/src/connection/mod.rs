@@ -34,7 +34,7 @@ pub struct Connection<S = TcpStream> {
     patience: Duration,
 }
 
-/// A whole reply.
+/// A complete reply of a server to one request.
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub kind: ReplyKind,

@@ -35,7 +35,7 @@ impl Tag for ReplyFormat {
 pub struct Entry<T, At> {
     pub tag: T,
     pub sent_at: At,
-    /// The length of this request's note (its list of keys) in the notes buffer.
+    /// The length of this request's list of keys, which is saved to check the reply.
     note_len: u32,
 }
 
@@ -78,7 +78,8 @@ pub enum ParsedReply<'a, T, At> {
 #[derive(Debug)]
 pub struct Pipeline<T, At> {
     entries: VecDeque<Entry<T, At>>,
-    /// One note per request, in queue order. The note of a retrieval is its keys, separated by spaces.
+    /// The bytes that are saved for each outstanding request to check its reply, in queue order. For a get,
+    /// these are its keys, separated by spaces.
     notes: Notes,
     decoder: ResponseDecoder,
     /// How many bytes of the current reply have been parsed.
@@ -91,7 +92,8 @@ pub struct Pipeline<T, At> {
     /// number of keys before it.
     note_at: usize,
     keys_passed: u32,
-    /// The number of timed-out entries at the head of the queue, and the total length of their notes.
+    /// The number of timed-out requests at the head of the queue, and the total length of their saved key
+    /// lists.
     given_up: usize,
     given_up_notes: usize,
 }
@@ -127,7 +129,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         self.entries.is_empty()
     }
 
-    /// The buffer for the next request's note (its keys). Write the note before calling [`Pipeline::push`].
+    /// The buffer in which the keys of the next request are saved to check its reply. Write them before
+    /// calling [`Pipeline::push`].
     pub fn note(&mut self) -> &mut Vec<u8> {
         &mut self.notes.bytes
     }
@@ -138,7 +141,7 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
     }
 
     /// Records a request that was just queued for sending. The bytes written to [`Pipeline::note`] since the
-    /// last push become its note.
+    /// last push are saved as its keys.
     #[inline]
     pub fn push(&mut self, tag: T, now: At) {
         let note_len = self.notes.end();
@@ -365,8 +368,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
     }
 }
 
-/// A buffer with the notes of all outstanding requests, in queue order. Notes are dropped from the front as
-/// replies arrive.
+/// A buffer with the key lists of all outstanding requests, in queue order. They are dropped from the front
+/// as replies arrive.
 #[derive(Debug, Default)]
 struct Notes {
     bytes: Vec<u8>,

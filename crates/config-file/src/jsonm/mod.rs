@@ -257,7 +257,7 @@ impl Expander<'_, '_> {
             if let Some(result) = self.builtin_object(&kind, &mut fields, scope) {
                 return result.map_err(|error| error.under(&kind));
             }
-            // Definitions are expanded where they are used, not here.
+            // Leave the definition of a macro or constant as it is. It is expanded where it is used.
             if DEFINITIONS.contains(&kind.as_str()) {
                 return Ok(Value::Object(fields));
             }

@@ -191,7 +191,8 @@ fn blanks_names_and_definitions_are_what_they_are_written_to_be() {
         "macros": [
             {"same": {"type": "macroDef", "params": ["a"], "result": "<%a%>"},
              "\\@": {"type": "macroDef", "result": "at"}},
-            // The merge runs first. Each definition's body is expanded where it is used.
+            // A `merge` in the list of macros runs first. The body of each definition is expanded only where
+            // it is used.
             [{"type": "merge", "params": [{"late": {"type": "macroDef", "result": "%early%!"}},
                                           {"early": {"type": "constDef", "result": "later"}}]}]
         ],

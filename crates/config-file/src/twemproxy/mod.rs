@@ -23,7 +23,7 @@ pub struct Converted {
 /// Converts the named pool, or the only one.
 ///
 /// # Errors
-/// An invalid twemproxy file or an unsupported setting, with its line.
+/// Returns a message with the line number if the twemproxy file is invalid or has an unsupported setting.
 pub fn convert(text: &str, pool: Option<&str>) -> Result<Converted, String> {
     let pools = pools::read(text)?;
     let names: Vec<&str> = pools.iter().map(|(name, _)| name.as_str()).collect();
@@ -69,7 +69,7 @@ fn speaks_redis(pool: &Settings) -> bool {
 /// steps.
 ///
 /// # Errors
-/// As for [`convert`], with the file's name added.
+/// Returns the errors of [`convert`], with the file's name added.
 pub fn convert_file(file: &str, pool: Option<&str>) -> Result<(String, Vec<String>), String> {
     let read = super::as_saved(std::path::Path::new(file)).and_then(|text| convert(&text, pool));
     let Converted { config, notes } = read.map_err(|why| format!("{file}: {why}"))?;

@@ -24,7 +24,7 @@ pub(super) enum Setting {
 /// Parses a twemproxy file into its pools, in order.
 ///
 /// # Errors
-/// A syntax error, with its line.
+/// Returns a message with the line number if the file has a syntax error.
 pub(super) fn read(text: &str) -> Result<Vec<(String, Settings)>, String> {
     let mut pools: Vec<(String, Settings)> = Vec::new();
     let Some(file) = yaml::read(text)? else {

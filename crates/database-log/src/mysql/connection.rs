@@ -35,7 +35,7 @@ const UTF8: u8 = 45;
 const QUERY: u8 = 3;
 const BINLOG_DUMP: u8 = 0x12;
 const BINLOG_DUMP_GTID: u8 = 0x1E;
-/// Flag that selects the start by GTID set instead of by file.
+/// The flag that makes MySQL start sending its binlog after a set of GTIDs, instead of at a file position.
 const BINLOG_THROUGH_GTID: u16 = 4;
 /// Offset of the first event in each binlog file, after the four magic bytes.
 const FIRST_EVENT: u32 = 4;
@@ -130,9 +130,9 @@ fn proof(method: &[u8], password: &[u8], salt: &[u8]) -> io::Result<Vec<u8>> {
 /// Where the database should start sending its binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Start {
-    /// Everything from a file position onwards.
+    /// The database sends everything from this position in a binlog file onwards.
     At { file: String, position: u32 },
-    /// All transactions that are not in this GTID set.
+    /// The database sends all transactions that are not in this GTID set.
     After(Gtids),
 }
 
@@ -262,7 +262,7 @@ impl Connection {
                 }
                 // Fast authentication succeeded, because MySQL has the password's hash in its cache.
                 Some(1) if packet.get(1) == Some(&3) => continue,
-                // The server's cache missed, so it needs the plain password.
+                // MySQL does not have the password's hash in its cache, so it needs the plain password.
                 Some(1) if packet.get(1) == Some(&4) && self.is_private => [password, b"\0"].concat(),
                 Some(1) => {
                     let why = "the password would be readable on its way: add ?sslmode=require to the URL";

@@ -254,7 +254,8 @@ impl Follower {
             {
                 if let Event::File { name, position } = event {
                     file = name;
-                    // Advance the saved position, so that the previous file can be purged.
+                    // The binlog continues in a new file. Advance the saved position to it, so that the
+                    // database can purge the previous file.
                     if let (None, Ok(position)) = (&begun.batch, u32::try_from(position)) {
                         let (file, gtid) = (file.clone(), None);
                         tracker
@@ -334,7 +335,8 @@ impl Follower {
                 _ = tick.tick() => {
                     self.delete_unread().await;
                     let files = match queries.query("SHOW BINARY LOGS").await {
-                        // The user may lack the privilege to list the log files.
+                        // Ignore an SQL error, because the database user may lack the privilege to list the
+                        // binlog files.
                         Err(error) if code(&error).is_some() => continue,
                         files => files?,
                     };

@@ -46,14 +46,15 @@ impl Server {
 
     /// The current end of the server's log.
     pub(super) async fn end(&self, queries: &mut Connection) -> io::Result<Saved> {
-        // Read the GTIDs first: they may be older than the position, but must not be newer.
+        // Read the GTIDs before the file position. To resume safely, they may be older than the position, but
+        // must not be newer.
         let gtids = match self.flavor {
             Flavor::MySql => "SELECT @@global.gtid_executed",
             Flavor::MariaDb => "SELECT @@global.gtid_binlog_pos",
         };
         let gtids = one(queries, gtids).await?;
         let rows = match queries.query("SHOW MASTER STATUS").await {
-            // MySQL 8.4 renamed the statement.
+            // MySQL 8.4 renamed `SHOW MASTER STATUS`, so try the new name after a syntax error.
             Err(error) if code(&error) == Some(1064) => queries.query("SHOW BINARY LOG STATUS").await?,
             rows => rows?,
         };
@@ -86,7 +87,8 @@ impl Server {
         if from.gtids.is_empty() {
             return Ok(Err(format!("{servers}, and its transactions have no numbers")));
         }
-        // MariaDB checks the GTIDs itself.
+        // Only MySQL must be asked whether the new server has all transactions that were read. MariaDB checks
+        // that itself when replication starts.
         if self.flavor == Flavor::MySql {
             let query = format!("SELECT GTID_SUBSET('{}', @@global.gtid_executed)", from.gtids);
             if one(queries, &query).await? != "1" {

@@ -8,7 +8,8 @@ use changes::Table;
 
 /// The minimum interval between two deletes of all cache keys of a table whose changes could not be read.
 const REPEAT_MIN: Duration = Duration::from_secs(60);
-/// Maximum number of tables tracked one by one. Above it, all tables are affected.
+/// Maximum number of tables with unreadable changes that are tracked one by one. Above it, the keys of all
+/// tables are deleted.
 const TABLES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]

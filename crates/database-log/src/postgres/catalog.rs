@@ -84,7 +84,7 @@ impl Catalog {
     }
 
     pub(super) async fn read(connection: &mut Connection) -> io::Result<Self> {
-        // Read the version first, so that any later change is detected.
+        // Read the catalog's fingerprint before the catalog itself, so that any later change is detected.
         let version = connection.query(VERSION).await?;
         let columns = connection.query(COLUMNS).await?;
         Ok(Self::of(version, columns, connection.query(PARENTS).await?))

@@ -246,7 +246,7 @@ impl Connection {
         out.put_u64(received);
         out.put_u64(finished);
         out.put_u64(applied);
-        // The client's clock, which the server only displays.
+        // Send 0 for the client's clock, which PostgreSQL only displays.
         out.put_u64(0);
         out.put_u8(1);
         self.send(&out).await

@@ -60,7 +60,7 @@ const MESSAGES_MAX: usize = 1000;
 enum Entry {
     /// A message of the `test_decoding` plugin, with its log position.
     Data(Lsn, Bytes),
-    /// The log has no more messages up to this position.
+    /// PostgreSQL has sent all messages of its log up to this position.
     UpTo(Lsn),
 }
 
@@ -261,7 +261,8 @@ impl Follower {
         let (entries, to_carry_out) = mpsc::channel(MESSAGES_MAX);
         let progress = watch::Sender::new(Progress::default());
         let reading = async {
-            // `carry_out` ends when this sender is dropped.
+            // Move the sender into this future. When reading ends, the sender is dropped, and that ends the
+            // future that applies the changes.
             let entries = entries;
             keep_reading(log, &entries, progress.subscribe(), &self.seen, &mut confirmer).await?;
             let finished = progress.borrow().finished;

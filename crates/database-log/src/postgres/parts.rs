@@ -18,13 +18,13 @@ use crate::sink::ChangeSink;
 
 /// How often the whole catalog is read again. This is expensive for a large database.
 const CATALOG_AGE_MAX: Duration = Duration::from_secs(60);
-/// Number of unchecked changes that triggers a catalog check.
+/// After this many row changes, the router checks whether their tables have been attached to a parent table.
 const UNCHECKED_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     catalog: Catalog,
-    /// Changes since the last catalog check.
+    /// The row changes since the router last checked which tables have parent tables.
     unchecked: Vec<Change>,
 }
 

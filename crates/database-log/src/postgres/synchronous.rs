@@ -45,7 +45,7 @@ pub(super) struct Confirmer<'a> {
     queries: Connection,
     slot: &'a str,
     status: &'a LogStatus,
-    /// The position of the slot.
+    /// The log position that the replication slot has confirmed.
     confirmed: Lsn,
     began: Instant,
 }
@@ -143,7 +143,8 @@ impl<'a> Confirmer<'a> {
                 result => return result.map(drop),
             }
         }
-        // Another router has taken the slot. It repeats the last deletes and advances the slot itself.
+        // Another router has taken the replication slot, so leave it. That router repeats the last deletes
+        // and advances the slot itself.
         Ok(())
     }
 }

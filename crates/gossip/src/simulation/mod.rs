@@ -59,7 +59,8 @@ impl Machine for Gossip {
     }
 
     fn on_packet(&mut self, packet: &[u8], from: SocketAddr, now: Now) {
-        // Late packets are refused, which is expected.
+        // Ignore errors, because the simulated network delays packets and the member rightly refuses late
+        // ones.
         let _ = self.on_packet(packet, from, now);
     }
 

@@ -62,7 +62,7 @@ pub enum Outcome {
 /// A change in a server's TKO state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// The state is unchanged.
+    /// The server's TKO state is unchanged.
     None,
     /// The server is now TKO and gets no requests.
     Down(Kind),

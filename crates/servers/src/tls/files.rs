@@ -43,11 +43,12 @@ pub struct ClientFiles {
 /// TLS connectors for server connections, one per verification level.
 #[derive(Clone)]
 pub(super) struct UpstreamTls {
-    /// Verifies the signature and the name. `None` without a CA file.
+    /// The TLS connector that verifies a server's certificate and its name. `None` without a CA file.
     pub(super) verified: Option<TlsConnector>,
-    /// Verifies only the signature. `None` without a CA file.
+    /// The TLS connector that verifies a server's certificate, but accepts any name. `None` without a CA
+    /// file.
     pub(super) signed: Option<TlsConnector>,
-    /// Does not verify the server.
+    /// The TLS connector that accepts any server certificate.
     pub(super) unverified: TlsConnector,
     /// Expiry of our client certificate, in Unix seconds.
     own_ends: Option<u64>,
@@ -123,7 +124,8 @@ impl SessionConfigs {
     }
 }
 
-/// The files' current contents, to detect changes. `None` for an unreadable file.
+/// Reads the current contents of the certificate and key files, to detect changes. An unreadable file gives
+/// `None`.
 pub(super) fn texts<'f>(
     clients: &'f ClientFiles,
     servers: impl IntoIterator<Item = &'f ServerFiles>,

@@ -53,12 +53,12 @@ pub struct ServerTls {
 /// How a server's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Verification {
-    /// Verify the CA signature and the name.
+    /// The server's certificate must be signed by a trusted CA, and must contain the server's name.
     #[default]
     Identity,
-    /// Verify only the CA signature, and accept any name.
+    /// The server's certificate must be signed by a trusted CA, but may have any name.
     Signature,
-    /// Do not verify. This must be configured explicitly.
+    /// The server's certificate is not verified. This must be configured explicitly.
     Nothing,
 }
 
@@ -69,10 +69,11 @@ pub struct Tls(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     clients: ClientFiles,
-    /// The files for server connections, from the command line.
+    /// The certificate and key files for server connections, from the command line.
     servers: ServerFiles,
     made: ArcSwap<SessionConfigs>,
-    /// The files' contents when last read. This lock also serialises changes to `made`.
+    /// The contents of the certificate and key files when they were last read. This lock also serialises
+    /// changes to the TLS configurations.
     seen: Mutex<PemFiles>,
     reload: ReloadOutcome,
     handshakes: Arc<Handshakes>,
@@ -86,7 +87,7 @@ type PemFiles = BTreeMap<PathBuf, Option<Vec<u8>>>;
 pub struct ReloadOutcome {
     pub reloads: AtomicU64,
     pub failures: AtomicU64,
-    /// Why the current files were rejected, if they were.
+    /// Why the current certificate files were rejected, if they were.
     pub last_error: Mutex<Option<String>>,
 }
 
@@ -133,7 +134,7 @@ impl Tls {
         })))
     }
 
-    /// The files for server connections, from the command line.
+    /// Returns the certificate and key files for server connections, from the command line.
     pub fn server_files(&self) -> ServerFiles {
         self.0.servers.clone()
     }
@@ -227,7 +228,7 @@ impl Tls {
         Ok(Session::open(self.stream(how, host, stream).await?))
     }
 
-    /// Like `connect`, but returns a stream for async code.
+    /// Performs the TLS handshake with a server, like `connect`, but returns a stream for async code.
     pub async fn stream(
         &self,
         how: &ServerTls,

@@ -68,8 +68,8 @@ impl Session {
 
     pub fn poll_read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.unflushed {
-            // Reads and writes share a waker, so a write wakeup arrives here. Ignore a failed flush, because
-            // there may still be data to read.
+            // Reads and writes share a waker, so this read may have been woken for a blocked write. Flush
+            // now, and ignore a failure, because there may still be data to read.
             let _failed = self.flush(cx);
         }
         let stream = std::task::ready!(self.stream(cx))?;

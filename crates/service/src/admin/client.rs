@@ -55,7 +55,7 @@ impl RequestError {
 /// Sends a blocking request with an optional JSON `body` to `HOST:PORT`. Returns the body of a 2xx response.
 ///
 /// # Errors
-/// There is no response, or its status is not 2xx.
+/// Fails if there is no response, or if its status is not 2xx.
 pub fn request(
     method: &str,
     address: &str,
@@ -66,10 +66,10 @@ pub fn request(
     request_within(PATIENCE, method, address, path, body, token)
 }
 
-/// Like `request`, with a custom timeout for operations that take long.
+/// Sends a blocking request to an admin port, with a custom timeout for operations that take long.
 ///
 /// # Errors
-/// There is no response, or its status is not 2xx.
+/// Fails if there is no response, or if its status is not 2xx.
 pub fn request_within(
     patience: Duration,
     method: &str,
@@ -91,10 +91,10 @@ pub fn request_within(
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Like `request_within`, for async code.
+/// Sends a request to an admin port from async code, with a custom timeout.
 ///
 /// # Errors
-/// There is no response, or its status is not 2xx.
+/// Fails if there is no response, or if its status is not 2xx.
 pub async fn send(
     patience: Duration,
     method: &str,

@@ -19,7 +19,7 @@ const FOR_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 /// The access rules of one admin listener.
 pub(super) struct Guard {
     access: Access,
-    /// Only this machine can connect.
+    /// Whether only this machine can connect to the admin port.
     is_local: bool,
 }
 

@@ -28,7 +28,7 @@ pub struct Access {
 /// Serves `routes` until the future is dropped. Any method other than `GET` and `HEAD` counts as a change.
 ///
 /// # Errors
-/// The listener cannot be registered with tokio.
+/// Fails if the listener cannot be registered with tokio.
 pub async fn serve(listener: TcpListener, routes: Router, access: Access) -> std::io::Result<()> {
     let address = listener.local_addr()?;
     let guard = guard::Guard::new(access, address.ip());

@@ -23,7 +23,7 @@ pub enum TokenError {
     /// The file cannot be read.
     #[error("{file}: {source}")]
     File {
-        /// The file.
+        /// The path of the token file.
         file: PathBuf,
         /// The underlying I/O error.
         source: io::Error,
@@ -33,7 +33,7 @@ pub enum TokenError {
         "{file}: a token must have {LEN_MIN} to {LEN_MAX} printable characters; create one with `openssl rand -hex 32`"
     )]
     Unfit {
-        /// The file.
+        /// The path of the token file.
         file: PathBuf,
     },
 }
@@ -42,7 +42,7 @@ impl Token {
     /// Checks that `file` contains a valid token.
     ///
     /// # Errors
-    /// The file cannot be read, or the token is invalid.
+    /// Fails if the file cannot be read, or if the token is invalid.
     pub fn new(file: &Path) -> Result<Self, TokenError> {
         let token = Self {
             file: file.to_owned(),
@@ -54,7 +54,7 @@ impl Token {
     /// Reads the current token from the file.
     ///
     /// # Errors
-    /// The file cannot be read, or the token is invalid.
+    /// Fails if the file cannot be read, or if the token is invalid.
     pub fn secret(&self) -> Result<String, TokenError> {
         let text = text_file::read(&self.file, LEN_MAX).map_err(|error| TokenError::File {
             file: self.file.clone(),

@@ -36,7 +36,7 @@ pub(crate) trait Route {
     /// Decides what to do with a request. Called when the request arrives and after each tried child replies.
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r>;
 
-    /// Continues a request as a future after [`Step::Task`].
+    /// Handles the request asynchronously, after this handle's `step` has returned [`Step::Task`].
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, _cx: TaskContext) -> Answer {
         debug_assert!(false, "no step of it is a task");
         ready_reply(Reply::nothing(&request))
@@ -49,7 +49,7 @@ pub(crate) trait Route {
         true
     }
 
-    /// Whether this handle may delay the misses that it watches.
+    /// Whether this route handle may make a client wait instead of returning a miss at once.
     fn holds_back(&self) -> bool {
         false
     }
@@ -81,8 +81,8 @@ pub(crate) trait Route {
         false
     }
 
-    /// The connection that all requests go to, if this is a server's route with one connection. A parent may
-    /// send there directly.
+    /// Returns the connection to which this route sends all requests, if it is the route of one server with
+    /// one connection. A parent route may then send there directly.
     fn server(&self) -> Option<ServerId> {
         None
     }
@@ -99,7 +99,7 @@ pub(crate) type Answer = Pin<Box<dyn Future<Output = Reply>>>;
 /// One worker's instance of a route handle.
 pub(crate) type Handle = Rc<dyn Route>;
 
-/// A validated handle configuration, from which each worker builds its own instance.
+/// A validated route handle configuration, from which each worker builds its own instance.
 #[derive(Clone)]
 pub(crate) struct Blueprint(Arc<Make>);
 
@@ -123,7 +123,7 @@ pub(crate) type Built = Result<Blueprint, ConfigError>;
 pub(crate) struct Builder<'w> {
     /// Returns a connection to a server. The second argument is the index of the connection, counted from 0.
     pub connect: &'w mut dyn FnMut(&Arc<Server>, usize) -> ServerId,
-    /// The pending deletes for replicas.
+    /// The ledger in which routes queue pending deletes for replicas.
     pub invalidations: Arc<Ledger>,
     /// The worker state that handles can access.
     pub worker: Rc<WorkerContext>,
@@ -143,7 +143,7 @@ impl Builder<'_> {
         handle
     }
 
-    /// Calls `once` for each blueprint.
+    /// Builds the handle for each blueprint, or returns the instance that was built earlier.
     pub(crate) fn all(&mut self, blueprints: &[Blueprint]) -> Box<[Handle]> {
         blueprints.iter().map(|blueprint| self.once(blueprint)).collect()
     }

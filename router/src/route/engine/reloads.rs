@@ -1,8 +1,8 @@
-//! Whether all requests of a router use one configuration.
+//! Tracks whether all in-flight requests of a router use the same configuration.
 //!
-//! A handle that shares a value between clients must see every write of its key. After a reload, writes of
-//! the former configuration are still on their way, and other workers may not have switched yet. The handle
-//! does not see those writes, so it shares nothing until they have ended.
+//! A handle that shares a value between clients must see every write of its key. After a reload, writes that
+//! started under the former configuration are still in flight, and other workers may not have switched yet.
+//! The handle does not see those writes, so it shares no value until they have ended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,8 @@ impl Reloads {
         self.is_under_way.load(Ordering::Acquire)
     }
 
-    /// Call this before `worker` starts a request in a new configuration.
+    /// Records that `worker` may have requests in two configurations. Call this before it starts a request in
+    /// a new one.
     pub(crate) fn begin(&self, worker: usize) {
         self.set(worker, None);
     }

@@ -10,24 +10,25 @@ use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// A handle's decision about a request.
 pub(crate) enum Step<'r> {
-    /// Send the request to this server and return its reply.
+    /// The route handle sends the request to this server, and returns the server's reply.
     Send(ServerId),
     /// Pass the request to this child and return its reply. This handle is not called again.
     Forward(&'r Handle),
     /// Send the request to this child, then call this handle again with the reply.
     Try(&'r Handle),
-    /// Like `Forward`, and as cheap on a hit, but this handle learns of a miss. It gets another step, or a
-    /// call to [`Route::missed`](super::Route::missed) if no other handle waits for the reply.
+    /// Pass the request to this child, and notify this handle only on a miss, so that a hit costs no more
+    /// than with `Forward`. On a miss, the handle gets another step, or a call to
+    /// [`Route::missed`](super::Route::missed) if no other handle waits for the reply.
     Watch(&'r Handle, Watcher),
     /// Send the child this request instead of the original. The reply carries the client's original key.
     Rewrite(Rc<OwnedRequest>, &'r Handle),
-    /// Return this reply.
+    /// The route handle answers the request itself, with this reply.
     Reply(Reply),
     /// Drop the request and return a miss or "not stored".
     Nothing,
     /// Return the reply of the child that was tried last.
     Accept,
-    /// Continue as a future in [`Route::task`](super::Route::task).
+    /// The route handle continues with the request asynchronously, in [`Route::task`](super::Route::task).
     Task,
 }
 
@@ -39,7 +40,8 @@ pub(crate) struct RouteContext<'a> {
     pub last: Option<ReplyRef<'a>>,
     /// Number of children that this handle has tried for this request.
     pub tried: usize,
-    /// Scratch state of the handle, preserved while it waits for a child.
+    /// A number that the route handle may use freely for this request. It is preserved while the handle waits
+    /// for a child.
     pub memo: u64,
     pub worker: &'a WorkerContext,
     /// Dry run: send nothing and change nothing.
@@ -47,13 +49,14 @@ pub(crate) struct RouteContext<'a> {
     pub detached: &'a mut Beside,
 }
 
-/// The background requests that a step started. Usually `None`, which is free to create and drop.
+/// The background requests that a route handle has started in one step. Usually `None`, which is free to
+/// create and drop.
 pub(crate) type Beside = Option<Vec<Detached>>;
 
 /// A background request whose reply is discarded.
 pub(crate) struct Detached {
     pub handle: Handle,
-    /// The request to send, or `None` for the original request.
+    /// The request to send in the background, or `None` to send a copy of the client's request.
     pub request: Option<Rc<OwnedRequest>>,
 }
 

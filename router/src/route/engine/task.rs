@@ -80,20 +80,20 @@ pub(crate) struct WorkerContext {
     pub mailbox: Arc<Mailbox>,
     /// Handles that are notified of misses: see [`Step::Watch`](super::Step::Watch).
     watchers: RefCell<Vec<Weak<dyn Route>>>,
-    /// The handle that watches the request currently being sent.
+    /// The route handle that must be notified if the request that is currently being sent misses.
     pub watcher: Cell<Watcher>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.
     pub flushes: Arc<AtomicU64>,
     pub reloads: Arc<Reloads>,
-    /// State that a handle leaves to its successor in the next configuration, by the handle's name.
+    /// State that a route handle passes on to the handle of the same name in the next configuration.
     inherited: RefCell<AHashMap<String, Weak<dyn Any>>>,
     /// The keys that were written to failover servers.
     pub gutter_keys: Arc<GutterKeys>,
     /// Number of server connections that have closed.
     pub connections_ended: Rc<Cell<u64>>,
-    /// Maximum number of in-flight requests per shadow.
+    /// Maximum number of in-flight requests to each shadow route, which receives copies of the traffic.
     pub shadow_requests_max: usize,
     pub counters: Arc<WorkerCounters>,
 }
@@ -126,7 +126,7 @@ impl Mailbox {
         !self.has_mail.load(Ordering::Acquire)
     }
 
-    /// Moves the queued tasks to `woken`.
+    /// Moves the tasks that other threads have woken into `woken`.
     pub(crate) fn take(&self, woken: &mut Vec<TaskId>) {
         if self.has_mail.swap(false, Ordering::AcqRel) {
             woken.append(&mut self.tasks.lock());

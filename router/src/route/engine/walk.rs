@@ -55,7 +55,7 @@ pub(crate) struct ReplyTarget<'a> {
 }
 
 impl ReplyTarget<'_> {
-    /// The target for a suspended request that waits for one key of a retrieval.
+    /// Creates the reply target for a suspended request that waits for one key of a multiget.
     pub(crate) const fn of_call(call: CallId, op: Op) -> Self {
         Self {
             to: ReplyTo::Call(call),
@@ -106,7 +106,8 @@ pub(crate) trait RequestSink {
     /// Closes a client's connection because its request caused a panic and will get no reply.
     fn close_for_bug(&mut self, _to: ReplyTo) {}
 
-    /// Hooks that are called when a task that replies to `to` starts, and when it ends.
+    /// Called when an asynchronous request that replies to `to` starts. The next method is called when it
+    /// ends.
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {}
     fn task_ended(&mut self, _id: TaskId) {}
 }
@@ -130,7 +131,7 @@ pub(crate) struct SuspendedRequest {
 
 /// How a suspended request is stored.
 enum StoredRequest {
-    /// Encoded in wire format in the [`SpareBuffers`]'s buffer.
+    /// The request is stored in wire format, in the buffer of its [`SpareBuffers`].
     There {
         from: u64,
     },
@@ -140,7 +141,7 @@ enum StoredRequest {
 /// The reusable buffers of a [`SuspendedRequest`].
 #[derive(Default)]
 struct SpareBuffers {
-    /// The waiting handles, innermost last.
+    /// The route handles that wait for the request's reply, innermost last.
     frames: Vec<Frame>,
     wire: BytesMut,
 }
@@ -184,7 +185,8 @@ impl RequestTable {
         self.tasks.len() + self.calls.len()
     }
 
-    /// Follows a chain of suspended requests and returns the recipient at its end.
+    /// Returns the recipient that gets a reply in the end, after all suspended requests that it passes
+    /// through.
     pub(crate) fn end(&self, mut to: ReplyTo) -> ReplyTo {
         while let ReplyTo::Call(id) = to {
             to = self.calls.get(id).map_or(ReplyTo::Discard, |call| call.to);
@@ -192,7 +194,8 @@ impl RequestTable {
         to
     }
 
-    /// Follows both suspended requests and tasks, and returns the original recipient.
+    /// Returns the recipient of the original request, on whose behalf suspended requests and tasks have sent
+    /// this one.
     pub(crate) fn origin(&self, to: ReplyTo) -> ReplyTo {
         match self.end(to) {
             ReplyTo::Task { id, .. } => match self.tasks.get(id) {
@@ -242,7 +245,8 @@ impl RequestTable {
         self.frames.clear();
     }
 
-    /// Undoes [`RequestTable::suspend`] for a request that was not sent, and restores its frames.
+    /// Undoes [`RequestTable::suspend`] for a request that was not sent, and restores its stack of waiting
+    /// route handles.
     #[cold]
     fn cancel_suspension(&mut self, call: ReplyTo) {
         if let ReplyTo::Call(id) = call
@@ -276,7 +280,7 @@ impl RequestTable {
 /// The reply from the child that a route handle tried last, either borrowed or owned.
 enum Last<'a> {
     None,
-    /// Borrowed from the buffer in which it arrived.
+    /// The child's reply is borrowed from the buffer in which it arrived.
     There(ReplyRef<'a>),
     Here(Reply),
 }
@@ -420,8 +424,8 @@ fn begin_own<C: RequestSink>(sink: &mut C, handle: &Handle, request: &RequestRef
     }
 }
 
-/// Handles a request that the server did not accept. A watching handle sees the failure first, because the
-/// client may get it as a miss.
+/// Handles a request that the server did not accept. A route handle that watches for misses sees the failure
+/// first, because the client may get it as a miss.
 #[cold]
 fn not_sent<C: RequestSink>(
     sink: &mut C,
@@ -592,8 +596,8 @@ fn walk<C: RequestSink>(
     conclude(sink, request, whom, answer.get());
 }
 
-/// Executes a step and the child steps that follow from it. If a reply is available immediately, returns it
-/// for the innermost waiting handle.
+/// Carries out a route handle's decision, and those of the children that the request then reaches. If a reply
+/// is available immediately, returns it for the innermost handle that waits for one.
 fn descend<'l, C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -618,12 +622,13 @@ fn descend<'l, C: RequestSink>(
             Step::Send(server) => {
                 let sent = if waits {
                     sink.admits(server, request).and_then(|()| {
-                        // Waiting handles need every reply, so the request is never sent as quiet.
+                        // Route handles wait for this request's reply, so the reply must not be suppressed,
+                        // even if the client asked for that.
                         let call = sink.calls().suspend(base, request, (to, quiet), false);
                         let sent = sink.send(server, request, call, false);
                         if sent.is_err() {
-                            // No reply will come, so restore the frames and let the handles deal with the
-                            // failure now.
+                            // The request was not sent, so no reply will come. Give the failure to the
+                            // waiting route handles now.
                             sink.calls().cancel_suspension(call);
                         }
                         sent

@@ -75,7 +75,8 @@ fn fits(tests: Option<&Vec<Test>>, found: impl FnOnce() -> Option<Constant>) -> 
 }
 
 impl BlackholeRoute {
-    /// Returns the child for a request if the key alone decides it.
+    /// Returns the child that a request goes to, if the blackhole policies can decide that from the key
+    /// alone.
     fn by_key(&self, key: &[u8]) -> Option<&Handle> {
         let Policies {
             key: keys,

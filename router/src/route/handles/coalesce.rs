@@ -58,8 +58,8 @@ struct SharedGet {
     waiting: RefCell<Vec<TaskWaker>>,
 }
 
-/// Held by the get that was sent to the server. Dropping it wakes the waiting gets, with an error if no reply
-/// came.
+/// A guard for the one get that was really sent to the server. Dropping it wakes the gets that wait to share
+/// its reply, with an error if no reply came.
 struct Leader {
     shared: Rc<SharedGet>,
     wire: Bytes,
@@ -75,7 +75,8 @@ impl Leader {
 impl Drop for Leader {
     fn drop(&mut self) {
         let mut under_way = self.under_way.borrow_mut();
-        // After a write, a later get may have replaced this entry.
+        // Remove the key's entry only if it is still this get's. After a write, a later get of the same key
+        // may have replaced it.
         if under_way
             .get(&self.wire)
             .is_some_and(|shared| Rc::ptr_eq(shared, &self.shared))

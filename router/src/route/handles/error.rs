@@ -1,4 +1,4 @@
-//! ErrorRoute in a configuration.
+//! Reads the settings of an ErrorRoute from the configuration.
 
 use crate::route::config::check::{Checker, unknown};
 use crate::route::engine::Built;

@@ -1,4 +1,4 @@
-//! HashRoute in a configuration.
+//! Reads the settings of a HashRoute from the configuration.
 
 use std::sync::Arc;
 

@@ -45,7 +45,7 @@ pub(crate) fn build(settings: KeySplit, checker: &mut Checker<'_>) -> Built {
 struct KeySplitRoute {
     destination: Handle,
     replicas: usize,
-    /// Index of the copy that this router uses.
+    /// The index of the copy of each key that this router uses.
     own: usize,
     /// Whether each `set` is sent to all copies of the key.
     all_sync: bool,
@@ -101,8 +101,8 @@ impl Route for KeySplitRoute {
         let copy = (self.own > 0).then(|| Self::copy(&cx.request.owned(), self.own));
         match copy.flatten() {
             Some(copy) => Step::Rewrite(copy, &self.destination),
-            // Copy 0 uses the unchanged key. So does a key that is too long for a suffix, which has only one
-            // copy.
+            // Copy 0 of a key uses the key without a suffix. So does a key that is too long for a suffix,
+            // which therefore has only one copy.
             None => Step::Forward(&self.destination),
         }
     }

@@ -76,7 +76,8 @@ struct Settings {
     /// Exptime of items copied from L2 to L1.
     exptime: Exptime,
     negative_exptime: Exptime,
-    /// Number of hits on negative items after which L2 is read again. 0 disables negative items.
+    /// After this many hits on misses that are cached in L1, L2 is read again. 0 means that misses are not
+    /// cached.
     negative_period: usize,
 }
 
@@ -86,7 +87,7 @@ struct L1L2CacheRoute {
     writes: Handle,
     l2: Handle,
     settings: Settings,
-    /// Copies missing items from L2 to L1.
+    /// The route that copies missing items from L2 to L1.
     copies: Handle,
     refresh: Handle,
     until_refresh: Cell<usize>,
@@ -126,8 +127,8 @@ impl L1L2CacheRoute {
             return Reply::nothing(&request);
         }
         if places(&self.l1, &request).len() > 1 {
-            // A claim exists on one server only, so use the fill route when L1 has several. Misses are not
-            // cached in this case.
+            // If L1 stores the key on several servers, one placeholder cannot guard the copy. Use the route
+            // that copies items instead, and do not cache a miss.
             let l2 = cx.ask(&self.l2, &request).await;
             if l2.is_hit() {
                 cx.detach(&self.copies, &request);
@@ -208,7 +209,7 @@ impl Route for L1L2CacheRoute {
     }
 }
 
-/// Refreshes a negative item in L1 from L2.
+/// A route that reads L2 again for a key whose miss is cached in L1, and updates L1.
 struct RefreshRoute {
     l1: Handle,
     l2: Handle,
@@ -225,7 +226,8 @@ impl Route for RefreshRoute {
             let Some(look) = request.read_metadata() else {
                 return Reply::nothing(&request);
             };
-            // The negative item serves as a claim, because any write to L1 changes its cas unique.
+            // The item that caches the miss needs no extra placeholder to guard the update, because any write
+            // to L1 changes its cas unique.
             let ended = cx.connections_ended();
             let known = cx.ask(&self.l1, &Rc::new(look)).await;
             let is_negative = known
@@ -260,7 +262,8 @@ mod tests {
         )
     }
 
-    /// L1's replies to a successful claim, and the requests that the claim adds to the transcript.
+    /// What L1 replies when the router stores a placeholder for a missing key, and the requests that this
+    /// adds to the test's transcript.
     const TAKES: [&str; 2] = ["EN~", "HD c92~"];
     const CLAIM: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\n";
 

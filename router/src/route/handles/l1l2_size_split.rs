@@ -14,8 +14,8 @@ use crate::route::engine::{
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CopiedItem, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// mcrouter's client flag for a sentinel, and the separator between the key and the sentinel's number in an
-/// L2 key.
+/// mcrouter's client flag for the empty L1 item that stands for a large value in L2. Below is the separator
+/// between the key and that item's number in the L2 key.
 const SENTINEL: u32 = 0x20;
 const ALIAS: &[u8] = b"|==|";
 
@@ -88,7 +88,7 @@ impl L1L2SizeSplitRoute {
             }
             return reply;
         }
-        // Write L2 first, so that the sentinel never points to a missing value.
+        // Write the large value to L2 first, so that its marker item in L1 never points to a missing value.
         let reply = cx.ask(&self.l2, &request).await;
         let sentinel = request
             .value()
@@ -99,7 +99,7 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// Continues a get whose reply from L1, `l1`, is probably a sentinel.
+    /// Continues a get whose reply from L1, `l1`, is probably the marker item of a large value in L2.
     async fn get(self: Rc<Self>, l1: Option<Reply>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let reply = l1.unwrap_or_else(|| Reply::nothing(&request));
         let Some(sentinel) = reply.item().filter(|item| item.flags & SENTINEL != 0) else {
@@ -143,7 +143,8 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// Reads the L2 item that a sentinel points to. On a miss or failure, returns the reply for the client.
+    /// Reads the large value in L2 that a marker item in L1 points to. On a miss or failure, returns the
+    /// reply for the client.
     async fn large(
         &self,
         sentinel: &CopiedItem,

@@ -137,7 +137,8 @@ fn blueprint(
 
 struct LeaseRoute {
     target: Handle,
-    /// The target for writes without a lease, which must treat a claim as a missing key.
+    /// The route for writes whose client holds no lease. It treats another client's placeholder item as a
+    /// missing key.
     past_leases: Handle,
     old_values: OldValues,
     /// Whether this is the top handle. No parent can fail over, so a failure reaches the client, possibly as
@@ -145,15 +146,17 @@ struct LeaseRoute {
     is_outermost: bool,
     limit: MissLimit,
     guard: Arc<Guard>,
-    /// The stale values, if `serve_stale` is set.
+    /// The last known values that are served while a key is refilled, if `serve_stale` is set.
     last_values: Option<Arc<LastValues>>,
     /// The leases that clients hold. They survive a configuration reload, because a set whose lease was
     /// forgotten could store an old value after a delete.
     leases: Rc<RefCell<Leases>>,
-    /// Hands a wait from `missed` to the task that starts immediately afterwards.
+    /// The wait of a client whose miss is held back. `missed` puts it here, and the task that starts
+    /// immediately afterwards takes it.
     waits: Cell<Option<Arc<Wait>>>,
     worker: Rc<WorkerContext>,
-    /// This handle's watcher id. It is set if the handle needs to see plain gets only when they miss.
+    /// The id under which this handle is notified of misses. It is set if the handle needs to see plain gets
+    /// only when they miss.
     watcher: Cell<Watcher>,
 }
 
@@ -239,8 +242,8 @@ impl LeaseRoute {
         cx: TaskContext,
     ) -> Reply {
         let lacking = Lacking::Unanswered(self.guard.hash(&request.key));
-        // Failures return immediately, so a pipelining client looks like one that has finished its last
-        // database read. Pass no client id.
+        // Do not tell the miss limiter which client this is. Failures return immediately, so a pipelining
+        // client would look as if it had finished its previous database read.
         let Some(wait) = self.ask_guard(lacking, &[&request.key], None) else {
             return failure;
         };
@@ -284,7 +287,8 @@ impl LeaseRoute {
         let (op, key) = (cx.request.op, cx.request.key);
         match cx.last {
             _ if cx.explains => {}
-            // This includes `gat`, which can expire an item.
+            // Any command other than a plain read drops the value saved for `serve_stale`. That includes
+            // `gat`, which can make an item expire.
             _ if !matches!(op, Op::Get | Op::Gets) => values.forget(key),
             _ if !is_plain(op, cx.request.expect) => {}
             None if self.worker.reloads.is_under_way() => cx.memo = NO_VERSION,
@@ -362,7 +366,8 @@ impl LeaseRoute {
         }
     }
 
-    /// Takes a lease on a missing key, or waits briefly if another client holds it.
+    /// Gives the client a lease to fill a missing key, or waits briefly for the value if another client holds
+    /// the lease.
     async fn lease(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         self.leases.borrow_mut().on_time(cx.now());
         let has_room = self.leases.borrow().ends.len() < LEASES_MAX;
@@ -429,7 +434,8 @@ impl LeaseRoute {
         }
     }
 
-    /// The slow path of [`Route::step`], not inlined so that hits stay cheap.
+    /// Decides the step for all requests that the fast path of [`Route::step`] does not cover. It is not
+    /// inlined, so that hits stay cheap.
     #[inline(never)]
     fn decide<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let (op, key) = (cx.request.op, cx.request.key);
@@ -465,7 +471,8 @@ impl LeaseRoute {
         let (op, expect) = (cx.request.op, cx.request.expect);
         let fills = match expect {
             ReplyFormat::Retrieval => true,
-            // A client that requests a server-side lease learns from the server whether to fill the key.
+            // A meta get that asks the server for a lease (flag `N`) needs none from the router. The server
+            // tells that client whether to fill the key.
             ReplyFormat::MetaGet => !cx.request.asks_for_lease(),
             _ => false,
         };

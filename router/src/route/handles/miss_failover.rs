@@ -37,7 +37,7 @@ pub(crate) fn build(settings: MissFailover, _: &mut Checker<'_>) -> Built {
 
 struct MissFailoverRoute {
     children: Box<[Handle]>,
-    /// If no child has the key, return the least severe reply instead of the last one.
+    /// Whether to return the least severe reply instead of the last one, if no child has the key.
     best_on_error: bool,
 }
 

@@ -42,7 +42,8 @@ pub(crate) fn build(settings: ModifyExptime, _: &mut Checker<'_>) -> Built {
     let exptime = Exptime(settings.exptime);
     Ok(match settings.action {
         Action::Set => blueprint(settings.target, Change::Set(exptime)),
-        // The minimum with "never" changes no exptime, so skip the handle.
+        // With the action `min` and the exptime "never", no request would change, so leave this handle out of
+        // the route tree.
         Action::Min if exptime == Exptime::NEVER => settings.target,
         Action::Min => blueprint(settings.target, Change::Min(exptime)),
     })

@@ -84,7 +84,7 @@ pub(crate) fn build(settings: ModifyKey, checker: &mut Checker<'_>) -> Built {
 /// How a key is rewritten. The result is `[/region/cluster/]prefix…suffix`.
 #[derive(Debug)]
 struct Change {
-    /// Replaces the key's routing prefix.
+    /// The routing prefix that replaces the key's own, if one is set.
     routing_prefix: Option<Vec<u8>>,
     /// Prefix to add to keys that do not have it.
     ensure: Vec<u8>,

@@ -62,8 +62,8 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         .weigher(|key: &Arc<[u8]>, kept: &CachedReply| {
             u32::try_from(key.len() + kept.reply.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX)
         })
-        // Use plain LRU. This route already selects the keys, and moka's admission policy would reject newly
-        // hot ones.
+        // Use plain LRU eviction. This route already admits only hot keys, and the cache library's own
+        // admission policy would reject keys that have just become hot.
         .eviction_policy(EvictionPolicy::lru())
         .build();
     let store = Arc::new(Store {
@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn a_reading_that_a_write_overtook_is_not_kept() {
-        // The get is sent before the set, but its reply arrives after the set was sent.
+        // The test delays replies, so that the get is sent before the set, but its reply arrives after the
+        // set was sent.
         let route = r#"{"type": "OperationSelectorRoute", "default_policy": {"type": "NearCacheRoute", "name": "near",
             "target": {"type": "LatencyInjectionRoute", "child": "PoolRoute|A", "after_latency_ms": 5}, "admit": "all"},
             "operation_policies": {"touch": "NullRoute"}}"#;

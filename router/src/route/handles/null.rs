@@ -1,4 +1,4 @@
-//! NullRoute and DevNullRoute in a configuration.
+//! Reads the settings of NullRoute and DevNullRoute from the configuration.
 
 use crate::route::config::check::Checker;
 use crate::route::engine::Built;

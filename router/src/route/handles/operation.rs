@@ -72,8 +72,8 @@ const fn form_of(op: Op) -> &'static [Op] {
         Op::Add | Op::Replace | Op::Append | Op::Prepend | Op::Touch => &[Op::Set],
         Op::Incr => &[Op::Decr, Op::Set],
         Op::Decr => &[Op::Incr, Op::Set],
-        // A cas unique is valid on one server only, so a cas cannot use a set route that writes to several.
-        // Deletes need an explicit route.
+        // These operations never borrow another operation's route. A cas unique is valid on one server only,
+        // so a `cas` cannot use a set route that writes to several. Deletes need an explicit route.
         Op::Set | Op::Cas | Op::Delete => &[],
     }
 }

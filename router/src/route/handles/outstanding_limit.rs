@@ -19,7 +19,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// Maximum number of requests in the queue.
+/// At most this many requests may wait for an OutstandingLimitRoute. Further ones are rejected.
 const WAITING_MAX: usize = 65_536;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]

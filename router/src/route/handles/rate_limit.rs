@@ -70,7 +70,7 @@ const RATE_MIN: f64 = 1e-6;
 /// A lock-free token bucket. Its only state is the time at which it will be full again.
 #[derive(Debug)]
 struct Bucket {
-    /// Nanoseconds to refill one token.
+    /// The time that the token bucket takes to gain one token, in nanoseconds.
     interval: u64,
     /// The time that an empty token bucket takes to refill, in nanoseconds.
     full_after: u64,

@@ -55,7 +55,7 @@ impl Route for ReadAfterRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let request = cx.request;
         let is_get = request.op.is_get();
-        // A sampled read has got its reply. Record a hit for the stale read statistics.
+        // A get that was sampled for the statistics of stale reads has its reply. Record it if it was a hit.
         if let Some(reply) = cx.last {
             if let Some(sample) = Sample::of(request.key).filter(|_| reply.is_hit() && !cx.explains) {
                 self.positions.sampler.read(sample);

@@ -82,7 +82,7 @@ struct Spared {
     target: Handle,
     failover: Handle,
     settings: Settings,
-    /// Recent hit count and get count.
+    /// The numbers of recent hits and recent gets at the target, from which its hit rate is computed.
     gets: Cell<(u32, u32)>,
     warming: Cell<bool>,
 }

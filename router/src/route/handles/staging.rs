@@ -41,7 +41,7 @@ pub(crate) fn build(settings: Staging, _: &mut Checker<'_>) -> Built {
 struct StagingRoute {
     warm: Handle,
     staging: Handle,
-    /// Copies missing items from warm to staging.
+    /// The route that copies missing items from the warm pool to the staging pool.
     copies: Handle,
 }
 
@@ -73,7 +73,8 @@ impl Route for StagingRoute {
         let beside = match reply.kind() {
             _ if op == Op::Touch => Some(request),
             Kind::Stored => request.as_set().or_else(|| request.delete()).map(Rc::new),
-            // The item has changed or may have changed, so delete the staging copy.
+            // The item in the warm pool has changed or may have changed, so delete its copy in the staging
+            // pool.
             Kind::Number | Kind::ServerError => request.delete().map(Rc::new),
             _ => None,
         };

@@ -186,7 +186,8 @@ mod tests {
         tree(&route).play(line, &[("a", cold), ("b", warm)])
     }
 
-    /// The cold pool's replies during a copy, and the requests that the copy adds to the transcript.
+    /// What the cold pool replies while an item is copied to it, and the requests that the copy adds to the
+    /// test's transcript.
     const COPIED: [&str; 3] = ["EN~", "HD c92~", "HD~"];
     const COPY: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\nb: mg k t f v~\na: ms k 1 C92 F7 T";
 

@@ -1,6 +1,7 @@
-//! Whether the router may send requests to servers. A router serves only what its records say, so `control` closes
-//! the gate while they are unknown or may be outdated. The gate also closes by itself at a deadline, which makes a
-//! process safe that was paused for long.
+//! Whether the router may send requests to servers. It may do so only while it knows the cluster's current
+//! server lists, so `control` closes this gate while they are unknown or may be outdated. The gate also
+//! closes by itself at a deadline, so that a process that was suspended for long does not serve by outdated
+//! lists.
 
 use std::borrow::Cow;
 use std::cell::RefCell;

@@ -25,7 +25,8 @@ const MEMORY_BYTES: u64 = 64 * 1024 * 1024;
 const REPLY_MAX_BYTES: usize = 64 * 1024;
 /// Estimated memory per entry in addition to key and reply.
 const OVERHEAD_BYTES: usize = 250;
-/// Number of write counters. A collision only means that a concurrent read's value is not kept.
+/// The number of counters over which keys are hashed to detect concurrent writes. If two keys share one, the
+/// only effect is that a value may not be saved for `serve_stale`.
 const COUNTERS: usize = 4096;
 
 /// A saved reply to a `get` or `gets`, which `serve_stale` may return later.
@@ -43,7 +44,7 @@ struct LastValue {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Now {
     pub time: Micros,
-    /// Number of flush starts and ends so far.
+    /// How often a `flush_all` has started or ended so far.
     pub flushes: u64,
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct LastValues {
     hasher: RandomState,
     /// Values that a server returned before this time are not served.
     valid_from: AtomicU64,
-    /// The epoch of the last configuration that used this store.
+    /// The sequence number of the last configuration that used these saved values.
     epoch: AtomicU64,
 }
 
@@ -77,15 +78,15 @@ impl LastValues {
         }
     }
 
-    /// Records that configuration `epoch` uses this store. If the previous one did not, its writes were
-    /// missed, so values from before `quiet` are not served.
+    /// Records that configuration `epoch` uses these saved values. If the previous configuration did not,
+    /// writes have bypassed them, so values from before `quiet` are not served.
     pub(crate) fn used_by(&self, epoch: u64, quiet: Micros) {
         if self.epoch.fetch_max(epoch, Relaxed) + 1 < epoch {
             self.distrust_until(quiet);
         }
     }
 
-    /// Never serves values that servers return before `time`.
+    /// Ensures that values which servers return before `time` are never served as stale values.
     pub(crate) fn distrust_until(&self, time: Micros) {
         self.valid_from.fetch_max(time, Relaxed);
     }
@@ -95,13 +96,14 @@ impl LastValues {
         &self.writes[usize::try_from(place).unwrap_or(0)]
     }
 
-    /// Returns the key's version at the start of a read, for [`Self::keep`]. It is the sum of two counters
-    /// that only grow.
+    /// Returns a number that changes with each write of the key and each flush. A read takes it at its start,
+    /// and passes it to [`Self::keep`].
     pub(crate) fn version(&self, key: &[u8], now: Now) -> u64 {
         *self.counter(key).lock() + now.flushes
     }
 
-    /// Stores the reply to a read that started at `version`, unless the key was written since.
+    /// Saves a read's reply for `serve_stale`, unless the key was written after the read started at
+    /// `version`.
     pub(crate) fn keep(&self, key: &[u8], op: Op, reply: &[u8], version: u64, now: Now) {
         let writes = self.counter(key).lock();
         if *writes + now.flushes != version {

@@ -19,7 +19,8 @@ use crate::wire::request::{KeyRequest, RequestRef};
 
 /// How long a lease token stays valid, as in mcrouter.
 const KEPT: Duration = Duration::from_secs(10);
-/// Maximum number of tokens, at about 100 bytes each. The oldest are evicted first.
+/// Maximum number of lease tokens that the router remembers, at about 100 bytes each. The oldest are evicted
+/// first.
 const TOKENS_MAX: usize = 100_000;
 /// The high bits of the router's tokens, as in mcrouter. Servers' cas uniques count from 1 and do not reach
 /// this range.
@@ -37,7 +38,7 @@ pub(crate) struct Leases {
 #[derive(Debug, Default)]
 struct TokenTable {
     tokens: AHashMap<u64, Lease>,
-    /// The tokens in order of creation, oldest first.
+    /// The lease tokens in order of creation, oldest first.
     ages: VecDeque<(Instant, u64)>,
 }
 
@@ -55,7 +56,7 @@ impl Leases {
         token & MARK_BITS == MARK
     }
 
-    /// Returns the number of outstanding tokens and the number redeemed so far.
+    /// Returns the number of outstanding lease tokens, and the number that clients have used so far.
     pub(crate) fn counts(&self) -> (usize, u64) {
         (
             self.kept.lock().tokens.len(),
@@ -95,7 +96,8 @@ impl Leases {
 #[derive(Debug, Clone)]
 pub(crate) struct LeasePairing {
     leases: Arc<Leases>,
-    /// The route's name and child count. A stored child index is valid only if both are unchanged.
+    /// The FailoverRoute's name and number of children. A lease token's child index is valid only while both
+    /// are unchanged.
     route: Arc<str>,
 }
 
@@ -108,7 +110,7 @@ impl LeasePairing {
         }
     }
 
-    /// Issues a token for a lease that `child` granted.
+    /// Issues the token that the client gets in place of the cas unique of a lease that `child` granted.
     pub(crate) fn keep(&self, child: usize, token: u64) -> u64 {
         let lease = Lease {
             route: Arc::clone(&self.route),

@@ -60,7 +60,7 @@ enum Importance {
 }
 
 impl MissLimit {
-    /// Creates a limit that returns `overload` to clients whose wait times out.
+    /// Creates the settings for limiting concurrent misses. A client whose wait times out gets `overload`.
     pub(crate) fn with(overload: FailureReply, serve_stale: Option<Duration>) -> Self {
         Self {
             overload: Some(overload),

@@ -17,8 +17,8 @@ use crate::args::ProtectDatabase;
 use crate::route::engine::task::RemoteWaker;
 use crate::wire::ids::ClientId;
 
-/// The miss guards of this process, keyed by their route's path in the configuration. Their learned state
-/// survives a configuration change.
+/// The limiters of concurrent misses in this process, keyed by their route's path in the configuration. What
+/// they have learned survives a configuration change.
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
     known: Mutex<BTreeMap<String, Weak<Guard>>>,
@@ -27,7 +27,7 @@ pub(crate) struct Guards {
 }
 
 impl Guards {
-    /// Creates the guards from the router's command line options.
+    /// Creates the limiters of concurrent misses from the router's command line options.
     pub(crate) fn new(protects: ProtectDatabase, serve_stale: Option<Duration>) -> Arc<Self> {
         let overload = match protects {
             ProtectDatabase::Off if serve_stale.is_none() => None,
@@ -72,7 +72,8 @@ impl Guards {
         }
     }
 
-    /// Statistics over all routes: summed counts and the longest response time.
+    /// Returns the statistics of all routes' miss limiters: summed counts and the longest database response
+    /// time.
     pub(crate) fn figures(&self) -> Figures {
         let guards = self.all();
         let figures = guards.iter().map(|guard| guard.gate.lock().figures());
@@ -86,7 +87,7 @@ pub(crate) struct Guard {
     gate: Mutex<Gate<Arc<Wait>>>,
     /// Whether the limit of concurrent database reads is reached, so that the next miss may have to wait.
     is_full: AtomicBool,
-    /// Whether any miss was returned yet, so that a store could be a fill.
+    /// Whether a client has been given a miss yet. Until then, no store can be the refill of a missed key.
     has_fills: AtomicBool,
     hasher: RandomState,
     /// The last known value of each key. It exists once a configuration has set `serve_stale`.
@@ -112,7 +113,8 @@ struct WaitState {
 }
 
 impl Wait {
-    /// Returns the outcome. If it is still undecided, registers `waker` to be woken on the decision.
+    /// Returns the miss limiter's decision for this waiting request. If there is none yet, registers `waker`
+    /// to be woken when there is.
     pub(crate) fn outcome(&self, waker: impl FnOnce() -> RemoteWaker) -> Option<Outcome> {
         let mut state = self.0.lock();
         if state.outcome.is_none() && state.waker.is_none() {
@@ -193,8 +195,8 @@ impl Guard {
         wait
     }
 
-    /// Reports the start of a store. Returns true if clients wait for it, and the caller must then call
-    /// [`Guard::stored`] when it completes.
+    /// Reports to the miss limiter that a client starts to store a key. Returns true if other clients wait
+    /// for that value. The caller must then call [`Guard::stored`] when the store completes.
     pub(crate) fn stores(&self, now: Micros, key: &[u8]) -> bool {
         if !self.has_fills.load(Ordering::Relaxed) {
             return false;
@@ -221,7 +223,8 @@ impl Guard {
         }
     }
 
-    /// Makes the decisions that are due. Returns the microseconds until the next one.
+    /// Lets the miss limiter decide about the waiting clients whose time has come. Returns the microseconds
+    /// until its next decision.
     pub(crate) fn on_time(&self, now: Micros) -> Option<Micros> {
         let mut gate = self.gate.lock();
         gate.on_time(now);

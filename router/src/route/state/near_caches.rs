@@ -31,10 +31,11 @@ pub(crate) struct Store {
 pub(crate) struct NearCaches(Mutex<Vec<Weak<Store>>>);
 
 impl NearCaches {
-    /// Counts a cache that a worker uses. All workers add the same one.
+    /// Registers a near cache, so that its memory use is reported. All workers register the same cache, and
+    /// it counts once.
     pub(crate) fn add(&self, store: &Arc<Store>) {
         let mut stores = self.0.lock();
-        // Drop the caches of configurations that are no longer in use.
+        // Forget the near caches of configurations that are no longer in use.
         stores.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(store));
         stores.push(Arc::downgrade(store));
     }

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ahash::RandomState;
 use host::random;
 
-/// Number of write counters. A collision is harmless: a write then also invalidates another key's shared
-/// result.
+/// The number of counters over which keys are hashed to detect writes. If two keys share one, a write of one
+/// also invalidates the other's shared result, which is harmless.
 const STAMPS: usize = 4096;
 
 /// The write counters of one route.

@@ -28,7 +28,7 @@ pub(crate) fn explain(config: &Config, op: &str, key: &str) -> Result<String, St
 
 /// Works out the route of a request under `config`.
 pub(crate) fn plan(config: &Config, op: Op, key: &str) -> Explanation {
-    // Nothing is sent, so the handles are built without connections.
+    // An explanation sends nothing, so its route handles are built without server connections.
     let mut connect = |_: &_, _: usize| Id::dangling();
     let mut builder = Builder {
         connect: &mut connect,

@@ -131,14 +131,14 @@ impl Config {
         })
     }
 
-    /// Like `check`, for a router that has just started without options.
+    /// Validates a configuration as a router would that has just started without options.
     #[cfg(test)]
     pub(crate) fn for_tests(definition: impl Into<Definition>) -> Result<Self, ConfigError> {
         Self::check(definition, &Defaults::default(), &LiveState::default(), 1)
     }
 
-    /// Like `check`, but first resolves DNS names. A name that is not resolved in time counts as having no
-    /// servers until its answer arrives.
+    /// Resolves a configuration's DNS names, and then validates it. A name that is not resolved in time
+    /// counts as having no servers until its answer arrives.
     pub(crate) fn check_with_names(
         definition: &Definition,
         defaults: &Defaults,

@@ -180,7 +180,7 @@ fn any_unusual_value_works_or_is_rejected_with_its_path() {
                 *broken.pointer_mut(place).expect("a place") = value;
                 try_it(&broken);
             }
-            // Also try removing the entry, and adding an unknown key next to it.
+            // Also test the configuration without this setting, and with an unknown key next to it.
             let (parent, name) = place.rsplit_once('/').expect("not the top");
             for beside in [false, true] {
                 let mut broken = whole.clone();

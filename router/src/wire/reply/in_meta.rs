@@ -9,8 +9,9 @@ use super::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, ReplyFormat};
 
 impl Reply {
-    /// Converts this reply to the [classic form](OwnedRequest::in_classic) of `original` into a meta reply.
-    /// If the classic reply has no cas unique, 0 is returned, as by a memcached with cas uniques disabled.
+    /// Converts a classic reply into the meta reply to `original`, a meta request that was [sent as a classic
+    /// command](OwnedRequest::in_classic). A missing cas unique becomes 0, as from a memcached with cas
+    /// uniques disabled.
     pub(crate) fn in_meta(self, original: &OwnedRequest) -> Self {
         let Self::Encoded { kind, bytes } = &self else {
             return self;

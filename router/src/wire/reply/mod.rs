@@ -47,7 +47,7 @@ pub(crate) enum ReplyRef<'a> {
 }
 
 impl ReplyRef<'_> {
-    /// See [`severity`]. A request without a reply ranks worse than a miss or "not stored".
+    /// Ranks this reply by [`severity`]. A failure without a reply ranks worse than a miss or "not stored".
     pub(crate) const fn severity(self) -> u8 {
         match self {
             Self::Encoded { kind, .. } => severity(kind),
@@ -107,7 +107,7 @@ impl ReplyRef<'_> {
 pub(crate) enum Reply {
     /// A protocol reply, from a server or made by a route.
     Encoded { kind: Kind, bytes: Bytes },
-    /// No reply arrived. `gets` decides whether a get sees this as a miss.
+    /// The server did not reply. `gets` decides whether the client of a get receives a miss or an error.
     Failed {
         error: UpstreamError,
         gets: FailureReply,
@@ -132,7 +132,7 @@ impl Reply {
         }
     }
 
-    /// This method and the following ones delegate to [`ReplyRef`].
+    /// Ranks this reply for handles that return the worst of several. See [`severity`].
     pub(crate) fn severity(&self) -> u8 {
         self.as_ref().severity()
     }
@@ -164,7 +164,8 @@ impl Reply {
         matches!(self.kind(), Kind::Deleted | Kind::NotFound) || self.is_pending()
     }
 
-    /// Ranks the replies to a delete: done, then pending, then failed.
+    /// Ranks a reply to a delete, from best to worst: the key is deleted, a pending delete covers it, the
+    /// delete failed.
     pub(crate) fn severity_of_delete(&self) -> (bool, u8) {
         (!self.settles_delete(), self.severity())
     }

@@ -21,8 +21,8 @@ impl ReplyRef<'_> {
         matches!(self, Self::Encoded { kind: Kind::Hit, bytes } if is_empty(bytes))
     }
 
-    /// Whether a hit may be a claim. The result is exact for a classic reply. An `mg` reply may lack the
-    /// client flags, so an empty value counts as a possible claim.
+    /// Whether a hit may be a claim, the empty placeholder item of a key that is being filled. The result is
+    /// exact for a classic reply. An `mg` reply may lack the client flags, so any empty value counts.
     pub(crate) fn may_be_claim(self) -> bool {
         // Fast path: most hits have a non-empty value, so their flags need no parsing.
         let Some(Self::Encoded { bytes, .. }) = self.is_empty_value().then_some(self) else {
@@ -30,7 +30,8 @@ impl ReplyRef<'_> {
         };
         let line = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
         match line.strip_prefix(b"VA ") {
-            // The flags `W`, `Z` and `X` mark a server-side lease, which is not a claim.
+            // An empty value with the flag `W`, `Z` or `X` is memcached's own lease, and not a placeholder
+            // that a router has stored.
             Some(received) => !received
                 .split(|byte| *byte == b' ')
                 .any(|flag| matches!(flag, b"W" | b"Z" | b"X")),
@@ -89,7 +90,8 @@ impl Reply {
         item.filter(|item| item.flags != CLAIM_FLAGS || !item.data.is_empty())
     }
 
-    /// Whether a reply to [`OwnedRequest::look`] or [`OwnedRequest::read_item`] shows a claim.
+    /// Whether a reply to [`OwnedRequest::read_metadata`] or [`OwnedRequest::read_item`] shows a claim, the
+    /// placeholder item of a key that is being filled.
     pub(crate) fn is_claim(&self) -> bool {
         let is_empty = |reply: &meta::Response<'_>| match reply.data {
             Some(data) => data.is_empty(),
@@ -113,7 +115,8 @@ impl Reply {
         };
         let mut out = Vec::with_capacity(bytes.len());
         for (place, token) in bytes[..end].split(|byte| *byte == b' ').enumerate() {
-            // Always keep the return code. The value size is kept too, because it starts with a digit.
+            // Always keep the first token of the meta reply, which is its return code. The value size is
+            // never mistaken for a flag, because it starts with a digit.
             if place == 0 {
                 out.extend_from_slice(token);
             } else if token.first().is_none_or(|letter| !letters.contains(letter)) {
@@ -189,8 +192,9 @@ impl Reply {
         }
     }
 
-    /// Turns the `HD` reply for an index or sentinel item into the reply for the real value `data`. It sets
-    /// the return code, updates `s`, and clears the `hidden` bits in `f`.
+    /// Turns an `HD` reply into a reply with the value `data`, for an item that only points to its real
+    /// value. It sets the return code, updates the size flag `s`, and clears the `hidden` bits in the client
+    /// flags.
     pub(crate) fn with_value(self, data: &[u8], code: &[u8; 2], hidden: u32) -> Self {
         let Self::Encoded {
             kind: Kind::Hit,

@@ -19,13 +19,14 @@ use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 const AROUND_BYTES: usize = 64;
 
 impl OwnedRequest {
-    /// Builds a request that claims the key and replaces any existing item. Like the builders below, it
-    /// returns `None` if the key is too long to send.
+    /// Builds a request that replaces any item of the key with a claim, which is an empty placeholder. Like
+    /// the builders below, it returns `None` if the key is too long to send.
     pub(crate) fn claim_over(&self) -> Option<Self> {
         self.store_claim(None, LEASE)
     }
 
-    /// Builds a request that claims the key for `span` if it is missing.
+    /// Builds a request that stores a claim, which is an empty placeholder, for the time `span` if the key is
+    /// missing.
     pub(crate) fn claim_missing(&self, span: Duration) -> Option<Self> {
         self.store_claim(Some(b"E"), span)
     }
@@ -48,7 +49,8 @@ impl OwnedRequest {
         ))
     }
 
-    /// Builds a request that stores a value if the claim with cas unique `lease` still exists.
+    /// Builds a request that stores a value only if the key still holds the placeholder with the cas unique
+    /// `lease`.
     pub(crate) fn store_under(&self, lease: u64, (flags, exptime, data): &Value) -> Option<Self> {
         let mut wire = BytesMut::with_capacity(self.key.len() + data.len() + AROUND_BYTES);
         let mut scratch = Base64Scratch::new();
@@ -60,7 +62,7 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Cas, ReplyFormat::MetaSet, wire))
     }
 
-    /// Builds a request that releases the claim with cas unique `lease`.
+    /// Builds a request that removes the key's placeholder if it still has the cas unique `lease`.
     pub(crate) fn give_back(&self, lease: u64) -> Option<Self> {
         let mut wire = BytesMut::new();
         let mut scratch = Base64Scratch::new();
@@ -70,8 +72,8 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Delete, ReplyFormat::MetaDelete, wire))
     }
 
-    /// Rewrites an `add` so that it replaces the claim `lease` instead of failing on it. Returns `None` for
-    /// other commands.
+    /// Rewrites an `add` so that it replaces the placeholder with the cas unique `lease`, instead of failing
+    /// on it. Returns `None` for other commands.
     pub(crate) fn add_under(&self, lease: u64) -> Option<Self> {
         if self.op != Op::Add {
             return None;
@@ -86,7 +88,8 @@ impl OwnedRequest {
             }),
             KeyRequest::MetaSet(set) => {
                 let wire = flags_with(set.flags, b'C', lease);
-                // Drop the add mode, because the claim already occupies the key.
+                // Drop the mode flag that makes this `ms` an add. An add would fail, because the placeholder
+                // already occupies the key.
                 let kept: Vec<&[u8]> = wire
                     .split(|byte| *byte == b' ')
                     .filter(|flag| !flag.starts_with(b"M"))
@@ -100,8 +103,8 @@ impl OwnedRequest {
         .flatten()
     }
 
-    /// Rewrites a set so that it succeeds only while the claim `lease` exists. Returns `None` for other
-    /// commands, and for an `ms` that requests its key or opaque back.
+    /// Rewrites a set so that it succeeds only while the key holds the placeholder with the cas unique
+    /// `lease`. Returns `None` for other commands, and for an `ms` that requests its key or opaque back.
     pub(crate) fn set_under(&self, lease: u64) -> Option<Self> {
         self.read(|single| match single {
             KeyRequest::Store(store) if store.verb == StoreVerb::Set => {

@@ -88,8 +88,8 @@ impl OwnedRequest {
         Some((add, initial))
     }
 
-    /// Builds a `version` request on behalf of this request. If it fails, the server counts as having missed
-    /// this request.
+    /// Builds a `version` request that keeps this request's key and operation. If the server does not answer
+    /// it, the server counts as having missed this request.
     pub(crate) fn version(&self) -> Self {
         Self {
             expect: ReplyFormat::Version,

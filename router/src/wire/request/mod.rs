@@ -21,7 +21,7 @@ pub(crate) use item::{CopiedItem, Value};
 pub(crate) use owned::OwnedRequest;
 pub(crate) use view::RequestRef;
 
-/// The value of `from` in the requests that the router makes itself.
+/// The client address hash (`from`) that marks a request as made by the router itself.
 pub(crate) const FROM_ROUTER: u64 = u64::MAX;
 
 /// The operation of a request, named as in mcrouter's `operation_policies`.
@@ -143,7 +143,8 @@ impl Op {
         }
     }
 
-    /// Whether the operation can store an old value if it arrives after a newer write. A late delete only costs a miss.
+    /// Whether the operation can bring back an old value if it reaches the server after a newer write. A
+    /// delete cannot: arriving late, it only causes a miss.
     pub(crate) const fn may_land_late(self) -> bool {
         self.leaves_old(true) && !matches!(self, Self::Delete)
     }

@@ -39,7 +39,7 @@ impl<'a> RequestRef<'a> {
         Self::spelled(single, key, from, &[])
     }
 
-    /// Like `new`, with the client's raw request bytes in `line`.
+    /// Creates a view of a client's request that also keeps the request's raw bytes in `line`.
     #[inline]
     pub(crate) fn spelled(single: &'a KeyRequest<'a>, key: &'a [u8], from: u64, line: &'a [u8]) -> Self {
         Self {
@@ -140,7 +140,8 @@ impl<'a> RequestRef<'a> {
                 if self.line.len() == verb.len() + self.key.len() + CRLF.len()
                     && matches!(self.line, [.., b'\r', b'\n'])
                 {
-                    // At this length the client's line can only be the canonical form, so copy it.
+                    // A get line of this length has no extra spaces, so the client's bytes can be copied to
+                    // the server unchanged.
                     return out.extend_from_slice(self.line);
                 }
                 out.reserve(verb.len() + self.key.len() + CRLF.len());

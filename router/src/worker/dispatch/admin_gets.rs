@@ -13,10 +13,10 @@ use crate::stats;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use crate::worker::Core;
 
-/// The key prefix of admin commands.
+/// The key prefix of mcrouter's admin commands, such as `get __mcrouter__.version`.
 const PREFIX: &[u8] = b"__mcrouter__.";
 
-/// The supported admin commands.
+/// The commands that the router answers in `get __mcrouter__.COMMAND`.
 const QUESTIONS: [&str; 17] = [
     "version",
     "config_age",
@@ -99,7 +99,8 @@ fn answer(core: &Core, question: &str) -> Result<String, String> {
                 servers.collect::<Vec<_>>().join("\r\n")
             }
         }
-        // Returns key, bucket, keyspace and tenant, or an empty value if the key has no bucket.
+        // The admin command `get_bucket` returns the key, its bucket, its keyspace and its tenant. The value
+        // is empty if the key is not hashed by bucket.
         "get_bucket" => {
             let key = one("KEY")?;
             let plan = plan(core, Op::Get, key.as_bytes());

@@ -36,7 +36,7 @@ impl Core {
     /// Parses the frames in `input` and dispatches their requests.
     pub(super) fn frames(&mut self, id: ClientId, talk: &mut Conversation, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
-        // The current run of quiet gets, and how many more may join it.
+        // The multiget that collects the client's consecutive quiet gets, and how many more keys it can take.
         let mut gets: Option<(Opened, usize)> = None;
         let outcome = loop {
             if used == input.len() {
@@ -281,7 +281,8 @@ impl Core {
     fn log_in(&mut self, id: ClientId, talk: &mut Conversation, tag: Tag, command: &Command<'_>) {
         let users = self.shared.users.as_ref();
         if users.is_none() && !self.settings.accept_any_login {
-            // Log only once, because the same fix applies to every client.
+            // Warn only once that a client logs in although the router has no users. The same fix applies to
+            // every client.
             static LOGGED: Once = Once::new();
             let client = self
                 .sessions

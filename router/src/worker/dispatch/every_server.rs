@@ -26,9 +26,10 @@ use crate::worker::Core;
 
 /// How the servers' replies are merged into one.
 enum Merge {
-    /// Return the worst reply, and increment the flush count to invalidate values cached in the router.
+    /// For `flush_all`: return the worst reply of the servers, and increment the flush count to invalidate
+    /// the values cached in the router.
     Flush(Arc<AtomicU64>),
-    /// Return the worst reply.
+    /// Return the worst of the servers' replies to an admin command.
     Order,
     /// Merge the servers' statistics into one list.
     Lists,

@@ -10,7 +10,7 @@ use crate::server_lists::VersionBy;
 use crate::stats;
 use crate::worker::Core;
 
-/// Returns the reply to a command that needs no server.
+/// Returns the reply to a command that the router answers without asking a server.
 pub(crate) fn answer(core: &Core, request: &Request<'_>) -> Vec<u8> {
     match request {
         // Return a single word, because clients parse the whole line as a version number.
@@ -75,9 +75,9 @@ pub(super) fn stats(core: &Core, group: &[u8]) -> Vec<u8> {
             all.extend(stats::servers(&core.shared, stats::ServerFilter::All));
             all
         }
-        // Error counts by kind. mcrouter leaves this group empty.
+        // `stats cmd-error` returns the error counts by kind. mcrouter leaves this group empty.
         Some(b"cmd-error") => stats::errors(&core.shared),
-        // In mcrouter, an embedding program can add statistics here. This router has none.
+        // In mcrouter, `stats external` returns the statistics of an embedding program. This router has none.
         Some(b"external") => Vec::new(),
         Some(b"servers") => stats::servers(&core.shared, stats::ServerFilter::All),
         Some(b"suspect_servers") => stats::servers(&core.shared, stats::ServerFilter::Suspect),

@@ -21,12 +21,13 @@ pub(super) fn is_of_servers(group: &[u8]) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StatMerge {
     Sum,
-    /// For chunk sizes and ages, whose sum would be meaningless.
+    /// The largest of the servers' values is reported. This is used for chunk sizes and ages, whose sum would
+    /// be meaningless.
     Maximum,
 }
 
 impl StatMerge {
-    /// Chooses by the last part of the statistic's name, as in `items:5:age` or `1:chunk_size`.
+    /// Chooses how to merge a statistic by the last part of its name, as in `items:5:age` or `1:chunk_size`.
     fn of(name: &[u8]) -> Self {
         match name.rsplit(|byte| *byte == b':').next().unwrap_or_default() {
             b"age" | b"age_hot" | b"age_warm" | b"chunk_size" | b"chunks_per_page" | b"active_slabs" => {

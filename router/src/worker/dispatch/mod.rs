@@ -27,9 +27,11 @@ use crate::worker::sessions::session::ClientProtocol;
 /// The result of parsing a client's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadOutcome {
-    /// `used` bytes were consumed. The next request needs at least `additional` more.
+    /// The parser consumed `used` bytes of the client's input. The next request is incomplete, and needs at
+    /// least `additional` more.
     Waiting { used: usize, additional: usize },
-    /// `used` bytes were consumed, and the client must pause before its next request.
+    /// The parser consumed `used` bytes of the client's input, and the client must pause before its next
+    /// request.
     Paused { used: usize },
     /// The client's connection is closing, so no more of its requests are read.
     Closing,

@@ -20,9 +20,10 @@ use crate::worker::sessions::Multiget;
 use crate::worker::sessions::multiget_keys::{Batch, Rest};
 use crate::worker::sessions::session::TypicalSize;
 
-/// Maximum keys per portion.
+/// A large multiget is sent to the servers in portions of at most this many keys.
 const PORTION_KEYS_MAX: usize = 256;
-/// Target size of a portion's values in bytes, based on the typical value size.
+/// The target size in bytes of the values that one portion of a large multiget returns. It is estimated from
+/// the typical value size.
 const PORTION_LEN_BYTES: usize = 512 * 1024;
 /// The minimum value size assumed for a client that has not received any value yet.
 const NEW_CLIENTS_VALUE_LEN_BYTES: usize = 16 * 1024;
@@ -66,7 +67,8 @@ pub(crate) fn multiget(core: &mut Core, id: ClientId, get: &Get<'_>, cost: usize
     }
 }
 
-/// Requests the next portion of a client's multiget, or queues the client for its turn.
+/// Sends the next portion of a client's large multiget. If too many large replies are in flight, the client
+/// is queued instead.
 pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     let value = usual_value(core, id);
     let Some(client) = core.sessions.clients.get_mut(id) else {
@@ -85,7 +87,7 @@ pub(crate) fn go_on(core: &mut Core, id: ClientId) {
     portion(core, id, rest, value);
 }
 
-/// Requests the next portion from the remaining keys of a multiget.
+/// Takes the next portion of the keys that a large multiget has left, and requests them from the servers.
 fn portion(core: &mut Core, id: ClientId, rest: Rest, value: TypicalSize) {
     let Rest {
         with_cas,
@@ -123,7 +125,7 @@ pub(super) fn usual_value(core: &Core, id: ClientId) -> TypicalSize {
     client.map_or(others, |client| client.value.or(others))
 }
 
-/// Number of keys per portion for values of this typical size.
+/// Returns how many keys of a large multiget are requested at a time if its values have this typical size.
 pub(super) fn portion_keys(value: TypicalSize) -> usize {
     value.fitting(PORTION_LEN_BYTES).clamp(1, PORTION_KEYS_MAX)
 }
@@ -133,9 +135,9 @@ pub(super) fn portion_keys(value: TypicalSize) -> usize {
 struct Portion {
     /// The length of the client's request for this portion of the multi-get, in bytes.
     cost: usize,
-    /// The expected total size of its values, in bytes.
+    /// The expected total size of the values that this portion of the multiget returns, in bytes.
     expected: usize,
-    /// Whether another portion follows.
+    /// Whether the multiget has more keys, which are requested after this portion.
     continues: bool,
 }
 
@@ -199,7 +201,7 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
     Some(Opened { id, seq, from })
 }
 
-/// Routes the keys. Keys for the same server are appended to one unfinished request line.
+/// Routes the keys of a multiget. Keys for the same server are appended to one unfinished `get` line.
 pub(super) fn ask(core: &mut Core, Opened { id, from, .. }: Opened, get: &Get<'_>) {
     let op = retrieval_op(get.with_cas, get.touch.is_some());
     core.sessions.counters.requests.count(op, get.keys.len() as u64);
@@ -252,10 +254,10 @@ pub(crate) fn abandon(core: &mut Core, batch: Batch) {
 }
 
 impl Core {
-    /// Resumes the waiting clients whose turn has come.
+    /// Resumes the clients that were waiting because too many large replies were in flight, as far as there
+    /// is room now.
     pub(crate) fn take_turns(&mut self) {
         while let Some(id) = self.sessions.flight.next() {
-            // The client may have disconnected.
             if let Some(client) = self.sessions.clients.get_mut(id) {
                 client.awaits_turn = false;
                 if let Some(rest) = client.rest.take() {
@@ -269,7 +271,7 @@ impl Core {
         }
     }
 
-    /// Adds the current key to its server's request line, and starts a line if needed.
+    /// Adds a key of a multiget to the `get` line for its server, and starts such a line if there is none.
     pub(crate) fn add_to_line(&mut self, server: ServerId, key: &[u8], batch: Batch, call: Option<CallId>) {
         let (Some(retrieval), Some(upstream)) = (
             self.sessions.multigets.get_mut(batch.id),

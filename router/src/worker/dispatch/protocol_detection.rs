@@ -12,7 +12,7 @@ use crate::worker::sessions::binary::conversation::Conversation;
 use crate::worker::sessions::session::ClientProtocol;
 
 impl ReadOutcome {
-    /// Adds `before` to the number of consumed bytes.
+    /// Adds `before` to this outcome's count of parsed input bytes.
     fn after(self, before: usize) -> Self {
         match self {
             Self::Waiting { used, additional } => Self::Waiting {

@@ -25,10 +25,11 @@ use crate::worker::sessions::session::Relay;
 const CHUNK_LEN_BYTES: usize = 16 * 1024;
 /// Maximum number of chunks queued for a client.
 const CHUNKS_MAX: usize = 4;
-/// Unsent bytes in a client's output buffer at which the relay pauses.
+/// The router stops reading a key dump or `watch` stream from the servers while the client has this many
+/// unsent bytes.
 const UNREAD_MAX_BYTES: usize = 64 * 1024;
 
-/// Whether this command is handled by [`Core::relay`].
+/// Whether the reply to this admin command is streamed from the servers by [`Core::relay`].
 pub(super) fn is_relayed(admin: &Admin<'_>) -> bool {
     admin.verb == AdminVerb::Watch || admin.verb == AdminVerb::LruCrawler && dump_end(admin.args).is_some()
 }
@@ -94,7 +95,7 @@ impl Core {
         }
     }
 
-    /// Moves relayed chunks to a client's output buffer, as fast as the client reads.
+    /// Moves the chunks of a streamed reply to a client's output buffer, as fast as the client reads.
     pub(crate) fn go_on_relaying(&mut self, id: ClientId) {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -131,7 +132,7 @@ async fn dump(
         }
     }
     let last = failed.map_or_else(|| [end, encode::CRLF].concat(), String::into_bytes);
-    // A send error, here and below, only means that the client is gone.
+    // Ignore a failure to pass a chunk on, here and below. It only means that the client has disconnected.
     let _ = chunks.send(last.into()).await;
 }
 
@@ -142,8 +143,8 @@ async fn watch(server: Arc<Server>, tls: Tls, line: Bytes, chunks: mpsc::Sender<
     }
 }
 
-/// Runs `conversation` until it ends or the client disconnects. Otherwise a silent server could keep its
-/// connection open for hours.
+/// Runs the exchange with the servers until it ends or the client disconnects. Without the second condition,
+/// a silent server could keep its connection open for hours.
 async fn until_client_leaves<T>(
     chunks: &mpsc::Sender<Bytes>,
     conversation: impl Future<Output = T>,
@@ -180,7 +181,8 @@ async fn relay(
         if refused {
             return Err(io::Error::other(String::from_utf8_lossy(&received).into_owned()));
         }
-        // Drop a leading `OK`. The client has already received one or does not expect it.
+        // Drop an `OK` at the start of the server's reply. The client has already received one or does not
+        // expect it.
         if !over && !lists_router_state(&received) && (begun || received != lines::OK.trim_ascii_end()) {
             chunk.extend_from_slice(&received);
             chunk.extend_from_slice(encode::CRLF);
@@ -194,7 +196,8 @@ async fn relay(
     }
 }
 
-/// Whether a reply's first word means that the server refused. `BUSY` means that another dump is running.
+/// Whether the first word of a reply means that the server refused a key dump or `watch`. `BUSY` means that
+/// another dump is running.
 fn is_refusal(word: &[u8]) -> bool {
     matches!(
         word,

@@ -10,7 +10,8 @@ use crate::wire::ids::ClientId;
 
 /// Limit on the expected total size of one worker's large replies in flight, in bytes.
 const EXPECTED_MAX_BYTES: usize = 2 * 1024 * 1024;
-/// Replies below this size are not counted and never wait.
+/// Replies below this size do not count against the limit on reply bytes in flight, and their requests never
+/// wait for it.
 const COUNTED_MIN_BYTES: usize = 256 * 1024;
 
 /// Whether a reply is large enough to count against the worker's limit on reply bytes in flight.
@@ -37,7 +38,8 @@ impl Flight {
         self.expected == 0 || self.expected + len_bytes <= EXPECTED_MAX_BYTES
     }
 
-    /// Counts a requested reply. Pass the result to [`Flight::end`] when the reply has arrived.
+    /// Counts a requested reply against the limit on reply bytes in flight. Pass the result to
+    /// [`Flight::end`] when the reply has arrived.
     pub(crate) fn begin(&mut self, len_bytes: usize) -> usize {
         let counted = if is_large(len_bytes) { len_bytes } else { 0 };
         self.expected += counted;
@@ -48,12 +50,12 @@ impl Flight {
         self.expected -= counted;
     }
 
-    /// Queues a client to wait for its turn.
+    /// Queues a client until there is room for its large reply among the replies in flight.
     pub(crate) fn wait(&mut self, client: ClientId, len_bytes: usize) {
         self.waiting.push_back((client, len_bytes));
     }
 
-    /// Whether the first waiting client may proceed.
+    /// Whether there is now room for the large reply of the client that has waited longest.
     pub(crate) fn has_next(&self) -> bool {
         let mut waiting = self.waiting.iter().take(1);
         waiting.any(|(_, len_bytes)| self.has_room(*len_bytes))

@@ -50,9 +50,11 @@ pub(crate) struct Sessions {
     /// Limits the large replies in flight.
     pub flight: Flight,
     pub counters: Arc<WorkerCounters>,
-    /// Set if a failed delete may be acknowledged once its pending delete is saved.
+    /// The ledger of pending deletes, and the queue through which it reports that it has saved one. `None` if
+    /// pending deletes would not survive this process, so that they cannot justify acknowledging a delete.
     keeps: Option<(Arc<Ledger>, Arc<AckQueue>)>,
-    /// The flags `O` and `k` of each unanswered `ms`, for an `NS` that the router writes itself.
+    /// The opaque (`O`) and key (`k`) flags of each unanswered `ms`. The router must echo them if it answers
+    /// `NS` itself.
     set_echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
 }
 
@@ -117,7 +119,8 @@ impl Sessions {
         }
     }
 
-    /// Whether a client that gets large replies may send a request now. If not, it is queued for its turn.
+    /// Whether a client that gets large replies may send a request now. If too many large replies are in
+    /// flight, the client is queued instead.
     #[cold]
     pub(crate) fn is_its_turn(&mut self, id: ClientId) -> bool {
         let Some(client) = self.clients.get_mut(id) else {
@@ -197,7 +200,7 @@ impl Sessions {
         }
     }
 
-    /// The flags that [`Self::save_set_echo`] has saved.
+    /// Returns the flags that the reply to an `ms` must echo, as saved by [`Self::save_set_echo`].
     pub(crate) fn set_echo(&self, to: ReplyTo) -> &[u8] {
         match to {
             ReplyTo::Client { id, seq } => self.set_echoes.get(&(id, seq)).map_or(&[], Vec::as_slice),
@@ -222,7 +225,8 @@ impl Sessions {
             }));
             return true;
         }
-        // Django deletes the key after NOT_STORED, and raises an exception if that fails.
+        // After a set returns NOT_STORED, Django deletes the key, and raises an exception if that delete
+        // fails. So acknowledge the delete too.
         let is_kept = target.expect == ReplyFormat::Delete
             && error.leaves_pending()
             && (invalidations.stand_for_deletes() || gets == FailureReply::NotStored);

@@ -11,7 +11,7 @@ pub(crate) struct Batch {
     pub(in crate::worker) id: MultigetId,
     pub(in crate::worker) op: Op,
     pub(in crate::worker) touch: Option<Exptime>,
-    /// Index of the key being routed.
+    /// The index, within the multiget, of the key that is being routed.
     pub(in crate::worker) key: u32,
 }
 

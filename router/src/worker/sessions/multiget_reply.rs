@@ -28,12 +28,12 @@ pub(crate) struct Multiget {
     data: Vec<u8>,
     /// For each requested key, the offset and length of its VALUE block. A length of 0 means a miss.
     blocks: Vec<(usize, usize)>,
-    /// The keys of each request line. Entries beyond `parts_used` are kept for reuse.
+    /// The keys that were requested from each server. Entries beyond `parts_used` are kept for reuse.
     parts: Vec<Part>,
     parts_used: usize,
-    /// Number of keys without a reply yet.
+    /// The number of the multiget's keys that have no reply yet.
     waiting: usize,
-    /// Whether more keys may still be added.
+    /// Whether more keys may still be added to the multiget.
     open: bool,
     /// Whether the multiget was abandoned after a panic. Some keys will never get a reply.
     abandoned: bool,
@@ -44,7 +44,7 @@ pub(crate) struct Multiget {
     pub counted: usize,
     /// Bytes of this multiget that are counted in [`Flight`](super::flight::Flight).
     pub expected: usize,
-    /// The handle to notify of misses.
+    /// The route handle that must be notified of this multiget's misses.
     pub watcher: Watcher,
     missing: Missing,
     error: Option<Failure>,
@@ -53,7 +53,7 @@ pub(crate) struct Multiget {
 /// The keys of a multi-get that missed, collected for a route handle that watches for misses.
 #[derive(Debug, Default)]
 pub(crate) struct Missing {
-    /// For each key, its index in the client's request and its end offset in `keys`.
+    /// For each missed key, its index in the client's request and its end offset in `keys`.
     places: Vec<(u32, usize)>,
     keys: Vec<u8>,
 }
@@ -87,7 +87,8 @@ impl Missing {
 struct Part {
     /// The indexes of the client's keys, in the order of the request line.
     keys: Vec<u32>,
-    /// The keys with waiting handles, by position on the request line.
+    /// The suspended requests that wait for keys of this `get` line, each with its key's position on the
+    /// line.
     calls: Vec<(u32, CallId)>,
 }
 
@@ -149,19 +150,19 @@ impl Multiget {
         self.error = None;
     }
 
-    /// Registers the client's next key and returns its index.
+    /// Adds the next key of the client's request to the multiget, and returns its index.
     pub(crate) fn key(&mut self) -> u32 {
         self.blocks.push((0, 0));
         self.waiting += 1;
         u32::try_from(self.blocks.len() - 1).expect("a line has fewer than four thousand million keys")
     }
 
-    /// Marks that no more keys will be added.
+    /// Records that no more keys will be added to the multiget.
     pub(crate) fn close(&mut self) {
         self.open = false;
     }
 
-    /// Starts a new part and returns its index.
+    /// Starts the list of keys for another server's `get` line, and returns its index.
     pub(crate) fn open_part(&mut self) -> u32 {
         if self.parts_used == self.parts.len() {
             self.parts.push(Part::default());
@@ -173,7 +174,8 @@ impl Multiget {
         u32::try_from(self.parts_used - 1).expect("fewer parts than keys")
     }
 
-    /// Adds a key to a part. `call` is the suspended request that waits for the key, if any.
+    /// Adds a key to one server's part of the multiget. `call` is the suspended request that waits for the
+    /// key, if any.
     pub(crate) fn add(&mut self, part: u32, key: u32, call: Option<CallId>) {
         let part = &mut self.parts[part as usize];
         if let Some(call) = call {
@@ -183,17 +185,20 @@ impl Multiget {
         part.keys.push(key);
     }
 
-    /// Whether one request line covers all keys and no handle waits for any of them.
+    /// Whether all keys of the multiget go to one server in one `get` line, and no route handle waits for any
+    /// of them.
     pub(crate) fn is_one_line(&self) -> bool {
         self.parts_used == 1 && self.waiting == self.parts[0].keys.len() && self.parts[0].calls.is_empty()
     }
 
-    /// Takes the suspended requests that wait for keys of a finished part, with their positions on the line.
+    /// Takes the suspended requests that wait for keys of one server's finished part of the multiget, each
+    /// with its key's position on the `get` line.
     pub(crate) fn take_calls(&mut self, part: u32) -> Vec<(u32, CallId)> {
         std::mem::take(&mut self.parts[part as usize].calls)
     }
 
-    /// Stores a part's reply, given as the VALUE blocks in `body`. Keys with waiting handles are skipped.
+    /// Stores one server's reply to its part of the multiget, given as the VALUE blocks in `body`. It skips
+    /// the keys for which a route handle waits.
     pub(crate) fn answered(&mut self, part: u32, values: &[ValueAt], body: &[u8]) {
         let part = &self.parts[part as usize];
         if let (Some(first), Some(last)) = (values.first(), values.last()) {
@@ -221,7 +226,8 @@ impl Multiget {
         self.parts[part as usize].keys.len()
     }
 
-    /// Records which of a part's `keys` are missing from `values`. Keys with waiting handles are skipped.
+    /// Records which of the `keys` that one server was asked for are missing from its `values`. It skips the
+    /// keys for which a route handle waits.
     pub(crate) fn note_missing(&mut self, part: u32, values: &[ValueAt], keys: &[u8]) {
         let part = &self.parts[part as usize];
         let mut values = values.iter().map(|value| value.key).peekable();
@@ -233,13 +239,14 @@ impl Multiget {
         }
     }
 
-    /// Takes the watched keys that missed, once all keys have replies and the multiget has not failed.
+    /// Takes the keys that missed, for the route handle that watches for misses. Returns `None` until all
+    /// keys have replies, and if the multiget has failed.
     pub(crate) fn take_missing(&mut self) -> Option<Missing> {
         let is_complete = self.waiting == 0 && !self.open && !self.abandoned && self.error.is_none();
         (is_complete && !self.missing.places.is_empty()).then(|| std::mem::take(&mut self.missing))
     }
 
-    /// Expects one more reply, for a missed key whose client must wait.
+    /// Makes the multiget expect one more reply, because a route handle holds back the miss of one key.
     pub(crate) fn wait_again(&mut self) {
         self.waiting += 1;
     }
@@ -254,13 +261,14 @@ impl Multiget {
         self.waiting -= 1;
     }
 
-    /// Number of a part's keys that have no waiting handle.
+    /// Returns the number of keys in one server's part of the multiget for which no route handle waits.
     pub(crate) fn misses_of(&self, part: u32) -> usize {
         let part = &self.parts[part as usize];
         part.keys.len() - part.calls.len()
     }
 
-    /// Counts the keys of a failed part as misses, except those with waiting handles.
+    /// Counts the keys that a failed server was asked for as misses, except those for which a route handle
+    /// waits.
     pub(crate) fn missed(&mut self, part: u32) {
         self.waiting -= self.misses_of(part);
     }
@@ -279,7 +287,8 @@ impl Multiget {
         self.waiting == 0 && !self.open || self.abandoned && !self.has_calls()
     }
 
-    /// Abandons the multiget. It stays alive only until waiting handles have the replies for their keys.
+    /// Abandons the multiget. It stays in memory only until the route handles that wait for its keys have
+    /// their replies.
     pub(crate) fn abandon(&mut self) {
         self.abandoned = true;
         self.open = false;
@@ -291,7 +300,7 @@ impl Multiget {
         parts.into_iter().any(|part| !part.calls.is_empty())
     }
 
-    /// Discards the values received so far.
+    /// Discards the values that the multiget has received so far.
     pub(crate) fn discard(&mut self) {
         self.data = Vec::new();
         self.blocks.fill((0, 0));
@@ -356,8 +365,8 @@ mod tests {
     use crate::wire::arena::Id;
     use crate::wire::request::Op;
 
-    /// Runs a multiget. Each string in `parts` lists a part's keys as digits. `order` gives the order of the
-    /// parts' replies and the keys that hit.
+    /// Runs a multiget over several servers. Each string in `parts` lists one server's keys as digits.
+    /// `order` gives the order in which the servers reply, and the keys that hit.
     fn gathered(parts: &[&str], order: &[(usize, &str)]) -> String {
         let mut retrieval = Multiget::new(Id::dangling(), 0, Op::Get);
         let keys = parts.iter().map(|part| part.len()).sum::<usize>();

@@ -6,24 +6,25 @@
 
 use std::collections::VecDeque;
 
-/// The capacity that an empty stash may keep.
+/// The buffer for replies that arrived out of order keeps at most this capacity while it is empty.
 const STASH_KEPT_BYTES: usize = 16 * 1024;
-/// The slot capacity that an empty queue may keep.
+/// An empty reply queue keeps the memory for at most this many replies.
 const PLACES_KEPT: usize = 256;
-/// The stash is compacted when it is longer than this and less than half of it is in use.
+/// The buffer for replies that arrived out of order is compacted when it is longer than this and less than
+/// half of it is in use.
 const STASH_TIDY_BYTES: usize = 256 * 1024;
 
 /// One client's outstanding replies, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyQueue {
     places: VecDeque<ReplySlot>,
-    /// The sequence number of the first slot. Sequence numbers wrap.
+    /// The sequence number of the oldest outstanding reply. Sequence numbers wrap.
     first: u32,
     stash: Vec<u8>,
     stashed: usize,
     /// Total size of the outstanding requests, in bytes.
     cost: usize,
-    /// The expected bytes of large replies, and the part of them that was delivered since the last
+    /// The estimated bytes of the client's outstanding large replies, and of those delivered since the last
     /// [`ReplyQueue::take_arrived`].
     expected: usize,
     arrived: usize,
@@ -38,7 +39,7 @@ struct ReplySlot {
 }
 
 impl ReplyQueue {
-    /// Number of slots whose reply has not reached the output yet.
+    /// The number of the client's requests whose reply has not reached its output buffer yet.
     pub(crate) fn len(&self) -> usize {
         self.places.len()
     }
@@ -47,7 +48,7 @@ impl ReplyQueue {
         self.places.is_empty()
     }
 
-    /// Bytes of replies that wait for an earlier reply.
+    /// The bytes of replies that arrived out of order and wait for an earlier reply.
     pub(crate) fn stashed(&self) -> usize {
         self.stashed
     }
@@ -72,7 +73,7 @@ impl ReplyQueue {
         self.first.wrapping_add(at)
     }
 
-    /// Marks the newest slot as expecting a large reply of `len_bytes`.
+    /// Records that the client's newest request expects a large reply of `len_bytes`.
     pub(crate) fn expect(&mut self, len_bytes: usize) {
         if let Some(place) = self.places.back_mut() {
             place.expected = u32::try_from(len_bytes).unwrap_or(u32::MAX);
@@ -93,14 +94,15 @@ impl ReplyQueue {
         self.expected
     }
 
-    /// Fills slot `number` with the bytes that `write` appends. Returns true if the reply went to the output.
+    /// Stores the reply to the request with sequence number `number`, as the bytes that `write` appends.
+    /// Returns true if no earlier reply is outstanding, so that it went straight to the output.
     #[inline]
     pub(crate) fn fill(&mut self, number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let at = number.wrapping_sub(self.first) as usize;
         if at == 0 && !self.places.is_empty() {
             write(out);
             self.pop();
-            // Usually the stash is empty and the next reply has not arrived.
+            // Usually no reply has arrived out of order, so there is nothing more to send to the client.
             let next_is_ready = self.places.front().is_some_and(|next| next.ready.is_some());
             if next_is_ready || !self.stash.is_empty() || self.places.capacity() > PLACES_KEPT {
                 self.release(out);
@@ -153,7 +155,8 @@ impl ReplyQueue {
             if self.stash.capacity() > STASH_KEPT_BYTES {
                 self.stash = Vec::new();
             }
-            // The stash was cleared, so reset the offsets of empty replies that are ready.
+            // The buffer for out-of-order replies was cleared. Reset the offsets of the empty replies that
+            // still point into it.
             for place in &mut self.places {
                 if let Some(ready) = &mut place.ready {
                     *ready = (0, 0);

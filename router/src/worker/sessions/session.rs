@@ -19,7 +19,7 @@ use crate::wire::ids::ClientId;
 
 /// Maximum outstanding requests per client. At the limit, the client is paused.
 const PLACES_MAX: usize = 4096;
-/// Outstanding requests that are always allowed, however large the client's replies are.
+/// A client may always have this many outstanding requests, however large its replies are.
 const PLACES_MIN: usize = 2;
 /// Limit on a client's expected reply bytes, estimated as outstanding requests times typical reply size.
 const EXPECTED_MAX_BYTES: usize = 1024 * 1024;
@@ -83,13 +83,14 @@ pub(crate) struct Client {
     pub hung_up: bool,
     /// A hash of the client's address, for routes that choose a child by it.
     pub from: u64,
-    /// Whether the client has pipelined requests, so that it may serve many users.
+    /// Whether the client has ever pipelined requests. Such a connection may carry the requests of many
+    /// users.
     pub multiplexes: bool,
     /// The typical size of the replies to this client.
     pub usual: TypicalSize,
     /// The typical size of a value in the client's multigets.
     pub value: TypicalSize,
-    /// Whether the client's next request or multiget portion waits for its turn: see
+    /// Whether the client waits because too many large replies are in flight: see
     /// [`Flight`](super::flight::Flight).
     pub awaits_turn: bool,
     /// Whether the client is paused because it sends faster than the servers accept: see
@@ -162,12 +163,14 @@ impl Client {
             .clamp(PLACES_MIN, PLACES_MAX)
     }
 
-    /// Whether the client must pause, because it is over a limit or has an unfinished multiget or relay.
+    /// Whether the client must pause, because it is over a limit, or its large multiget or streamed reply is
+    /// unfinished.
     pub(crate) fn is_ahead(&self) -> bool {
         self.rest.is_some()
             || self.relay.is_some()
             || self.is_held_up
-            // Check the minimum first as a fast path, because most clients have only one outstanding request.
+            // Compare with the constant minimum before computing the client's limit on outstanding requests,
+            // because most clients have only one.
             || self.queue.len() >= PLACES_MIN && self.queue.len() >= self.places_max()
             || self.unread() > UNREAD_MAX_BYTES
             || self.queue.cost() > COST_MAX_BYTES
@@ -180,7 +183,8 @@ impl Client {
             return false;
         }
         let places = self.places_max() / 2;
-        // A portion can fail the whole multiget, so request the next one only after its reply.
+        // One portion of a large multiget can fail the whole multiget. Request the next portion only after
+        // the previous one has its reply.
         self.queue.len() <= if self.rest.is_some() { 0 } else { places }
             && self.unread() <= UNREAD_MAX_BYTES / 2
             && self.queue.cost() <= COST_MAX_BYTES / 2
@@ -233,7 +237,7 @@ impl Client {
     }
 }
 
-/// The stream of chunks for a client. Dropping it closes the relay's server connections.
+/// A key dump or `watch` reply that is being streamed to a client. Dropping it closes its server connections.
 #[derive(Debug)]
 pub(crate) struct Relay {
     pub chunks: mpsc::Receiver<Bytes>,
@@ -247,10 +251,11 @@ pub(crate) struct Relay {
 pub(crate) struct TypicalSize(usize);
 
 impl TypicalSize {
-    /// The estimate before the first sample. It is large, so that a new client starts with small batches.
+    /// The size that is assumed for a client's replies until it has had one. It is large, so that a new
+    /// client starts with small batches.
     pub(crate) const UNKNOWN: Self = Self(256 * 1024);
 
-    /// Returns this estimate, or `otherwise` if there is no sample yet.
+    /// Returns this size estimate, or `otherwise` if no size has been measured yet.
     pub(crate) fn or(self, otherwise: Self) -> Self {
         if self.is_unknown() { otherwise } else { self }
     }
@@ -263,7 +268,7 @@ impl TypicalSize {
         self.0 == Self::UNKNOWN.0
     }
 
-    /// Raises the estimate to at least `len_bytes`.
+    /// Raises the size estimate to at least `len_bytes`.
     pub(crate) fn at_least(self, len_bytes: usize) -> Self {
         Self(self.0.max(len_bytes))
     }

@@ -4,7 +4,7 @@
 use ahash::AHashMap;
 use bytes::Bytes;
 
-/// The map capacity that is kept when no write is in flight.
+/// The map of a client's in-flight writes keeps at most this capacity while it is empty.
 const KEPT: usize = 64;
 
 /// The number of in-flight writes per key. A flush uses the empty key and counts as a write of all keys.
@@ -34,8 +34,8 @@ impl Writes {
         }
     }
 
-    /// Whether a request that waits for the writes to `waited` must keep waiting. An empty key means all
-    /// writes.
+    /// Whether the client still has an in-flight write to the key `waited`, for which its next request must
+    /// wait. An empty key stands for all writes.
     pub(crate) fn hold_up(&self, waited: &[u8]) -> bool {
         if waited.is_empty() {
             !self.is_empty()

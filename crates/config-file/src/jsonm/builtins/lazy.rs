@@ -1,4 +1,4 @@
-//! Built-ins that expand only the arguments that they need.
+//! The built-in macros that expand only those of their arguments that they need.
 
 use serde_json::{Value, json};
 

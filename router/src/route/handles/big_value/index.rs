@@ -1,7 +1,7 @@
 //! The index that is stored under the key of a split value. It uses mcrouter's format, `1-CHUNKS-SUFFIX`, and
 //! is marked by a client flag.
 
-/// The client flag with which mcrouter marks an index.
+/// The client flag with which mcrouter marks the item that points to the chunks of a large value.
 pub(super) const BIG: u32 = 0x8000;
 /// Maximum chunks per value. This bounds the requests that a corrupt index can cause.
 pub(super) const CHUNKS_MAX: usize = 16_384;
@@ -10,7 +10,7 @@ pub(super) const CHUNKS_MAX: usize = 16_384;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Index {
     pub chunks: usize,
-    /// A random number per value, so that chunks of different values are never mixed.
+    /// A random number that is part of each chunk's key, so that chunks of different values are never mixed.
     pub suffix: u32,
 }
 

@@ -24,7 +24,7 @@ use crate::wire::reply::Reply;
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 use index::{BIG, Index};
 
-/// mcrouter's default for `batch_size`.
+/// By default, this many chunks of a large value are requested at a time (`batch_size`), as in mcrouter.
 const BATCH: usize = 10;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -64,7 +64,8 @@ impl BigValueRoute {
         cx.ask(&self.target, request).await
     }
 
-    /// Reads the key's index. Returns `None` if the key does not hold a split value.
+    /// Reads the item that lists the chunks of a large value. Returns `None` if the key does not hold a value
+    /// that was split.
     async fn index(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Index> {
         let peek = request.peek()?;
         let reply = self.ask(&Rc::new(peek), cx).await;
@@ -126,8 +127,8 @@ impl BigValueRoute {
 }
 
 impl BigValueRoute {
-    /// Routes a store by its value: small values pass through, large ones are split, and ones that look like
-    /// an index are rejected.
+    /// Routes a store by its value. A small value passes through, and a large one is split into chunks. A
+    /// value that looks like the index of a split value is rejected.
     fn store_step(&self, request: &RequestRef<'_>) -> Step<'_> {
         let (could_be_index, is_small) = request
             .read(|single| {

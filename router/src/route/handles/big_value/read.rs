@@ -12,7 +12,7 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{KeyRequest, OwnedRequest};
 
 impl BigValueRoute {
-    /// Reads and joins all chunks of an index. Returns `Err` if a chunk misses or fails.
+    /// Reads and joins all chunks of a large value. Returns `Err` if a chunk misses or fails.
     async fn whole(
         &self,
         request: &Rc<OwnedRequest>,
@@ -44,7 +44,7 @@ impl BigValueRoute {
         }
     }
 
-    /// Continues a get whose reply, `found`, is probably an index.
+    /// Continues a get whose reply, `found`, is probably the index of a value that was split into chunks.
     pub(super) async fn get(
         self: Rc<Self>,
         found: Option<Reply>,

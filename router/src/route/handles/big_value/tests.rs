@@ -90,7 +90,7 @@ fn no_chunk_is_left_behind() {
         ["a: set k 0 0 1~x~", "=> STORED~"],
         "a small value is stored without a question"
     );
-    // A store that fails midway deletes its chunks.
+    // If the store of a large value fails midway, the chunks that were already stored are deleted.
     let value = "x".repeat(130);
     let story = play(
         &format!("add k 0 0 130~{value}~"),

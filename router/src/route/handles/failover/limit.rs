@@ -40,7 +40,7 @@ impl From<WrittenLimit> for FailoverLimit {
 }
 
 impl FailoverLimit {
-    /// Adds the tokens for one incoming request.
+    /// Adds the tokens that one incoming request earns for the failover limit.
     pub(super) fn request(&self) {
         self.tokens.set((self.tokens.get() + self.rate).min(self.burst));
     }

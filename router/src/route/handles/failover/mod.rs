@@ -88,7 +88,7 @@ pub(crate) fn build_salted(
     over(children, failover, checker)
 }
 
-/// Builds a FailoverRoute over `children`.
+/// Builds a FailoverRoute that tries `children` in turn.
 pub(crate) fn over(children: Vec<Blueprint>, given: Failover, checker: &mut Checker<'_>) -> Built {
     checker.key_changes.adds_suffix |= given.failover_tag;
     let leases = &checker.live.leases;
@@ -201,8 +201,8 @@ impl FailoverRoute {
         if let LeaseUse::Spends(token) = used {
             let (child, request) = match pairing.redeem(token) {
                 Some((child, token)) => (child, request.with_cas_compared(token).map_or(request, Rc::new)),
-                // The lease came from the first child, or its token has expired. No other child knows this
-                // token.
+                // The lease came from the first child, or the router has forgotten its token. Send the
+                // request to the first child, because no other child knows that lease.
                 None => (0, request),
             };
             let reply = self.ask_child(child, (&request, &request), &cx).await;
@@ -233,8 +233,8 @@ impl FailoverRoute {
         let mut errors = 0;
         let mut failed_domains: Vec<FailureDomain> = Vec::new();
         let mut last: Option<(usize, Reply)> = None;
-        // The reply to return instead of the last one, if that was for an unsent request or would hide a
-        // worse failure.
+        // A failure to return to the client in place of the last child's reply, if that child was never sent
+        // the request or its reply would hide a worse failure.
         let mut preferred: Option<(usize, Reply)> = None;
         let mut first = first;
         let mut behind = Vec::new();
@@ -468,8 +468,8 @@ mod tests {
 
     #[test]
     fn servers_that_are_out_of_use_spend_none_of_the_limit() {
-        // A server that is skipped for its pending deletes uses as many tokens as the three timeouts that
-        // would make it TKO.
+        // With a failover limit of one, three requests fail over from a server that has pending deletes.
+        // Three timeouts would have made that server TKO.
         for (first, may_go_on) in [("tko", 5), ("pending", 3), ("timeout", 1)] {
             let tree = tree(&replicas(r#", "failover_limit": {"rate": 0.0, "burst": 1}"#));
             let went_on = (0..5)

@@ -72,12 +72,12 @@ pub(super) struct Policy {
 
 #[derive(Debug, Clone)]
 enum Order {
-    /// In list order.
+    /// The children are tried in the order in which the configuration lists them.
     ErrorList,
     /// The children with the fewest consecutive failures are tried first.
     LeastFailures,
-    /// By hashing the key with successive salts. Each key has its own order, which is the same in every
-    /// router.
+    /// The order of the children is found by hashing the key with successive salts. Each key has its own
+    /// order, which is the same in every router.
     Deterministic(Box<Placement>),
     /// The children are tried in the order of their rendezvous hash scores with these tags, highest first.
     Rendezvous(Vec<String>),
@@ -240,16 +240,17 @@ struct Salted<'t> {
     key: &'t [u8],
     salt: u32,
     asked: Vec<usize>,
-    /// The child whose server was already tried through the first child.
+    /// The index of a child to skip, because the first child has already tried the same server.
     passed_by: Option<usize>,
 }
 
-/// The first salt, as in mcrouter. The first child uses the unsalted key.
+/// The salt with which the key is hashed to choose the first failover child, as in mcrouter. The normal child
+/// uses the unsalted key.
 const FIRST_SALT: u32 = 2;
 /// Maximum number of salts to try when searching for the next child.
 const SALTS_MAX: u32 = 100;
-/// Number of salts that accept only a child in another failure domain. After that, any untried child is
-/// accepted.
+/// For this many salted hashes, the search for the next failover child accepts only a child in another
+/// failure domain. After that, it accepts any untried child.
 const SALTS_FOR_A_DOMAIN: u32 = 75;
 
 impl Turns<'_> {

@@ -42,8 +42,9 @@ impl FailoverRoute {
         }
     }
 
-    /// Sends `asked`, which is `request` or its `:failover=1` form, to a child. If a write to a failover child
-    /// cannot be recorded, the key is deleted there again.
+    /// Sends `asked`, which is `request` or its `:failover=1` form, to a child. The key of a write to a
+    /// failover child is recorded first, so that it can be deleted there later. If that record fails, the key
+    /// is deleted there after the write.
     pub(super) async fn ask_child(
         &self,
         child: usize,
@@ -151,8 +152,8 @@ impl FailoverRoute {
 async fn is_saved(write: &mut GutterWrite<'_>, cx: &TaskContext) -> bool {
     if write.waits() {
         let mut patience = cx.sleep(DISK_PATIENCE);
-        // Wait for the wakeup even if the key is already on disk. Wakeups arrive in request order, which keeps
-        // the writes in order.
+        // Yield once even if the key is already recorded on disk. Tasks are woken in request order, so this
+        // keeps the writes in order.
         let mut has_waited = false;
         std::future::poll_fn(|context| match std::mem::replace(&mut has_waited, true) {
             false => Poll::Pending,

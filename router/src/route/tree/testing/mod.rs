@@ -41,12 +41,12 @@ impl Recording {
         Self::with(config, &Defaults::default())
     }
 
-    /// Like `of`, with custom command line defaults.
+    /// Builds a test route tree from `config`, with custom command line defaults.
     pub(crate) fn with(config: &str, defaults: &Defaults) -> Self {
         Self::build(config, defaults, &LiveState::default())
     }
 
-    /// Like `of`, in a router that has the state `live`.
+    /// Builds a test route tree from `config`, in a router that has the state `live`.
     pub(crate) fn in_state(config: &str, live: &LiveState) -> Self {
         Self::build(config, &Defaults::default(), live)
     }
@@ -147,12 +147,13 @@ impl Recording {
         self.play_all(&[line], says)
     }
 
-    /// Like `play`, for two concurrent requests.
+    /// Runs two requests concurrently, and returns a transcript of all server requests and client replies.
     pub(crate) fn play_both(&self, one: &str, other: &str, says: &[(&str, &[&str])]) -> String {
         self.play_all(&[one, other], says)
     }
 
-    /// Like `play`, for several concurrent requests that start in the given order.
+    /// Runs several requests concurrently, started in the given order, and returns a transcript of all server
+    /// requests and client replies.
     pub(crate) fn play_all(&self, lines: &[&str], says: &[(&str, &[&str])]) -> String {
         let mut stage = TestCall::new(self, says);
         for line in lines {

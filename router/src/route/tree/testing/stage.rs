@@ -14,7 +14,8 @@ use crate::wire::ids::{ClientId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 
-/// The requests of one test run. Client requests use the reply target `Probe`.
+/// The state of one run of test requests against mock servers. Replies for the client are addressed to
+/// `ReplyTo::Probe`.
 pub(super) struct TestCall<'t> {
     tree: &'t Recording,
     calls: std::cell::RefMut<'t, RequestTable>,
@@ -197,7 +198,8 @@ fn reply(said: &str, expect: ReplyFormat) -> Reply {
             return Reply::Failed { error, gets };
         }
     }
-    // A reply that fits both commands, for routes that pick servers at random.
+    // The scripted reply `store or delete` answers either command. Routes that pick servers at random need
+    // this, because the test cannot know which server gets which command.
     let said = match (said, expect) {
         ("store or delete", ReplyFormat::Store) => "STORED~",
         ("store or delete", _) => "DELETED~",

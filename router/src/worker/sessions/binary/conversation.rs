@@ -7,7 +7,7 @@ use protocol::binary::{Session, Tag};
 use super::request::Spelling;
 use crate::wire::ids::ClientId;
 
-/// The state of a binary protocol connection.
+/// The parser and login state of a client connection that uses the binary protocol.
 #[derive(Debug)]
 pub(crate) struct Conversation {
     pub(crate) session: Session<Exchange>,

@@ -83,7 +83,8 @@ fn spell(line: &mut BytesMut, command: Command<'_>, cas: Option<u64>, key: MetaK
             match store.mode {
                 SetMode::Append => encode::flag_bytes(line, b'M', b"A"),
                 SetMode::Prepend => encode::flag_bytes(line, b'M', b"P"),
-                // With a cas unique, set, add and replace are all the same compare-and-swap.
+                // If a binary request has a cas unique, set, add and replace all mean the same
+                // compare-and-swap.
                 SetMode::Add if cas.is_none() => encode::flag_bytes(line, b'M', b"E"),
                 SetMode::Replace if cas.is_none() => encode::flag_bytes(line, b'M', b"R"),
                 SetMode::Set | SetMode::Add | SetMode::Replace => {}
