@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, net::SocketAddr, time::Duration};
 use tempfile::TempDir;
 use tests::{
     client::Client,
-    eventually,
+    eventually, files,
     process::{Process, Program},
 };
 
@@ -55,12 +55,7 @@ impl House {
 
     /// Replaces the runtime variables file atomically, as an editor does.
     fn set_vars(&self, vars: &str) {
-        let (new, path) = (
-            self.folder.path().join("new"),
-            self.folder.path().join("vars.json"),
-        );
-        fs::write(&new, vars).expect("the variables are written");
-        fs::rename(&new, &path).expect("they take their place");
+        files::replace(&self.folder.path().join("vars.json"), vars);
     }
 }
 

@@ -9,7 +9,7 @@ use tests::{
     client::Client,
     cluster::server_list,
     etcd::Etcd,
-    eventually,
+    eventually, files,
     process::{Process, Program, run_to_end},
     scrape,
 };
@@ -66,9 +66,10 @@ fn a_server_that_is_not_running_joins_once_it_starts() {
     let file = folder.path().join("router.json");
     let config = |servers: &str| {
         let pool = format!(r#"{{"main": {{"servers": [{servers}], "hash": "rendezvous"}}}}"#);
-        let new = folder.path().join("new");
-        fs::write(&new, format!(r#"{{"pools": {pool}, "route": "PoolRoute|main"}}"#)).expect("written");
-        fs::rename(new, &file).expect("put in place");
+        files::replace(
+            &file,
+            format!(r#"{{"pools": {pool}, "route": "PoolRoute|main"}}"#),
+        );
     };
     config(&list(&servers, &[0, 1]));
     let by_file = router(&["--config", &file.display().to_string(), "--config-poll", "50ms"]);

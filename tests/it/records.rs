@@ -12,6 +12,7 @@ use tests::{
     etcd::Etcd,
     eventually,
     fault::{FaultProxy, Side},
+    files,
     process::{Process, Program},
     scrape,
 };
@@ -154,10 +155,8 @@ fn servers_that_all_return_at_new_addresses_need_no_confirmation() {
 
 fn give(file: &Path, servers: &[Process], route: &Value) {
     let servers: Vec<String> = server_list(servers).split(',').map(str::to_owned).collect();
-    let fresh = file.with_extension("new");
     let config = json!({"pools": {"main": {"servers": servers}}, "route": route});
-    fs::write(&fresh, config.to_string()).expect("the file is written");
-    fs::rename(fresh, file).expect("the file is put in place");
+    files::replace(file, config.to_string());
 }
 
 #[test]

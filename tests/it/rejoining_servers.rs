@@ -1,7 +1,7 @@
 //! No stale values appear when a server leaves a pool and returns, or when a server is added and removed
 //! again.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use tests::{
     client::Client,
     cluster::{Cluster, Layout},
-    eventually,
+    eventually, files,
     process::{Process, Program},
     scrape,
 };
@@ -62,10 +62,7 @@ impl Pool {
                 assert!([200, 202].contains(&status), "{answer}");
             }
             By::File => {
-                let fresh = self.folder.path().join("new");
-                fs::write(&fresh, config(&list)).expect("the config is written");
-                fs::rename(&fresh, self.folder.path().join("router.json"))
-                    .expect("the config is put in place");
+                files::replace(&self.folder.path().join("router.json"), config(&list));
             }
         }
         eventually(PATIENCE, "the router uses the new list", || {

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tests::{
     client::Client,
     cluster::{Cluster, Layout},
-    eventually,
+    eventually, files,
     load::{Load, Plan},
     process::{Process, Program},
     scrape,
@@ -38,9 +38,7 @@ fn configured(config: &str, args: &[&str]) -> Configured {
 impl Configured {
     /// Replaces the file as editors and Kubernetes do: a rename over it.
     fn write(&self, config: &str) {
-        let fresh = self.path.with_extension("new");
-        fs::write(&fresh, config).expect("the config is written");
-        fs::rename(&fresh, &self.path).expect("the config is put in place");
+        files::replace(&self.path, config);
     }
 }
 
@@ -87,9 +85,7 @@ fn a_changed_file_in_utf_16_is_read_again() {
     let configured = configured(&all_to(&one), &["--config-poll", "100ms"]);
     eventually_reaches(&configured.router, &one, "first");
     for (server, key) in [(&two, "second"), (&one, "third")] {
-        let fresh = configured.path.with_extension("new");
-        fs::write(&fresh, utf_16(&all_to(server))).expect("the config is written");
-        fs::rename(&fresh, &configured.path).expect("the config is put in place");
+        files::replace(&configured.path, utf_16(&all_to(server)));
         eventually_reaches(&configured.router, server, key);
     }
 }

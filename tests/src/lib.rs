@@ -14,6 +14,7 @@ pub mod etcd;
 pub mod eventually;
 pub mod fake;
 pub mod fault;
+pub mod files;
 pub mod fleet;
 pub mod history;
 pub mod kubernetes;

@@ -1,12 +1,8 @@
 # Dalli 3 (Debian's) and 4 speak the binary protocol unless told otherwise, 5 meta commands; VERSION when they connect.
 require "dalli"
+require_relative "../checks"
 
 host, port, username, password = ARGV
-@held = 0
-@failed = []
-def that(claim, seen, expected)
-  seen == expected ? @held += 1 : @failed << "#{claim}: expected #{expected.inspect}, got #{seen.inspect}"
-end
 
 Dalli.logger.level = Logger::FATAL
 m = Dalli::Client.new("#{host}:#{port}", username: username, password: password, socket_timeout: 10)
@@ -38,6 +34,4 @@ that "alive", m.alive!.nil?, false
 m.close
 that "connects again", m.get("o"), { x: [1] }
 
-@failed.each { |failure| puts "dalli: #{failure}" }
-puts "dalli: #{@held} held, #{@failed.size} failed"
-exit @failed.empty? && @held.positive?
+finish "dalli"

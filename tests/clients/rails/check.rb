@@ -2,13 +2,9 @@
 require "active_support"
 require "active_support/cache"
 require "active_support/cache/mem_cache_store"
+require_relative "../checks"
 
 host, port, username, password = ARGV
-@held = 0
-@failed = []
-def that(claim, seen, expected)
-  seen == expected ? @held += 1 : @failed << "#{claim}: expected #{expected.inspect}, got #{seen.inspect}"
-end
 
 # The store answers an error with a miss: its log is where it can be seen.
 log = StringIO.new
@@ -33,6 +29,4 @@ that "stats", cache.stats.values.first.key?("cmd_get"), true
 that "clear, again", [cache.clear, cache.read("f")], [[true], nil]
 that "errors", log.string, ""
 
-@failed.each { |failure| puts "rails: #{failure}" }
-puts "rails: #{@held} held, #{@failed.size} failed"
-exit @failed.empty? && @held.positive?
+finish "rails"
