@@ -351,11 +351,11 @@ impl View {
 }
 
 /// The common key prefix of all clusters' records in the coordination store.
-pub const ROOT: &str = "/hearth/";
+pub(crate) const ROOT: &str = "/hearth/";
 
 /// Maps the server addresses of the other clusters in the store to their cluster names. Skips clusters
 /// without a live router.
-pub fn servers_of_others(prefix: &str, found: &Snapshot) -> BTreeMap<String, String> {
+pub(crate) fn servers_of_others(prefix: &str, found: &Snapshot) -> BTreeMap<String, String> {
     let mut clusters: BTreeMap<&str, Snapshot> = BTreeMap::new();
     for record in &found.records {
         let name = record.key.strip_prefix(ROOT).and_then(|key| key.split_once('/'));

@@ -32,7 +32,7 @@ pub enum Kind {
 
 /// Whether the database connection uses TLS. This is `sslmode`, as in libpq.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encryption {
+pub(crate) enum Encryption {
     Never,
     /// Use TLS if the server offers it. An attacker on the network can force plain text.
     Preferred,
@@ -43,16 +43,16 @@ pub enum Encryption {
 #[derive(Clone, PartialEq, Eq)]
 pub struct DatabaseUrl {
     pub kind: Kind,
-    pub user: String,
-    pub password: String,
+    pub(crate) user: String,
+    pub(crate) password: String,
     /// A host name, or the location of a Unix socket if it begins with a slash.
-    pub host: String,
-    pub port: u16,
-    pub database: String,
-    pub encryption: Encryption,
-    pub files: ServerFiles,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) database: String,
+    pub(crate) encryption: Encryption,
+    pub(crate) files: ServerFiles,
     /// The name of the PostgreSQL replication slot, if the URL gives one.
-    pub slot: Option<String>,
+    pub(crate) slot: Option<String>,
 }
 
 impl std::fmt::Debug for DatabaseUrl {

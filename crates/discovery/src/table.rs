@@ -79,14 +79,14 @@ impl DiscoveredServer {
 
 impl Answer {
     /// Builds the result of a host name lookup, with the addresses sorted and without duplicates.
-    pub fn addresses(found: impl IntoIterator<Item = IpAddr>) -> Self {
+    pub(crate) fn addresses(found: impl IntoIterator<Item = IpAddr>) -> Self {
         let found: BTreeSet<IpAddr> = found.into_iter().collect();
         Self::Addresses(found.into_iter().take(MEMBERS_MAX).collect())
     }
 
     /// Builds the sorted server list of a discovery source. `cache-2` sorts before `cache-10`, so new servers
     /// are added at the end.
-    pub fn members(found: impl IntoIterator<Item = DiscoveredServer>) -> Self {
+    pub(crate) fn members(found: impl IntoIterator<Item = DiscoveredServer>) -> Self {
         let found: BTreeMap<_, _> = found
             .into_iter()
             .map(|member| ((member.name.len(), member.name.clone()), member))
@@ -116,7 +116,7 @@ pub struct Table(BTreeMap<Query, Answer>);
 
 impl Table {
     /// Stores an answer, and returns whether it changed.
-    pub fn learn(&mut self, query: Query, found: Answer) -> bool {
+    pub(crate) fn learn(&mut self, query: Query, found: Answer) -> bool {
         if self.0.get(&query) == Some(&found) {
             return false;
         }

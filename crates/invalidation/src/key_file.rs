@@ -74,7 +74,7 @@ impl KeyFile {
     ///
     /// # Errors
     /// The file cannot be read or rewritten.
-    pub fn open_at_start(
+    pub(crate) fn open_at_start(
         folder: &Path,
         name: &str,
         survives: Survives,

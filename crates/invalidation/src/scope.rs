@@ -58,7 +58,7 @@ impl OwnKeys {
         Self(prefixes.map(String::into_bytes).collect())
     }
 
-    pub fn are_all(&self) -> bool {
+    pub(crate) fn are_all(&self) -> bool {
         self.0.is_empty()
     }
 
