@@ -39,19 +39,19 @@ pub(crate) enum ReplyTo {
     /// A suspended request, whose handles wait for the reply.
     Call(CallId),
     /// The reply is discarded.
-    Nobody,
+    Discard,
     /// The reply was late, and another server has been asked instead.
     Superseded,
     /// The health probe of a TKO server.
     Probe,
 }
 
-/// The id of a route handle that is notified of misses.
+/// The id of a route handle that is notified when a get misses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Watcher(pub u8);
 
 impl Watcher {
-    /// No handle watches the request.
+    /// The id for a request whose misses are reported to no route handle.
     pub(crate) const NONE: Self = Self(0);
 }
 

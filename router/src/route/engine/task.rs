@@ -80,7 +80,7 @@ pub(crate) struct WorkerContext {
     pub mailbox: Arc<Mailbox>,
     /// Handles that are notified of misses: see [`Step::Watch`](super::Step::Watch).
     watchers: RefCell<Vec<Weak<dyn Route>>>,
-    /// The handle that watches the request currently being sent.
+    /// The route handle that must be notified if the request that is currently being sent misses.
     pub watcher: Cell<Watcher>,
     /// The name and the current route of each pool that has had copies, by its id.
     pools: RefCell<Vec<(String, Option<Weak<dyn Route>>)>>,
@@ -91,13 +91,13 @@ pub(crate) struct WorkerContext {
     /// Number of flushes of all servers that went through this process.
     pub flushes: Arc<AtomicU64>,
     pub reloads: Arc<Reloads>,
-    /// State that a handle leaves to its successor in the next configuration, by the handle's name.
+    /// State that a route handle passes on to the handle of the same name in the next configuration.
     inherited: RefCell<AHashMap<String, Weak<dyn Any>>>,
     /// The keys that were written to failover servers.
     pub gutter_keys: Arc<GutterKeys>,
     /// Number of server connections that have closed.
     pub connections_ended: Rc<Cell<u64>>,
-    /// Maximum number of in-flight requests per shadow.
+    /// Maximum number of in-flight requests to each shadow route, which receives copies of the traffic.
     pub shadow_requests_max: usize,
     pub counters: Arc<WorkerCounters>,
 }
@@ -130,7 +130,7 @@ impl Mailbox {
         !self.has_mail.load(Ordering::Acquire)
     }
 
-    /// Moves the queued tasks to `woken`.
+    /// Moves the tasks that other threads have woken into `woken`.
     pub(crate) fn take(&self, woken: &mut Vec<TaskId>) {
         if self.has_mail.swap(false, Ordering::AcqRel) {
             woken.append(&mut self.tasks.lock());
@@ -347,7 +347,7 @@ impl TaskContext {
 
     /// Sends the request to `handle` in the background and discards the reply.
     pub(crate) fn detach(&self, handle: &Handle, request: &Rc<OwnedRequest>) {
-        self.begin(handle, request, ReplyTo::Nobody);
+        self.begin(handle, request, ReplyTo::Discard);
     }
 
     fn begin(&self, handle: &Handle, request: &Rc<OwnedRequest>, to: ReplyTo) {

@@ -18,19 +18,20 @@ impl ReplyRef<'_> {
         let is_empty = |bytes: &[u8]| {
             memchr::memchr(b'\r', bytes).is_some_and(|end| bytes[end..].starts_with(b"\r\n\r\n"))
         };
-        matches!(self, Self::Said { kind: Kind::Hit, bytes } if is_empty(bytes))
+        matches!(self, Self::Encoded { kind: Kind::Hit, bytes } if is_empty(bytes))
     }
 
-    /// Whether a hit may be a claim. The result is exact for a classic reply. An `mg` reply may lack the
-    /// client flags, so an empty value counts as a possible claim.
+    /// Whether a hit may be a claim, the empty placeholder item of a key that is being filled. The result is
+    /// exact for a classic reply. An `mg` reply may lack the client flags, so any empty value counts.
     pub(crate) fn may_be_claim(self) -> bool {
         // Fast path: most hits have a non-empty value, so their flags need no parsing.
-        let Some(Self::Said { bytes, .. }) = self.is_empty_value().then_some(self) else {
+        let Some(Self::Encoded { bytes, .. }) = self.is_empty_value().then_some(self) else {
             return false;
         };
         let line = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
         match line.strip_prefix(b"VA ") {
-            // The flags `W`, `Z` and `X` mark a server-side lease, which is not a claim.
+            // An empty value with the flag `W`, `Z` or `X` is memcached's own lease, and not a placeholder
+            // that a router has stored.
             Some(received) => !received
                 .split(|byte| *byte == b' ')
                 .any(|flag| matches!(flag, b"W" | b"Z" | b"X")),
@@ -45,7 +46,7 @@ impl Reply {
         let mut bytes = BytesMut::with_capacity(item.data.len() + request.key.len() + 48);
         encode::response::value(&mut bytes, &request.key, item.flags, &item.data, None);
         bytes.extend_from_slice(encode::response::END);
-        Self::Said {
+        Self::Encoded {
             kind: Kind::Hit,
             bytes: bytes.freeze(),
         }
@@ -54,7 +55,7 @@ impl Reply {
     /// Extracts the item from a hit: a `VALUE` reply, or the `VA` reply to [`OwnedRequest::read_item`]. A
     /// `VALUE` reply has no TTL, so the item gets none.
     pub(crate) fn item(&self) -> Option<CopiedItem> {
-        let Self::Said {
+        let Self::Encoded {
             kind: Kind::Hit,
             bytes,
         } = self
@@ -89,7 +90,8 @@ impl Reply {
         item.filter(|item| item.flags != CLAIM_FLAGS || !item.data.is_empty())
     }
 
-    /// Whether a reply to [`OwnedRequest::look`] or [`OwnedRequest::read_item`] shows a claim.
+    /// Whether a reply to [`OwnedRequest::read_metadata`] or [`OwnedRequest::read_item`] shows a claim, the
+    /// placeholder item of a key that is being filled.
     pub(crate) fn is_claim(&self) -> bool {
         let is_empty = |reply: &meta::Response<'_>| match reply.data {
             Some(data) => data.is_empty(),
@@ -105,7 +107,7 @@ impl Reply {
 
     /// Removes the flags named in `letters` from a meta reply.
     pub(crate) fn without_flags(self, letters: &[u8]) -> Self {
-        let Self::Said { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes } = &self else {
             return self;
         };
         let Some(end) = memchr::memchr(b'\r', bytes).filter(|_| !letters.is_empty()) else {
@@ -113,7 +115,8 @@ impl Reply {
         };
         let mut out = Vec::with_capacity(bytes.len());
         for (place, token) in bytes[..end].split(|byte| *byte == b' ').enumerate() {
-            // Always keep the return code. The value size is kept too, because it starts with a digit.
+            // Always keep the first token of the meta reply, which is its return code. The value size is
+            // never mistaken for a flag, because it starts with a digit.
             if place == 0 {
                 out.extend_from_slice(token);
             } else if token.first().is_none_or(|letter| !letters.contains(letter)) {
@@ -122,7 +125,7 @@ impl Reply {
             }
         }
         out.extend_from_slice(&bytes[end..]);
-        Self::Said {
+        Self::Encoded {
             kind: *kind,
             bytes: out.into(),
         }
@@ -156,7 +159,7 @@ impl Reply {
 
     /// Replaces the cas unique in a meta reply, if it has one.
     pub(crate) fn with_cas(self, cas: u64) -> Self {
-        let Self::Said { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes } = &self else {
             return self;
         };
         let Some(end) = memchr::memchr(b'\r', bytes) else {
@@ -175,7 +178,7 @@ impl Reply {
             }
         }
         out.extend_from_slice(&bytes[end..]);
-        Self::Said {
+        Self::Encoded {
             kind: *kind,
             bytes: out.into(),
         }
@@ -189,10 +192,11 @@ impl Reply {
         }
     }
 
-    /// Turns the `HD` reply for an index or sentinel item into the reply for the real value `data`. It sets
-    /// the return code, updates `s`, and clears the `hidden` bits in `f`.
+    /// Turns an `HD` reply into a reply with the value `data`, for an item that only points to its real
+    /// value. It sets the return code, updates the size flag `s`, and clears the `hidden` bits in the client
+    /// flags.
     pub(crate) fn with_value(self, data: &[u8], code: &[u8; 2], hidden: u32) -> Self {
-        let Self::Said {
+        let Self::Encoded {
             kind: Kind::Hit,
             bytes,
         } = &self
@@ -224,7 +228,7 @@ impl Reply {
             out.extend_from_slice(data);
             out.extend_from_slice(b"\r\n");
         }
-        Self::Said {
+        Self::Encoded {
             kind: Kind::Hit,
             bytes: out.into(),
         }
@@ -233,7 +237,7 @@ impl Reply {
     /// The reply's bytes, or `None` for a failure.
     pub(crate) fn bytes(&self) -> Option<&Bytes> {
         match self {
-            Self::Said { bytes, .. } => Some(bytes),
+            Self::Encoded { bytes, .. } => Some(bytes),
             Self::Failed { .. } => None,
         }
     }

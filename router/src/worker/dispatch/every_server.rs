@@ -26,12 +26,13 @@ use crate::worker::Core;
 
 /// How the servers' replies are merged into one.
 enum Merge {
-    /// Return the worst reply, and increment the flush count to invalidate values cached in the router.
+    /// For `flush_all`: return the worst reply of the servers, and increment the flush count to invalidate
+    /// the values cached in the router.
     Flush(Arc<AtomicU64>),
     /// The same after a second flush. Between the first flushes, an item may have been copied from one server to
     /// another.
     FlushTwice(Arc<AtomicU64>),
-    /// Return the worst reply.
+    /// Return the worst of the servers' replies to an admin command.
     Order,
     /// Merge the servers' statistics into one list.
     Lists,
@@ -71,7 +72,7 @@ impl Core {
             return;
         }
         let to = if flush.noreply {
-            ReplyTo::Nobody
+            ReplyTo::Discard
         } else {
             self.place(id)
         };
@@ -126,7 +127,7 @@ impl Core {
             noreply: false,
         };
         let to = if admin.noreply {
-            ReplyTo::Nobody
+            ReplyTo::Discard
         } else {
             self.place(id)
         };
@@ -136,7 +137,7 @@ impl Core {
     /// Reserves the next slot in a client's reply queue.
     pub(super) fn place(&mut self, id: ClientId) -> ReplyTo {
         let place = self.sessions.reserve_reply_slot(id, 0);
-        place.map_or(ReplyTo::Nobody, |seq| ReplyTo::Client { id, seq })
+        place.map_or(ReplyTo::Discard, |seq| ReplyTo::Client { id, seq })
     }
 
     fn every_server(&self) -> Box<[Handle]> {
@@ -155,7 +156,7 @@ impl Core {
             servers: self.every_server(),
             merge,
         });
-        self.serving = matches!(to, ReplyTo::Nobody).then_some(id);
+        self.serving = matches!(to, ReplyTo::Discard).then_some(id);
         walk::begin(
             self,
             &all_servers,

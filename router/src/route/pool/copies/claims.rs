@@ -43,7 +43,7 @@ pub(super) async fn claim<'m>(
                 missed.add(member, failed);
                 continue;
             }
-            Err(Reply::Said { .. }) => match delete(member, request, missed, cx).await {
+            Err(Reply::Encoded { .. }) => match delete(member, request, missed, cx).await {
                 Some(had_item) => (None, had_item),
                 None => continue,
             },
