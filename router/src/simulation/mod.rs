@@ -6,6 +6,8 @@
 mod history;
 mod plan;
 
+mod copies;
+
 mod cache_server;
 mod coordinator;
 mod scenes;

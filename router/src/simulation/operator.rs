@@ -27,7 +27,7 @@ pub(super) struct Operator {
     /// The newest version of the configuration file.
     file: Rc<RefCell<File>>,
     last: RefCell<LastWish>,
-    /// Several routers have or get a replicated pool. Its list is not in the record, so it changes by file.
+    /// The kind of the pool changes at several routers. `force` would make one of them switch without the others.
     needs_files: bool,
 }
 
@@ -45,7 +45,6 @@ struct LastWish {
 impl Operator {
     pub(super) fn new(world: &Rc<World>, plan: &Plan) -> Self {
         let replicates = |event: &Event| event.what == What::Routes(Edit::OtherKindOfPool);
-        let is_replicated = plan.cluster.pool == Pool::Replicated || plan.events.iter().any(replicates);
         let file = world.routers[0].file.borrow().clone();
         let last = LastWish {
             servers: Some(file.servers.clone()),
@@ -55,7 +54,7 @@ impl Operator {
             world: Rc::clone(world),
             file: Rc::new(RefCell::new(file)),
             last: RefCell::new(last),
-            needs_files: is_replicated && plan.cluster.routers > 1,
+            needs_files: plan.events.iter().any(replicates) && plan.cluster.routers > 1,
         }
     }
 
@@ -140,34 +139,46 @@ impl Operator {
     /// Asks for all servers, after the faults. Returns whether the request was accepted.
     pub(super) async fn restore(&self) -> bool {
         let (world, servers) = (&self.world, self.world.list(None));
-        let is_sharded = |router| {
-            let running = world.running(router);
-            running.is_some_and(|running| running.shared.config.load().replicated.is_empty())
-        };
         let is_replicated = self.file.borrow().pool == Pool::Replicated;
-        let request = async {
-            match (self.needs_files, is_replicated) {
-                (true, true) => true,
-                // Force would make one router switch its routes without the others.
-                (true, false) if !(0..world.cluster.routers).all(is_sharded) => false,
-                _ => self.post(0, servers.clone(), true).await,
-            }
+        let has_switched = |router| {
+            let running = world.running(router);
+            running
+                .is_some_and(|running| running.shared.config.load().pools[0].is_replicated() == is_replicated)
         };
+        let may_force = !self.needs_files || (0..world.cluster.routers).all(has_switched);
+        let request = async { may_force && self.post(0, servers.clone(), true).await };
         self.last.borrow_mut().quiet_from = Duration::ZERO;
         self.wish(&servers, Duration::ZERO, request).await;
         self.wanted().is_some()
     }
 
+    /// Requests a number of copies. It keeps the servers, but may overtake or replace a request for others.
+    pub(super) async fn copies(&self, router: usize, copies: usize) {
+        let change = ListChange {
+            copies: Some(copies),
+            ..ListChange::default()
+        };
+        let no_list = async {
+            self.send(router, change).await;
+            false
+        };
+        self.wish(&[], Duration::ZERO, no_list).await;
+    }
+
     async fn post(&self, router: usize, servers: Vec<String>, force: bool) -> bool {
         let change = ListChange {
-            pool: POOL.to_owned(),
             list: ServerList {
-                servers,
+                servers: self.world.cluster.in_zones(&servers),
                 weights: None,
             },
             force,
             ..ListChange::default()
         };
+        self.send(router, change).await
+    }
+
+    async fn send(&self, router: usize, mut change: ListChange) -> bool {
+        POOL.clone_into(&mut change.pool);
         let answer = self.world.ask(router, async move |running| {
             running.control.change(change).await.is_ok()
         });

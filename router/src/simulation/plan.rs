@@ -31,6 +31,8 @@ pub(super) enum Weather {
     ReplicaAway,
     /// One server is away with its items, while routers stop or crash. No item may be lost for good.
     ServerAway,
+    /// The servers of a pool with copies restart empty, one at a time. No item may be lost.
+    Rolling,
     /// Anything. No old value may be read.
     Storm,
 }
@@ -80,6 +82,9 @@ pub(super) struct Cluster {
     pub coordinator: Coordinator,
     pub on_partition: OnPartition,
     pub pool: Pool,
+    /// The copies of a sharded pool, and the number of zones. 0 means that nothing has a zone.
+    pub copies: usize,
+    pub zones: usize,
     pub extra: Extra,
     pub servers: usize,
     pub server_kind: ServerKind,
@@ -171,6 +176,10 @@ pub(super) enum What {
         without: Option<usize>,
         way: Way,
     },
+    /// This number of copies is requested at a router.
+    Copies(usize, usize),
+    /// A server restarts empty, once all copies are full.
+    Roll(usize, End),
     Abort(usize),
     /// A server is drained at a router.
     Drain {
@@ -291,6 +300,8 @@ impl Cluster {
                 _ => OnPartition::Serve,
             },
             pool,
+            copies: 1,
+            zones: 0,
             extra,
             servers: dice.pick(&[3, 3, 4]),
             server_kind: dice.pick(&[ServerKind::Node, ServerKind::SavingNode, ServerKind::Memcached]),
@@ -339,7 +350,7 @@ impl Cluster {
         Some(match (self.weather, dice.below(20)) {
             (Weather::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
             (Weather::Calm, 3..5) => What::Routes(Edit::Harmless),
-            (Weather::Calm, _) | (Weather::Bumpy, 0..10) => self.draw_list(dice),
+            (Weather::Calm | Weather::Rolling, _) | (Weather::Bumpy, 0..10) => self.draw_list(dice),
             (Weather::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
             (Weather::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
             (Weather::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),

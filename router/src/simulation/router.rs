@@ -44,7 +44,10 @@ pub(super) struct File {
 
 impl File {
     pub(super) fn json(&self, cluster: &Cluster) -> Value {
-        let mut pools = json!({POOL: {"servers": self.servers}});
+        let mut pools = json!({POOL: {"servers": cluster.in_zones(&self.servers)}});
+        if cluster.copies > 1 {
+            pools[POOL]["copies"] = cluster.copies.into();
+        }
         let route = match self.pool {
             Pool::Sharded => json!({"type": "PoolRoute", "pool": POOL, "hash": "rendezvous"}),
             Pool::Replicated => json!({"type": "ReplicatedPoolRoute", "pool": POOL}),
@@ -117,6 +120,12 @@ impl Running {
             ))
         } else if pending > 0 {
             Some(format!("{pending} deletes are pending"))
+        } else if let Some(copies) = progress
+            .copies
+            .values()
+            .find(|copies| copies.full < copies.wanted.min(self.servers().len()))
+        {
+            Some(format!("copies are missing: {copies:?}"))
         } else {
             (!self.is_ready()).then(|| "it is not ready".to_owned())
         }
@@ -264,6 +273,7 @@ fn options(start: &Start, machine: Machine) -> Options {
             _ if start.keeper == Some(machine) => Some(args::Coordinator::Own),
             _ => Some(args::Coordinator::Router("keeper:2379".to_owned())),
         },
+        zone: cluster.zone_of(&machine.name()).map(args::OwnZone::Named),
         on_partition: cluster.on_partition,
         server_timeout: cluster.server_timeout,
         lost_router_after: cluster.router_dead_after,

@@ -7,7 +7,7 @@ use super::plan::{Edit, Event, Extra, Folder, Plan, Process, Request, ServerKind
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(&str, CanMatter); 26] = [
+pub(super) const RULES: [(&str, CanMatter); 29] = [
     ("contents", |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -82,6 +82,11 @@ pub(super) const RULES: [(&str, CanMatter); 26] = [
     }),
     ("a notice names keys", |plan| {
         plan.cluster.weather == Weather::ServerAway
+    }),
+    ("refill", |plan| plan.cluster.weather == Weather::Rolling),
+    ("deletes claim", |plan| plan.cluster.has_copies()),
+    ("changes clear other owners", |plan| {
+        plan.cluster.has_copies() && has(plan, lists)
     }),
 ];
 

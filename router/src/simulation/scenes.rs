@@ -6,8 +6,8 @@ use std::time::Duration;
 use host::simulation::{Dice, Link};
 
 use super::plan::{
-    Cluster, Coordinator, EVENTS_MS, Edit, End, Event, Extra, Folder, Plan, Pool, Process, Request,
-    ServerKind, Way, Weather, What,
+    Cluster, Coordinator, EVENTS_MS, Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind,
+    Way, Weather, What,
 };
 
 const FIRST_EVENT_WITHIN: Duration = Duration::from_millis(300);
@@ -20,6 +20,7 @@ type Scene = Vec<(u64, u64, What)>;
 impl Plan {
     pub(super) fn of(seed: u64) -> Self {
         let (mut plan, mut dice) = (Self::draw(seed), Dice(seed.rotate_left(32) ^ u64::MAX));
+        plan.draw_copies();
         let mut scenes = scenes(&plan.cluster, &mut dice);
         let scene = match !scenes.is_empty() && dice.one_in(3) {
             true => scenes.swap_remove(dice.below(scenes.len())),
@@ -63,7 +64,7 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     let end = dice.pick(&[End::Orderly, End::Kill]);
     let restart = What::Restart(Process::Router(router), end, Folder::Same);
     let (weather, is_storm) = (cluster.weather, cluster.weather == Weather::Storm);
-    let moves_keys = cluster.has_changes() && cluster.pool == Pool::Sharded;
+    let moves_keys = cluster.has_changes();
     let keeper = cluster
         .keeper()
         .filter(|keeper| *keeper != Process::Router(router));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use host::simulation::{Dice, Link, elapsed, fingerprint};
+use tokio::sync::Mutex;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
@@ -23,6 +24,8 @@ const START_MAX: Duration = Duration::from_secs(15);
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 /// After the last fault, all changes and deletes are done within this time, plus `--router-dead-after`.
 const REST_MAX: Duration = Duration::from_secs(30);
+/// Routers notice a restarted server within this time.
+const NOTICE_MAX: Duration = Duration::from_millis(2500);
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
 /// How many clients store keys side by side, so that a seed spends little time on that.
 const STORERS: usize = 4;
@@ -43,6 +46,8 @@ struct Story {
     world: Rc<World>,
     faults: Faults,
     operator: Operator,
+    /// Held by the server whose turn it is in a rolling restart.
+    turn: Mutex<()>,
 }
 
 pub(super) async fn tell(plan: Plan) -> Verdict {
@@ -55,6 +60,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             world: Rc::clone(&world),
             faults,
             operator,
+            turn: Mutex::default(),
         });
         let routers = plan.cluster.routers;
         let probes: Vec<_> = (0..routers)
@@ -230,6 +236,7 @@ impl Story {
                 world,
                 faults,
                 operator,
+                turn,
             },
         ) = (event, &*self);
         sleep(at).await;
@@ -303,6 +310,17 @@ impl Story {
                 operator
                     .request(router, world.list(without), way, lasts, Dice(luck))
                     .await
+            }
+            What::Copies(router, copies) => operator.copies(router, copies).await,
+            What::Roll(server, end) => {
+                let _turn = turn.lock().await;
+                let rests = async || (0..world.cluster.routers).find_map(|router| unrest(world, router));
+                eventually(world, Broken::NoRest, REST_MAX, rests).await;
+                let server = Process::Server(server);
+                faults
+                    .restart(server, (end, Folder::Empty), lasts, Dice(luck))
+                    .await;
+                sleep(NOTICE_MAX).await;
             }
             What::Abort(router) => operator.abort(router).await,
             What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,

@@ -67,7 +67,7 @@ pub(super) async fn find<'m>(
     let (mut deadline, mut is_nowhere) = (None, false);
     loop {
         let found = look_at_leader(holders, missed, request, cx).await?;
-        if !found.is_absent() || is_nowhere || holders.len() == 1 || host::without("leaders are restored") {
+        if !found.is_absent() || is_nowhere || holders.len() == 1 {
             return Ok(found);
         }
         if cx.now() > *deadline.get_or_insert(cx.now().after(COPY_PATIENCE)) {
