@@ -376,6 +376,34 @@ fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() 
 }
 
 #[test]
+fn a_source_that_missed_its_probe_gets_a_second_try() {
+    for (returns, copies) in [(true, 1), (false, 0)] {
+        let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
+        cluster.silent.insert("c".to_owned());
+        cluster.want(0, "a b", |_| {});
+        cluster.run(1);
+        cluster.silent.retain(|_| !returns);
+        cluster.run(1);
+        assert_eq!(
+            (cluster.count("steady: a b"), cluster.count("copy c")),
+            (1, copies)
+        );
+    }
+}
+
+#[test]
+fn the_servers_of_a_pool_that_no_router_has_are_left_alone() {
+    let mut cluster = Cluster::of(0, Mode::Cluster, "");
+    cluster.silent.insert("a".to_owned());
+    cluster.add_router(Mode::Cluster, OnPartition::Serve, "a b");
+    cluster.run(1);
+    assert!(cluster.waits_for("a does not answer", false));
+    cluster.routers[0].seen.pools.clear();
+    cluster.run(1);
+    assert!(cluster.routers[0].delays.is_empty());
+}
+
+#[test]
 fn a_change_that_requests_hold_up_goes_on_without_copies_in_the_end() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.routers[1].is_stuck = true;
@@ -419,6 +447,7 @@ fn a_list_that_the_store_has_lost_comes_from_a_router_that_used_it() {
         cluster.view().rings.is_empty(),
         "another router may know the list"
     );
+    assert!(cluster.waits_for("has no servers for the pool main", false));
     cluster.run(3);
     cluster.want(0, "a b", |_| {});
     cluster.run(1);

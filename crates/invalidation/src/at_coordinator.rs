@@ -198,13 +198,11 @@ impl Announcer {
             books.wakers.lookout.notify_one();
         }
         exchange.had_contact(&mut books, renewed);
-        if let Some((revision, statement)) = records.statements.get(process) {
-            exchange.published(statement.version);
-            if self.unheard.len() < UNHEARD_MAX
-                && self.unheard.back() != Some(&(statement.version, *revision))
-            {
-                self.unheard.push_back((statement.version, *revision));
-            }
+        if let Some((revision, statement)) = records.statements.get(process)
+            && self.unheard.len() < UNHEARD_MAX
+            && self.unheard.back() != Some(&(statement.version, *revision))
+        {
+            self.unheard.push_back((statement.version, *revision));
         }
         let mut removals = Vec::new();
         if records.has_all_readers {

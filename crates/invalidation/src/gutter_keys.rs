@@ -1,5 +1,5 @@
 //! The keys that were written to a failover child, the gutter. The gutter must forget such a key when it is
-//! next written elsewhere, or a later outage would return the old value. See `docs/model/gutter.py`.
+//! next written elsewhere, or a later outage would return the old value.
 //!
 //! A key is recorded, and saved in the state folder, before its write is sent.
 

@@ -275,9 +275,8 @@ impl Lookout {
             // Unlike a delete, a write that expires at once can depend on the cas unique.
             let exptime = Exptime(if lines.is_empty() { -1 } else { ITEM_SECONDS });
             if shared_item::replace(connection, &self.key, found.as_ref(), &value, exptime).await? {
-                if let Some(version) = wrote {
+                if wrote.is_some() {
                     let mut exchange = cluster.exchange.borrow_mut();
-                    exchange.published(version);
                     exchange.had_contact(&mut cluster.ledger.books.lock(), began);
                 }
                 return Ok(Outcome::Answered { had_line, wrote });

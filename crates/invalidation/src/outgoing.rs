@@ -36,8 +36,8 @@ pub(crate) struct Listing {
 pub(crate) struct Terms {
     /// The version that this router's announcement gets if it changes.
     pub version: u64,
-    /// The newest version of this router's announcement that other routers can see.
-    pub published: u64,
+    /// The newest version of this router's announcement that all other routers have seen.
+    pub known: u64,
     pub reaches: bool,
     pub room_bytes: usize,
     /// While nobody reaches the server, the notice covers the whole server above this many pending deletes.
@@ -53,7 +53,7 @@ pub(crate) struct Outgoing {
     /// For each recent version of the announcement, the sequence number of the last pending delete that it
     /// includes.
     listed: VecDeque<(u64, u64)>,
-    /// The sequence number of the oldest pending delete, and since when other routers can see it.
+    /// The sequence number of the oldest pending delete, and since when the other routers know it.
     front: Option<(u64, Instant)>,
     /// The version since which the announcement blocks the whole server, and so covers all pending deletes,
     /// also future ones.
@@ -165,7 +165,7 @@ impl Outgoing {
         if (is_helped || fits) && self.covers_since.take().is_some() {
             self.promise(backlog.last());
         }
-        if self.front.is_none() && self.is_known(first, terms.published) {
+        if self.front.is_none() && self.is_known(first, terms.known) {
             self.front = Some((first, terms.now));
         }
         let is_stalled = |(_, since): (u64, Instant)| since + STALLED_AFTER <= terms.now;
@@ -196,7 +196,7 @@ mod tests {
             let start = servers::clock::now();
             let terms = Terms {
                 version: 0,
-                published: 0,
+                known: 0,
                 reaches: false,
                 room_bytes: 1 << 16,
                 stalled_max: 19,
@@ -224,7 +224,7 @@ mod tests {
         /// Writes a statement. Returns the number of listed keys, and whether the notice is whole.
         fn at(&mut self, millis: u64) -> (usize, bool) {
             self.terms.now = self.start + Duration::from_millis(millis);
-            self.terms.published = if self.is_heard { self.terms.version } else { 0 };
+            self.terms.known = if self.is_heard { self.terms.version } else { 0 };
             self.terms.version += 1;
             let listing = self.outgoing.list(&mut self.backlog, self.terms);
             (listing.keys.len(), listing.whole)

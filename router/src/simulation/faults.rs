@@ -32,8 +32,6 @@ pub(super) struct Faults {
     older_folders: Vec<DiskImage>,
     /// The routers whose disks have been slow or full.
     bad_disks: RefCell<BTreeSet<usize>>,
-    /// The routers that have been without their coordinator.
-    unheard: RefCell<BTreeSet<usize>>,
     apart_since: Cell<Option<Duration>>,
     /// When a router last restarted, and when a server last ended that returns from a snapshot.
     router_started: Cell<Option<Duration>>,
@@ -52,7 +50,6 @@ impl Faults {
                 .map(|router| router.machine.disk_image())
                 .collect(),
             bad_disks: RefCell::default(),
-            unheard: RefCell::default(),
             apart_since: Cell::default(),
             router_started: Cell::default(),
             snapshot_ended: Cell::default(),
@@ -125,7 +122,7 @@ impl Faults {
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
                     let is_lost =
                         folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
-                    if is_lost && self.unheard.borrow().contains(&router) {
+                    if is_lost && world.cluster.keeper().is_none_or(|keeper| keeper == process) {
                         world
                             .situations
                             .borrow_mut()
@@ -272,15 +269,6 @@ impl Faults {
     /// Looks at who reaches whom.
     fn take_stock(&self) {
         let cluster = &self.world.cluster;
-        let is_heard = |router: usize| {
-            let keeper = cluster
-                .keeper()
-                .filter(|keeper| *keeper != Process::Router(router));
-            keeper.is_some_and(|keeper| self.reaches(router, keeper))
-        };
-        self.unheard
-            .borrow_mut()
-            .extend((0..cluster.routers).filter(|router| !is_heard(*router)));
         let channels = || (0..cluster.servers).map(Process::Server).chain(cluster.keeper());
         let has_server =
             |router| (0..cluster.servers).any(|server| self.reaches(router, Process::Server(server)));

@@ -9,7 +9,7 @@ use super::router::NEAR_CACHE_TTL;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
-    /// A router lost what it had saved, or could not save it, and no coordinator had a copy.
+    /// A router that is alone, or is the coordinator, lost what it had saved or could not save it.
     StateLost,
     /// Two routers reached neither the coordinator nor a common server.
     NoCommonChannel,

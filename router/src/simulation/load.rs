@@ -6,6 +6,7 @@ use std::time::Duration;
 use changes::{Change, Row, Table};
 use database_log::batch::{Batch, Stage};
 use host::simulation::{Dice, elapsed};
+use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, Write};
@@ -185,9 +186,12 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     longest
 }
 
-/// Reads all rows on a new connection. The other clients may all be waiting for a server.
-pub(super) async fn visit(world: Rc<World>, router: usize) {
-    Client::new(&world, router).get("get", &rows()).await;
+/// Lets a new client of each router read all rows. The other clients may all be waiting for a server.
+pub(super) fn visit(world: &Rc<World>) {
+    for router in 0..world.cluster.routers {
+        let mut client = Client::new(world, router);
+        spawn_local(async move { client.get("get", &rows()).await });
+    }
 }
 
 /// Drains a server at a router for some time, and checks that it gets no requests meanwhile.

@@ -27,4 +27,5 @@ mod story;
 
 mod runner;
 
+mod regressions;
 mod tests;

@@ -144,7 +144,7 @@ pub(super) enum Request {
     Flush,
     /// A cleaning's delete of a key that has moved.
     Delete,
-    /// A client's write. The routes are reloaded while it is on its way.
+    /// A client's write. A near cache is reloaded while it is on its way.
     Set,
 }
 

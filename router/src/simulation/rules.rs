@@ -116,7 +116,7 @@ fn moves_keys(what: &What) -> bool {
 }
 
 fn sticks(what: &What) -> bool {
-    matches!(what, What::Stick(_, Process::Server(_), ..))
+    matches!(what, What::Stick(_, Process::Server(_), ..) | What::Late(..))
 }
 
 fn parts_from_server(what: &What) -> bool {

@@ -104,7 +104,21 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             (2600, 0, late),
         ]);
     }
+    // A router starts without its folder and its coordinator, and with a list that is out of date.
+    if let Some(keeper) = keeper.filter(|_| is_storm && moves_keys && other != router) {
+        let anew = What::Restart(Process::Router(router), end, Folder::Empty);
+        scenes.push(vec![
+            (0, 0, leaves),
+            (700, 3000, cut(router, keeper)),
+            (800, 100, anew),
+        ]);
+    }
     if is_storm {
+        // A write arrives after its timeout, and after a restart of its router.
+        scenes.push(vec![
+            (0, 4000, What::Late(server, Request::Set)),
+            (1500, 100, restart),
+        ]);
         let reload = match cluster.has_changes() && dice.one_in(2) {
             true => cluster.draw_list(dice),
             false => What::Routes(Edit::Harmless),

@@ -14,7 +14,7 @@ use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
 use super::operator::Operator;
-use super::plan::{Edit, End, Event, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
+use super::plan::{Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
 use super::world::{Broken, World};
 
 /// A new cluster stores and finds items within this time.
@@ -278,11 +278,13 @@ impl Story {
                 }
                 sleep(lasts).await;
             }
-            What::Late(server, request) => match (faults.hold_back(server, request, lasts).await, request) {
-                (false, _) => {}
-                (true, Request::Set) => operator.edit(Edit::Harmless, Duration::ZERO, Dice(luck)).await,
-                (true, Request::Flush | Request::Delete) => sleep(lasts).await,
-            },
+            What::Late(server, request) if faults.hold_back(server, request, lasts).await => {
+                if request == Request::Set && world.cluster.extra == Extra::NearCache {
+                    operator.edit(Edit::Harmless, Duration::ZERO, Dice(luck)).await;
+                    load::visit(world);
+                }
+                sleep(lasts).await;
+            }
             What::Drain { router, server } => load::drain(world, router, server, lasts).await,
             What::Cut(router, peer, direction, bytes) => {
                 let (until, mut doomed) = (elapsed() + lasts.min(Duration::from_secs(1)), Vec::new());
@@ -311,12 +313,10 @@ impl Story {
                     .request(0, world.list(None), Way::File, lasts, Dice(luck))
                     .await;
             }
-            What::NewAddresses => {}
+            What::Late(..) | What::NewAddresses => {}
         }
         tracing::info!("ends: {what:?}");
-        for router in 0..world.cluster.routers {
-            spawn_local(load::visit(Rc::clone(world), router));
-        }
+        load::visit(world);
     }
 
     /// Waits until the cluster serves and rests by itself, with the servers that were wanted last.

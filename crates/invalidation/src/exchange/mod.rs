@@ -77,8 +77,6 @@ pub(crate) struct Exchange {
     changed_at: Option<Instant>,
     /// Whether the next announcement to other routers gets a new version even if its content is unchanged.
     must_repeat: bool,
-    /// The newest version of this router's announcement that is stored at the coordinator or on a cache server.
-    published: u64,
     /// Acknowledgements of announcements before this version are ignored. This router was out of contact, so
     /// another router may have taken over those deletes.
     counts_from: u64,
@@ -100,7 +98,6 @@ impl Exchange {
             }),
             changed_at: None,
             must_repeat: false,
-            published: 0,
             counts_from: 0,
             others: BTreeMap::new(),
             replaces: BTreeMap::new(),
@@ -128,7 +125,7 @@ impl Exchange {
                 KEYS_MAX
             },
             version: self.own.version + 1,
-            published: self.published,
+            known: books.standing.as_ref().map_or(0, |standing| standing.known),
             reaches: true,
             room_bytes: STATEMENT_BYTES / servers.max(1),
             now,
@@ -162,10 +159,6 @@ impl Exchange {
             books.wakers.statement_changed();
         }
         Arc::clone(&self.own)
-    }
-
-    pub(crate) fn published(&mut self, version: u64) {
-        self.published = self.published.max(version);
     }
 
     /// Records that this router showed the other routers at the time `at` that it is alive.

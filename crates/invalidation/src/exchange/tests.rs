@@ -39,7 +39,7 @@ impl Router {
 
     fn says(&mut self) -> (String, Arc<Statement>) {
         let statement = self.exchange.compose(&mut self.books, self.now);
-        self.exchange.published(statement.version);
+        self.exchange.known(&mut self.books, statement.version);
         (self.exchange.process.clone(), statement)
     }
 

@@ -81,6 +81,9 @@ impl Driver {
     async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
         if !self.is_alone() {
             expect_same_hashes(&self.layout, &records)?;
+            if self.was_unlisted && self.has_missed_a_switch() {
+                (self.layout, self.has_records) = (self.own.layout.clone(), false);
+            }
             if !self.has_records {
                 self.join_routes()?;
             }
@@ -126,6 +129,18 @@ impl Driver {
         }
         self.was_unlisted = false;
         Ok(())
+    }
+
+    /// Whether the other routers have switched to routes that place keys in another way, while this one was away.
+    fn has_missed_a_switch(&self) -> bool {
+        let (view, own) = (&self.view, &self.layout.shape);
+        let serving = view
+            .routers()
+            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
+        let mut pools = shapes.iter().flat_map(|shape| &shape.0);
+        !shapes.contains(&own)
+            && pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
     }
 
     /// Makes a router that joins a cluster without saved state place keys like the routers that are already

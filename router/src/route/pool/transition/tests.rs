@@ -22,7 +22,10 @@ fn tree_and_state(phase: Phase) -> (Recording, Arc<Moving>) {
     let old = Config::for_tests(source).unwrap();
     let moving = Moving::new(&old.pools[0], &Arc::default()).unwrap();
     let live = LiveState {
-        transitions: Arc::new(BTreeMap::from([("main".to_owned(), (phase, Arc::clone(&moving)))])),
+        transitions: Arc::new(BTreeMap::from([(
+            "main".to_owned(),
+            (phase, Arc::clone(&moving)),
+        )])),
         ..LiveState::default()
     };
     (Recording::in_state(&config("b=h:2"), &live), moving)

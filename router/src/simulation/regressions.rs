@@ -1,0 +1,129 @@
+//! The shrunk plans of seeds that once failed. A seed changes its meaning with the code, and a plan does not.
+
+use std::time::Duration;
+
+use host::simulation::{Direction, Link};
+
+use super::plan::{
+    Cluster, Coordinator, Edit, End, Event, Extra, Folder, Plan, Pool, Process, Request, ServerKind, Way,
+    Weather, What,
+};
+use super::runner::Runner;
+use crate::OnPartition;
+
+/// Each plan runs with this many seeds for its clients and its network.
+const TRIES: u64 = 4;
+
+fn cluster(weather: Weather, routers: usize) -> Cluster {
+    Cluster {
+        weather,
+        routers,
+        coordinator: if routers == 1 {
+            Coordinator::None
+        } else {
+            Coordinator::Separate
+        },
+        on_partition: OnPartition::Serve,
+        pool: Pool::Sharded,
+        extra: Extra::Nothing,
+        servers: 3,
+        server_kind: ServerKind::Node,
+        server_timeout: Duration::from_secs(1),
+        router_dead_after: Duration::from_secs(5),
+        latency_max_ms: 3,
+        clocks_differ_ms: 0,
+        ..Plan::of(0).cluster
+    }
+}
+
+/// Each event has its start and its length, in milliseconds.
+#[track_caller]
+fn keeps_the_promises(cluster: Cluster, events: &[(u64, u64, What)]) {
+    for seed in 0..TRIES {
+        let events = events.iter().map(|(at_ms, lasts_ms, what)| Event {
+            at: Duration::from_millis(*at_ms),
+            lasts: Duration::from_millis(*lasts_ms),
+            what: *what,
+            luck: seed,
+        });
+        let events = events.collect();
+        let plan = Plan {
+            seed,
+            cluster,
+            events,
+        };
+        let broken = Runner::default().run(&plan).broken;
+        assert!(broken.is_empty(), "{plan}{broken:?}");
+    }
+}
+
+const fn list(without: Option<usize>) -> What {
+    let (router, way) = (0, Way::ApiWithForce);
+    What::List { router, without, way }
+}
+
+const fn restart(router: usize) -> What {
+    What::Restart(Process::Router(router), End::Orderly, Folder::Same)
+}
+
+#[test]
+fn a_server_keeps_its_items_when_a_router_with_a_few_deletes_for_it_stops() {
+    let away = What::Isolate(Process::Server(0), Link::Refuses);
+    keeps_the_promises(
+        cluster(Weather::ServerAway, 2),
+        &[(0, 4000, away), (3000, 12_000, restart(1))],
+    );
+}
+
+#[test]
+fn late_deletes_of_a_single_routers_cleaning_spare_the_keys_that_came_back() {
+    let late = What::Late(1, Request::Delete);
+    let events = [
+        (0, 0, list(Some(0))),
+        (500, 0, list(None)),
+        (600, 7000, late),
+        (3300, 0, list(Some(0))),
+    ];
+    keeps_the_promises(cluster(Weather::Bumpy, 1), &events);
+}
+
+#[test]
+fn a_connection_that_breaks_within_the_stats_makes_no_server_a_proxy() {
+    let cut = What::Cut(0, Process::Server(2), Direction::ToClient, 15);
+    keeps_the_promises(
+        cluster(Weather::Bumpy, 1),
+        &[(0, 600, cut), (5, 0, list(Some(2)))],
+    );
+}
+
+#[test]
+fn the_items_of_routers_do_not_keep_a_new_server_waiting() {
+    let cut = What::Links(1, Process::Coordinator, Link::Holds, Link::Open);
+    for at_ms in [10, 20, 30] {
+        keeps_the_promises(
+            cluster(Weather::Storm, 2),
+            &[(0, 0, What::NewAddresses), (at_ms, 2500, cut)],
+        );
+    }
+}
+
+#[test]
+fn a_paused_router_does_not_keep_a_late_reply_in_its_near_cache() {
+    let cluster = Cluster {
+        extra: Extra::NearCache,
+        latency_max_ms: 10,
+        ..cluster(Weather::SickRouter(0), 2)
+    };
+    let pauses =
+        Vec::from_iter((0..6).map(|number| (300 + number * 3000, 1800, What::Pause(Process::Router(0)))));
+    keeps_the_promises(cluster, &pauses);
+}
+
+#[test]
+fn a_router_that_was_stopped_during_a_switch_of_routes_does_not_use_the_former_ones() {
+    let switch = What::Routes(Edit::OtherKindOfPool);
+    keeps_the_promises(
+        cluster(Weather::Storm, 2),
+        &[(0, 1500, restart(1)), (100, 5000, switch)],
+    );
+}
