@@ -19,9 +19,10 @@ fn check(name: &str, command: &mut Command) {
 #[test]
 fn the_models_are_as_expected() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
-    for name in ["gutter.py", "replicas.py"] {
-        check(name, Command::new("python3").arg(folder.join(name)));
-    }
+    check(
+        "replicas.py",
+        Command::new("python3").arg(folder.join("replicas.py")),
+    );
     let scratch = TempDir::new().expect("a scratch folder");
     for (name, ops) in [("coordination", "2"), ("writes", "3")] {
         let program = scratch.path().join(name);

@@ -25,6 +25,12 @@ pub enum Fault {
     Stall = 1,
     /// Close all connections, including new ones, like a crashed process behind a load balancer.
     Cut = 2,
+    /// Hold back what the clients send, and forward the replies.
+    StallRequests = 3,
+    /// Forward what the clients send, and hold back the replies.
+    StallReplies = 4,
+    /// Delay all bytes by [`LAG`].
+    Lag = 5,
 }
 
 impl Fault {
@@ -32,11 +38,16 @@ impl Fault {
         match code {
             1 => Self::Stall,
             2 => Self::Cut,
+            3 => Self::StallRequests,
+            4 => Self::StallReplies,
+            5 => Self::Lag,
             _ => Self::None,
         }
     }
 }
 
+/// A round trip with this delay takes about as long as the tests' routers wait.
+pub const LAG: Duration = Duration::from_millis(140);
 /// The value of `until_cut` when no cut is scheduled.
 const WHOLE: usize = usize::MAX;
 
@@ -250,9 +261,18 @@ pub enum Side {
 }
 
 fn copy(shared: &Shared, fault: &AtomicU8, (mut from, mut to): (TcpStream, TcpStream), side: Side) {
-    let is_stalled = || Fault::from_code(fault.load(Ordering::SeqCst)) == Fault::Stall;
+    let fault = || Fault::from_code(fault.load(Ordering::SeqCst));
+    let is_stalled = || {
+        matches!(
+            (fault(), side),
+            (Fault::Stall, _) | (Fault::StallRequests, Side::Client) | (Fault::StallReplies, Side::Server)
+        )
+    };
     let mut chunk = vec![0; 64 * 1024];
     while let Ok(count @ 1..) = from.read(&mut chunk) {
+        if fault() == Fault::Lag {
+            pause(LAG);
+        }
         while is_stalled() && !shared.over.load(Ordering::SeqCst) {
             pause(Duration::from_millis(5));
         }

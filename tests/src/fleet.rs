@@ -1,7 +1,11 @@
 //! A test cluster whose servers and routers can be killed, paused, and cut off from each other or from the
 //! coordinator.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -19,6 +23,8 @@ use crate::{
 
 /// The time limit for a process to restart on its old port, on a machine that is busy with other tests.
 const START_DEADLINE: Duration = Duration::from_secs(20);
+/// The time limit for an orderly stop.
+const STOP_DEADLINE: Duration = Duration::from_secs(90);
 
 /// The coordinator through which the routers agree on their server list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,11 +55,15 @@ pub struct Plan {
 }
 
 impl Plan {
-    #[track_caller]
-    fn start_server(&self) -> Process {
-        let more = self.server_args.iter().map(String::as_str);
-        let args: Vec<&str> = ["-m", "64", "-t", "1"].into_iter().chain(more).collect();
-        Process::start(self.server, &args)
+    /// In `server_args`, this stands for a folder that only this server uses.
+    pub const OWN_FOLDER: &str = "{folder}";
+
+    fn args_of_server<'p>(&'p self, folder: &'p Path) -> Vec<&'p str> {
+        let more = self.server_args.iter().map(|arg| match arg.as_str() {
+            Self::OWN_FOLDER => folder.to_str().expect("a plain path"),
+            arg => arg,
+        });
+        ["-m", "64", "-t", "1"].into_iter().chain(more).collect()
     }
 }
 
@@ -63,6 +73,7 @@ struct Server {
     process: Process,
     /// The fault proxy between the routers and this server.
     link: FaultProxy,
+    folder: PathBuf,
 }
 
 #[derive(Debug)]
@@ -91,10 +102,15 @@ impl Fleet {
     pub fn start(plan: Plan, picked: &[usize]) -> Self {
         let folder = TempDir::new().expect("a scratch folder");
         let etcd = (plan.agreement == Agreement::Etcd).then(|| Etcd::start().expect("etcd starts"));
-        let server = |_| {
-            let process = plan.start_server();
+        let server = |server| {
+            let folder = folder.path().join(format!("server-{server}"));
+            let process = Process::start(plan.server, &plan.args_of_server(&folder));
             let link = FaultProxy::start(process.addr());
-            Server { process, link }
+            Server {
+                process,
+                link,
+                folder,
+            }
         };
         let servers = (0..plan.servers).map(server).collect();
         let router = |router| Router {
@@ -126,6 +142,19 @@ impl Fleet {
     /// line.
     #[track_caller]
     pub fn start_router(&mut self, router: usize, picked: &[usize]) {
+        self.start_router_with(router, picked, &[]);
+    }
+
+    /// Replaces a running router by a new process, which takes over its ports and its state folder.
+    #[track_caller]
+    pub fn take_over(&mut self, router: usize, picked: &[usize]) {
+        let mut old = self.routers[router].process.take().expect("it runs");
+        self.start_router_with(router, picked, &["--take-over", &old.admin().to_string()]);
+        old.wait(STOP_DEADLINE);
+    }
+
+    #[track_caller]
+    fn start_router_with(&mut self, router: usize, picked: &[usize], more: &[&str]) {
         let list = self.listed(picked).join(",");
         let store = match self.plan.agreement {
             Agreement::None => None,
@@ -160,7 +189,7 @@ impl Fleet {
         if self.plan.agreement != Agreement::None {
             args.extend(["--coordinator", &coordinator]);
         }
-        args.extend(process::QUICK);
+        args.extend(process::QUICK.iter().chain(more));
         args.extend(self.plan.args.iter().map(String::as_str));
         let process = eventually(START_DEADLINE, "the router starts on its port", || {
             Process::try_start(Program::Router, &args)
@@ -173,6 +202,15 @@ impl Fleet {
     pub fn kill_router(&mut self, router: usize) {
         if let Some(mut process) = self.routers[router].process.take() {
             process.kill();
+        }
+    }
+
+    /// Stops a router with `SIGTERM`, and waits for its end.
+    #[track_caller]
+    pub fn stop_router(&mut self, router: usize) {
+        if let Some(mut process) = self.routers[router].process.take() {
+            process.signal(Signal::TERM);
+            process.wait(STOP_DEADLINE);
         }
     }
 
@@ -201,12 +239,26 @@ impl Fleet {
         self.servers[server].process.kill();
     }
 
-    /// Restarts a killed server, empty, on its old port.
+    /// Stops a server with `SIGTERM`, and waits for its end.
+    #[track_caller]
+    pub fn stop_server(&mut self, server: usize) {
+        let process = &mut self.servers[server].process;
+        process.signal(Signal::TERM);
+        process.wait(STOP_DEADLINE);
+    }
+
+    /// The fault proxy between the routers and a server.
+    pub fn link(&self, server: usize) -> &FaultProxy {
+        &self.servers[server].link
+    }
+
+    /// Restarts a server that has ended, on its old port.
     #[track_caller]
     pub fn restart_server(&mut self, server: usize) {
         let port = self.servers[server].process.addr().port().to_string();
-        let mut args = vec!["-l", "127.0.0.1", "-p", &port, "-m", "64", "-t", "1"];
-        args.extend(self.plan.server_args.iter().map(String::as_str));
+        let folder = self.servers[server].folder.clone();
+        let mut args = vec!["-l", "127.0.0.1", "-p", &port];
+        args.extend(self.plan.args_of_server(&folder));
         if self.plan.server.is_stock() {
             args.extend(["-U", "0", "-u", "root"]);
         }

@@ -5,6 +5,8 @@
 //! `HEARTH_STALENESS_SEEDS` sets the number of seeds to run (by default one per kind of cluster), and
 //! `HEARTH_STALENESS_FIRST` the first seed.
 
+mod trouble;
+
 use std::{
     collections::BTreeSet,
     net::{SocketAddr, TcpStream},
@@ -18,14 +20,11 @@ use std::{
 };
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use rustix::process::Signal;
 use tests::{
     client::Client,
     clock::{now, pause},
     cluster::Layout,
-    etcd::Etcd,
     eventually,
-    fault::Fault,
     fleet::{Agreement, Fleet, Plan},
     history::{End, History, Since, Verdict},
     process::{Process, Program},
@@ -33,6 +32,7 @@ use tests::{
 };
 
 use crate::rejoining_servers::used;
+use trouble::Trouble;
 
 const WRITERS: usize = 3;
 const READERS: usize = 3;
@@ -46,7 +46,7 @@ const MENDED_WITHIN: Duration = Duration::from_secs(90);
 /// How long to wait before posting a server list again if the routers have not adopted it.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(15);
 /// The number of cluster configurations. Each is run with each type of server.
-const KINDS: u64 = 4;
+const KINDS: u64 = 6;
 /// Each server's connection limit, which is enough for all routers.
 const CONNECTIONS: &str = "200";
 
@@ -60,24 +60,27 @@ fn plan(seed: u64) -> Plan {
         0 => (Layout::Sharded, 1, Agreement::None, &[]),
         1 => (Layout::Sharded, 3, Agreement::Etcd, &["--on-partition", "miss"]),
         2 => (Layout::Sharded, 3, Agreement::First, &["--on-partition", "miss"]),
-        _ => (
+        3 => (
             Layout::Replicated,
             2,
             Agreement::None,
             &["--replica-read-lease", "400ms"],
         ),
+        4 => (Layout::Sharded, 2, Agreement::Etcd, &[]),
+        _ => (Layout::Replicated, 2, Agreement::Etcd, &[]),
     };
     let newest = match Program::CurrentMemcached.locate() {
         Ok(_) => Program::CurrentMemcached,
         Err(_) => Program::Memcached,
     };
-    let (server, flags): (_, &[&str]) = match seed / KINDS % 5 {
-        0 => (Program::CacheNode, &[]),
+    let (server, flags): (_, &[&str]) = match seed / KINDS % 6 {
+        0 => (Program::CacheNode, &["--persist", Plan::OWN_FOLDER]),
         1 => (Program::Memcached, &[]),
         // `-C` disables cas uniques, and `-X` disables key listings.
         2 => (Program::Memcached, &["-C"]),
         3 => (Program::Memcached, &["-X"]),
-        _ => (newest, &[]),
+        4 => (newest, &[]),
+        _ => (Program::CacheNode, &[]),
     };
     // Items on such servers cannot be copied, so they are read from the old server until this timeout. Keep
     // it short.
@@ -113,8 +116,6 @@ struct Run {
     misses: AtomicU64,
     unanswered: AtomicU64,
     stale: Mutex<Vec<String>>,
-    /// The connections that currently exhaust a server's connection limit.
-    filling: Mutex<Vec<Client>>,
 }
 
 fn name(key: usize) -> String {
@@ -136,7 +137,6 @@ impl Run {
             misses: AtomicU64::default(),
             unanswered: AtomicU64::default(),
             stale: Mutex::default(),
-            filling: Mutex::default(),
         }
     }
 
@@ -240,118 +240,24 @@ fn write(run: &Run, writer: usize, seed: u64) {
 fn read(run: &Run, seed: u64) {
     let mut clients = Clients::new(run, seed);
     while !run.ended.load(SeqCst) {
-        let key = clients.rng.random_range(0..run.history.len());
-        let since = run.history.look(key);
-        match clients.ask(|client| client.try_get(&name(key))) {
-            Some(Ok(Ok(Some(value)))) => {
-                run.hits.fetch_add(1, SeqCst);
-                run.judge(key, since, &value, "a router");
-            }
-            Some(Ok(Ok(None))) => {
-                run.misses.fetch_add(1, SeqCst);
+        // Most gets have one key. The others span several servers.
+        let count = if clients.rng.random_ratio(1, 10) { 12 } else { 1 };
+        let first = clients.rng.random_range(0..=run.history.len() - count);
+        let keys = Vec::from_iter((first..first + count).map(|key| (key, run.history.look(key))));
+        let names = Vec::from_iter(keys.iter().map(|(key, _)| name(*key)));
+        match clients.ask(|client| client.try_get_all(&names)) {
+            Some(Ok(Ok(values))) => {
+                for ((key, since), value) in keys.into_iter().zip(values) {
+                    let counter = if value.is_some() { &run.hits } else { &run.misses };
+                    counter.fetch_add(1, SeqCst);
+                    value.inspect(|value| run.judge(key, since, value, "a router"));
+                }
             }
             Some(Ok(Err(line))) => assert!(line.starts_with("SERVER_ERROR"), "{line}"),
             Some(Err(_)) => {}
             None => pause(Duration::from_millis(5)),
         }
         pause(Duration::from_millis(clients.rng.random_range(0..2)));
-    }
-}
-
-/// A fault that the test injects and later repairs.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Trouble {
-    KillServer(usize),
-    FreezeServer(usize),
-    /// Exhaust a server's connection limit.
-    FillServer(usize),
-    /// Break the link between a router and a server.
-    Link(usize, usize, Fault),
-    KillRouter(usize),
-    /// Break the link between a router and the coordination store.
-    Store(usize, Fault),
-    KillStore,
-    FreezeStore,
-}
-
-impl Trouble {
-    fn random(rng: &mut SmallRng, plan: &Plan) -> Self {
-        let (router, server) = (
-            rng.random_range(0..plan.routers),
-            rng.random_range(0..plan.servers),
-        );
-        let fault = if rng.random() { Fault::Cut } else { Fault::Stall };
-        let kinds = match plan.agreement {
-            Agreement::None => 6,
-            Agreement::First => 7,
-            Agreement::Etcd => 9,
-        };
-        match rng.random_range(0..kinds) {
-            0 => Self::KillServer(server),
-            1 => Self::FreezeServer(server),
-            2 | 3 => Self::Link(router, server, fault),
-            4 => Self::KillRouter(router),
-            5 => Self::FillServer(server),
-            6 => Self::Store(router, fault),
-            7 => Self::KillStore,
-            _ => Self::FreezeStore,
-        }
-    }
-
-    fn begin(self, fleet: &mut Fleet, run: &Run) {
-        match self {
-            Self::KillServer(server) => fleet.kill_server(server),
-            Self::FreezeServer(server) => fleet.freeze_server(server, true),
-            Self::FillServer(server) => {
-                *run.filling.lock().expect("no holder panics") = fleet.fill_server(server);
-            }
-            Self::Link(router, server, fault) => fleet.fault(router, server, fault),
-            Self::KillRouter(router) => {
-                fleet.kill_router(router);
-                run.note_routers(fleet);
-            }
-            Self::Store(router, fault) => fleet.cut_off(router, fault),
-            Self::KillStore => fleet.etcd.iter_mut().for_each(Etcd::kill),
-            Self::FreezeStore => fleet.etcd.iter().for_each(|etcd| etcd.signal(Signal::STOP)),
-        }
-    }
-
-    /// Repairs the fault. A restarted router gets the servers `picked` on its command line.
-    fn end(self, fleet: &mut Fleet, run: &Run, picked: &[usize]) {
-        match self {
-            Self::KillServer(server) => fleet.restart_server(server),
-            Self::FreezeServer(server) => fleet.freeze_server(server, false),
-            Self::FillServer(_) => run.filling.lock().expect("no holder panics").clear(),
-            Self::Link(_, server, _) => fleet.mend(server),
-            Self::KillRouter(router) => {
-                fleet.start_router(router, picked);
-                run.note_routers(fleet);
-            }
-            Self::Store(router, _) => fleet.cut_off(router, Fault::None),
-            Self::KillStore => fleet.etcd.iter_mut().for_each(Etcd::restart),
-            Self::FreezeStore => fleet.etcd.iter().for_each(|etcd| etcd.signal(Signal::CONT)),
-        }
-    }
-
-    /// Whether two faults may overlap. The same component never gets two faults. A replicated pool never has
-    /// two broken links at once, because routers with no reachable server in common are a documented
-    /// limitation.
-    fn goes_with(self, other: Self, layout: Layout) -> bool {
-        use Trouble::{
-            FillServer, FreezeServer, FreezeStore, KillRouter, KillServer, KillStore, Link, Store,
-        };
-        match (self, other) {
-            (FillServer(_), FillServer(_)) => false,
-            (
-                KillServer(one) | FreezeServer(one) | FillServer(one),
-                KillServer(other) | FreezeServer(other) | FillServer(other),
-            )
-            | (KillRouter(one), KillRouter(other))
-            | (Store(one, _), Store(other, _)) => one != other,
-            (Link(_, one, _), Link(_, other, _)) => layout == Layout::Sharded && one != other,
-            (KillStore | FreezeStore, KillStore | FreezeStore) => false,
-            _ => true,
-        }
     }
 }
 
@@ -377,7 +283,7 @@ impl Schedule<'_> {
         pause(Duration::from_millis(self.rng.random_range(5..at_most_ms)));
     }
 
-    /// Posts a randomly changed server list to a random router.
+    /// Posts a randomly changed server list to a random router, and sometimes aborts the change.
     fn change(&mut self, fleet: &Fleet) {
         let (old, all) = (self.picked.clone(), 0..fleet.plan.servers);
         while self.picked == old || self.picked.is_empty() {
@@ -387,6 +293,13 @@ impl Schedule<'_> {
                 .collect();
         }
         self.ask(fleet);
+        if self.rng.random_ratio(1, 5) {
+            self.rest(100);
+            self.tell(&"abort");
+            let abort =
+                |router: &Process| scrape::ask(router.admin(), "POST", "/change/abort", "", "{}").ok();
+            self.asked.extend(fleet.running().next().and_then(abort));
+        }
     }
 
     fn ask(&mut self, fleet: &Fleet) {
@@ -414,17 +327,21 @@ impl Schedule<'_> {
             let second = Some(Trouble::random(&mut self.rng, &fleet.plan));
             let second =
                 second.filter(|second| self.rng.random_bool(0.4) && first.goes_with(*second, layout));
+            let mut held = Vec::new();
             for trouble in [Some(first), second].into_iter().flatten() {
                 if layout == Layout::Sharded && self.rng.random_bool(0.5) {
                     self.change(fleet);
                     self.rest(300);
                 }
                 self.tell(&trouble);
-                trouble.begin(fleet, self.run);
+                held.extend(trouble.begin(fleet, &self.picked));
+                self.run.note_routers(fleet);
                 self.rest(700);
             }
+            drop(held);
             for trouble in [Some(first), second].into_iter().flatten() {
-                trouble.end(fleet, self.run, &self.picked);
+                trouble.end(fleet, &self.picked);
+                self.run.note_routers(fleet);
                 self.tell(&"and that is over");
                 self.rest(500);
             }
