@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordination::records::{Delay, Router, View};
+use coordination::records::{Delay, View};
 use coordination::store::{Revision, Swap};
 use serde::Serialize;
 
@@ -141,11 +141,13 @@ impl<'r> Round<'r> {
 
     /// Whether new routes have taken a pool's record away from all routers.
     pub(crate) fn is_unused(&self, pool: &str) -> bool {
-        let has_same_routes = |router: &Router| {
-            let routes = router.routes.as_ref();
-            routes.is_some_and(|routes| routes.shape == self.seen.routes.shape)
-        };
-        !self.seen.pools.contains_key(pool) && self.view.routers().all(has_same_routes)
+        !self.seen.pools.contains_key(pool) && self.are_routes_the_same()
+    }
+
+    /// Whether all routers place keys by the same routes as this one.
+    pub(crate) fn are_routes_the_same(&self) -> bool {
+        let mut routes = self.view.routers().map(|router| router.routes.as_ref());
+        routes.all(|routes| routes.is_some_and(|routes| routes.shape == self.seen.routes.shape))
     }
 
     /// Whether all routers that may serve can follow a change now.

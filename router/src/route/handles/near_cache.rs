@@ -65,8 +65,8 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         .weigher(|key: &Arc<[u8]>, kept: &CachedReply| {
             u32::try_from(key.len() + kept.reply.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX)
         })
-        // Use plain LRU. This route already selects the keys, and moka's admission policy would reject newly
-        // hot ones.
+        // Use plain LRU eviction. This route already admits only hot keys, and the cache library's own
+        // admission policy would reject keys that have just become hot.
         .eviction_policy(EvictionPolicy::lru())
         .build();
     let store = Arc::new(Store {
@@ -155,7 +155,7 @@ impl Route for NearCacheRoute {
             return Step::Forward(&self.target);
         }
         if let Some(reply) = cx.last {
-            if let ReplyRef::Said {
+            if let ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
             } = reply
@@ -170,7 +170,7 @@ impl Route for NearCacheRoute {
         }
         if let Some(bytes) = self.kept(key) {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));
-            return Step::Reply(Reply::Said {
+            return Step::Reply(Reply::Encoded {
                 kind: Kind::Hit,
                 bytes,
             });
@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn a_reading_that_a_write_overtook_is_not_kept() {
-        // The get is sent before the set, but its reply arrives after the set was sent.
+        // The test delays replies, so that the get is sent before the set, but its reply arrives after the
+        // set was sent.
         let route = r#"{"type": "OperationSelectorRoute", "default_policy": {"type": "NearCacheRoute", "name": "near",
             "target": {"type": "LatencyInjectionRoute", "child": "PoolRoute|A", "after_latency_ms": 5}, "admit": "all"},
             "operation_policies": {"touch": "NullRoute"}}"#;

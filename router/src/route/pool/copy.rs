@@ -126,7 +126,11 @@ impl Claim {
     /// Sends the request `how` to create a claim. Returns the server's reply if no claim was created.
     pub(crate) async fn ask(at: &Handle, how: OwnedRequest, cx: &TaskContext) -> Result<Self, Reply> {
         let ended = cx.connections_ended();
-        let reply = cx.ask(at, &Rc::new(how)).await;
+        Self::of(cx.ask(at, &Rc::new(how)).await, ended)
+    }
+
+    /// Reads the reply to a request for a claim. `ended` is the count of closed connections from before the request.
+    pub(crate) fn of(reply: Reply, ended: u64) -> Result<Self, Reply> {
         match reply.meta_flag(b'c') {
             Some(lease) if reply.kind() == Kind::Stored && lease != 0 => Ok(Self { lease, ended }),
             _ => Err(reply),
@@ -260,7 +264,9 @@ struct PastClaims {
 impl PastClaims {
     /// Deletes another request's claim on the key. Returns whether there was a claim.
     async fn end(&self, request: &OwnedRequest, cx: &TaskContext) -> bool {
-        let Some(look) = request.look() else { return false };
+        let Some(look) = request.read_metadata() else {
+            return false;
+        };
         let found = cx.ask(&self.target, &Rc::new(look)).await;
         if !found.is_claim() {
             return false;
@@ -298,7 +304,9 @@ impl Route for PastClaims {
             }
             if request.op == Op::Delete && !request.has_condition() {
                 // Pipeline the read and the delete on the same connection.
-                let look = request.look().map(|look| cx.ask(&self.target, &Rc::new(look)));
+                let look = request
+                    .read_metadata()
+                    .map(|look| cx.ask(&self.target, &Rc::new(look)));
                 let deleted = cx.ask(&self.target, &request);
                 let was_claim = match look {
                     Some(look) => look.await.is_claim(),

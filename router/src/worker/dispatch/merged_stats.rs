@@ -21,12 +21,13 @@ pub(super) fn is_of_servers(group: &[u8]) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StatMerge {
     Sum,
-    /// For chunk sizes and ages, whose sum would be meaningless.
+    /// The largest of the servers' values is reported. This is used for chunk sizes and ages, whose sum would
+    /// be meaningless.
     Maximum,
 }
 
 impl StatMerge {
-    /// Chooses by the last part of the statistic's name, as in `items:5:age` or `1:chunk_size`.
+    /// Chooses how to merge a statistic by the last part of its name, as in `items:5:age` or `1:chunk_size`.
     fn of(name: &[u8]) -> Self {
         match name.rsplit(|byte| *byte == b':').next().unwrap_or_default() {
             b"age" | b"age_hot" | b"age_warm" | b"chunk_size" | b"chunks_per_page" | b"active_slabs" => {
@@ -63,7 +64,7 @@ impl List {
     fn of(replies: &[Reply]) -> Option<Self> {
         let mut list = None;
         for reply in replies {
-            if let Reply::Said {
+            if let Reply::Encoded {
                 kind: Kind::Ok,
                 bytes,
             } = reply
@@ -123,7 +124,7 @@ impl List {
             text.extend_from_slice(protocol::encode::CRLF);
         }
         text.extend_from_slice(lines::END);
-        Reply::Said {
+        Reply::Encoded {
             kind: Kind::Ok,
             bytes: text.into(),
         }
@@ -148,7 +149,7 @@ pub(super) fn general(mut own: Vec<(String, String)>, replies: &[Reply]) -> Repl
             *value = servers.number(name).unwrap_or(0).to_string();
         }
     }
-    Reply::Said {
+    Reply::Encoded {
         kind: Kind::Ok,
         bytes: listed(own).into(),
     }
@@ -178,7 +179,7 @@ mod tests {
 
     fn text_of(reply: Reply) -> String {
         match reply {
-            Reply::Said { bytes, .. } => String::from_utf8_lossy(&bytes).replace("\r\n", "~"),
+            Reply::Encoded { bytes, .. } => String::from_utf8_lossy(&bytes).replace("\r\n", "~"),
             Reply::Failed { error, .. } => error.name().to_owned(),
         }
     }
