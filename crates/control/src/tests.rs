@@ -312,6 +312,20 @@ fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
 }
 
 #[test]
+fn a_repeated_list_wins_over_one_that_was_requested_in_between() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.silent.insert("c".to_owned());
+    for _ in 0..2 {
+        cluster.want(0, "a b c", |_| {});
+        cluster.run(5);
+    }
+    cluster.want(1, "a b d", |want| want.unix_ms -= 7000);
+    cluster.silent.clear();
+    cluster.run(3);
+    assert_eq!(cluster.ring(), "steady: a b c");
+}
+
+#[test]
 fn a_file_that_reaches_a_router_late_does_not_undo_a_later_edit() {
     let edit = |from: &str, to: &str| Some((from.to_owned(), to.to_owned()));
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");

@@ -82,6 +82,11 @@ fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
         cold: stored.cold || want.cold,
         back: want.back,
         edit: want.edit.clone().or_else(|| stored.edit.clone()),
+        // A repeated request counts from now. A file that reaches one more router is no new request.
+        unix_ms: match want.edit {
+            None => stored.unix_ms.max(want.unix_ms),
+            Some(_) => stored.unix_ms,
+        },
         leaving: &stored.leaving | &want.leaving,
         ..stored.clone()
     };

@@ -80,7 +80,12 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
     }
     let patience = server.server_timeout.max(PROBE_MIN);
     let poll = async {
-        if timeout(server.connect_timeout + patience, shared.invalidations.is_proxy(server)).await?? {
+        if timeout(
+            server.connect_timeout + patience,
+            shared.invalidations.is_proxy(server),
+        )
+        .await??
+        {
             return Ok(Outcome::Proxy);
         }
         let mut connection = connection(server, &shared.settings.tls, patience).await?;

@@ -28,6 +28,10 @@ impl Situations {
         self.0.push((situation, from, until));
     }
 
+    pub(super) fn include(&self, situation: Situation) -> bool {
+        self.0.iter().any(|(noted, ..)| *noted == situation)
+    }
+
     /// A situation excuses only values that were written before it ended, and reads after it began.
     pub(super) fn excuse(&self, cluster: &Cluster, old: &OldRead) -> Option<Situation> {
         let replaced = old

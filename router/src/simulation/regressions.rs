@@ -127,3 +127,22 @@ fn a_router_that_was_stopped_during_a_switch_of_routes_does_not_use_the_former_o
         &[(0, 1500, restart(1)), (100, 5000, switch)],
     );
 }
+
+#[test]
+fn a_server_with_old_values_is_not_read_in_the_moment_in_which_it_leaves() {
+    let cluster = Cluster {
+        extra: Extra::Ejection,
+        server_kind: ServerKind::Memcached,
+        latency_max_ms: 0,
+        ..cluster(Weather::Storm, 1)
+    };
+    let away = |server, link| What::Isolate(Process::Server(server), link);
+    let (router, without, way) = (0, Some(1), Way::Api);
+    let events = [
+        (300, 2650, away(1, Link::Refuses)),
+        (2460, 2200, away(2, Link::Holds)),
+        (2850, 730, restart(0)),
+        (4320, 0, What::List { router, without, way }),
+    ];
+    keeps_the_promises(cluster, &events);
+}

@@ -327,6 +327,11 @@ impl Story {
         for router in routers().filter(|router| !world.routers[*router].machine.is_alive()) {
             world.start(Process::Router(router), None);
         }
+        // Without a coordinator, only the operator can end the stale flags of a router that has lost its folder.
+        let has_flags = world.cluster.keeper().is_none() && world.cluster.routers > 1;
+        if has_flags && world.situations.borrow().include(Situation::StateLost) {
+            (0..world.cluster.servers).for_each(|server| world.start(Process::Server(server), None));
+        }
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
             self.operator.restore_files().await;

@@ -414,8 +414,8 @@ impl Core {
             false => (kind, body),
         };
         let is_whole = values.len() == usize::from(asked.keys);
-        let is_taken =
-            !is_whole && self.try_elsewhere((server, asked), (keys, values), ReplyRef::Encoded { kind, bytes });
+        let is_taken = !is_whole
+            && self.try_elsewhere((server, asked), (keys, values), ReplyRef::Encoded { kind, bytes });
         match asked.to {
             ReplyTo::Line { id, part } if is_answer || is_taken => {
                 self.line_replied((id, part), (Kind::Hit, body), values, (&[], FailureReply::Miss));

@@ -373,7 +373,7 @@ impl Driver {
             .builder
             .find(&config.definition, pool, &Placement::after(record));
         let ring = placed.and_then(|placed| placed.view.ring().cloned());
-        for address in record.unclean.difference(&record.unproven) {
+        for address in &record.unclean {
             let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
             let keeps = Vec::from_iter(owner.map(Share::Of));
             self.doubts.add(Doubt::new(address, vec![Share::Any], keeps));
@@ -543,10 +543,11 @@ impl Driver {
             let known = earlier
                 .get_mut(address)
                 .filter(|known| known.version == doubt.version);
-            let (quiet_since, hold) =
-                known.map_or((None, None), |known| (known.quiet_since, known.hold.take()));
-            let ledger = &self.shared.invalidations;
             let is_held = is_due && !host::without("doubts hold keys");
+            let (quiet_since, hold) = known.map_or((None, None), |known| {
+                (known.quiet_since, known.hold.take_if(|_| is_held))
+            });
+            let ledger = &self.shared.invalidations;
             let hold = is_held.then(|| {
                 hold.unwrap_or_else(|| ledger.hold(&Address::written(address), Arc::new(doubt.clone())))
             });
@@ -561,6 +562,12 @@ impl Driver {
             );
             self.is_confirming |= quiet_since.is_none();
         }
+        let holds = earlier
+            .into_iter()
+            .filter_map(|(address, watched)| Some((address, watched.hold?)));
+        self.former_holds.extend(holds);
+        self.former_holds
+            .retain(|(address, _)| self.doubts.get(address).is_some());
         self.astray.retain(|address| self.watched.contains_key(address));
         self.seen.is_suspicious |= self.seen.is_astray && self.astray.is_empty();
         self.seen.is_astray = !self.astray.is_empty();
@@ -621,6 +628,7 @@ impl Driver {
             return;
         }
         self.is_confirming = false;
+        self.former_holds.clear();
         self.seen.confirmed = self.seen.heard;
         self.seen.routes.paused = self.pausing.unwrap_or(0);
         for watched in self.watched.values_mut() {

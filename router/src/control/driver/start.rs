@@ -98,6 +98,7 @@ impl Driver {
             was_unlisted: true,
             doubts: Doubts::default(),
             watched: BTreeMap::new(),
+            former_holds: Vec::new(),
             astray: BTreeSet::new(),
             left: Vec::new(),
             is_unsaved: true,

@@ -125,6 +125,8 @@ pub(crate) struct Driver {
 
     pub(super) doubts: Doubts,
     pub(super) watched: BTreeMap<String, Watched>,
+    /// The holds that only the requests of earlier configurations still need, by address.
+    pub(super) former_holds: Vec<(String, Hold)>,
     /// The addresses of servers that may hold stale values because this router served with outdated server
     /// lists.
     pub(super) astray: BTreeSet<String>,

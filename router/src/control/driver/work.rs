@@ -258,9 +258,7 @@ impl Driver {
             Job::Watch { pool, address } => {
                 let server = self.server(pool, address)?;
                 let last = self.seen.outcomes.get(job).map(|(outcome, _)| outcome.clone());
-                Ok(Box::pin(async move {
-                    jobs::watch(&shared, &server, last).await
-                }))
+                Ok(Box::pin(async move { jobs::watch(&shared, &server, last).await }))
             }
             Job::Copy { .. } | Job::Fill { .. } | Job::Mend { .. } => {
                 let work = self.copy_work(job, copying.cloned().unwrap_or_default());

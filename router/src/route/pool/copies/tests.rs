@@ -55,8 +55,8 @@ fn a_server_that_misses_a_set_gets_a_pending_delete() {
     );
     check(
         "set k 0 0 1~x~",
-        [&["timeout"], &["HD c8~", "STORED~"], &["HD c9~", "HD~"]],
-        "f: claim\ng: claim\nl: set k 0 0 1~x~\nf: set k 0 0 1~x~\nl is owed k\ng: ms k 1 C9 F0 T0~x~\n=> STORED~",
+        [&["timeout"], &["HD c8~", "HD~"], &["HD c9~", "HD~"]],
+        "f: claim\ng: claim\nl: set k 0 0 1~x~\nl is owed k\nf: ms k 1 C8 F0 T0~x~\ng: ms k 1 C9 F0 T0~x~\n=> STORED~",
     );
     check(
         "set k 0 0 1~x~",

@@ -49,6 +49,10 @@ pub(super) async fn write(
     // Otherwise a router could copy the old value from a missed server, if the leader loses the new one.
     missed.record(request, cx).await;
     let (answer, value) = loop {
+        if let Some(error) = missed.unrecorded.clone().filter(|_| owners.ledger().survive()) {
+            // The request fails anyway, and has waited long enough.
+            break (error, None);
+        }
         let (answer, value) = match request.op {
             Op::Set => set(leader, request, cx).await,
             _ => (Box::pin(decide(leader, found, request, cx)).await, None),
@@ -63,6 +67,16 @@ pub(super) async fn write(
         }
         if !goes_on {
             break (answer, value);
+        }
+        if may_have_done(&answer) {
+            // Clients may have read the value there, and replaced it since. A second set would bring it back, so the
+            // other owners get it only under their claims.
+            break match value {
+                Some(_) if others.iter().any(|other| other.claim.is_some()) => {
+                    (Reply::plain(Kind::Stored, request), value)
+                }
+                _ => (answer, None),
+            };
         }
         Claimed { member: leader, .. } = others.remove(0);
     };
