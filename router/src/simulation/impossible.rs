@@ -9,7 +9,7 @@ use super::router::NEAR_CACHE_TTL;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
-    /// A router lost what it had saved, or could not save it, and no coordinator had a copy.
+    /// A router that is alone, or is the coordinator, lost what it had saved or could not save it.
     StateLost,
     /// Two routers reached neither the coordinator nor a common server.
     NoCommonChannel,
@@ -26,6 +26,10 @@ pub(super) struct Situations(Vec<(Situation, Duration, Duration)>);
 impl Situations {
     pub(super) fn note(&mut self, situation: Situation, from: Duration, until: Duration) {
         self.0.push((situation, from, until));
+    }
+
+    pub(super) fn include(&self, situation: Situation) -> bool {
+        self.0.iter().any(|(noted, ..)| *noted == situation)
     }
 
     /// A situation excuses only values that were written before it ended, and reads after it began.

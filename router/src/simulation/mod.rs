@@ -29,4 +29,5 @@ mod story;
 
 mod runner;
 
+mod regressions;
 mod tests;

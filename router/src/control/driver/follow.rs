@@ -82,6 +82,9 @@ impl Driver {
     async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
         if !self.is_alone() {
             expect_same_hashes(&self.layout, &records)?;
+            if self.was_unlisted && self.has_missed_a_switch() {
+                (self.layout, self.has_records) = (self.own.layout.clone(), false);
+            }
             if !self.has_records {
                 self.join_routes()?;
             }
@@ -128,6 +131,18 @@ impl Driver {
         }
         self.was_unlisted = false;
         Ok(())
+    }
+
+    /// Whether the other routers have switched to routes that place keys in another way, while this one was away.
+    fn has_missed_a_switch(&self) -> bool {
+        let (view, own) = (&self.view, &self.layout.shape);
+        let serving = view
+            .routers()
+            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
+        let mut pools = shapes.iter().flat_map(|shape| &shape.0);
+        !shapes.contains(&own)
+            && pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
     }
 
     /// Makes a router that joins a cluster without saved state place keys like the routers that are already
@@ -358,7 +373,7 @@ impl Driver {
             .builder
             .find(&config.definition, pool, &Placement::after(record));
         let ring = placed.and_then(|placed| placed.view.ring().cloned());
-        for address in record.unclean.difference(&record.unproven) {
+        for address in &record.unclean {
             let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
             let keeps = Vec::from_iter(owner.map(Share::Of));
             self.doubts.add(Doubt::new(address, vec![Share::Any], keeps));
@@ -528,10 +543,11 @@ impl Driver {
             let known = earlier
                 .get_mut(address)
                 .filter(|known| known.version == doubt.version);
-            let (quiet_since, hold) =
-                known.map_or((None, None), |known| (known.quiet_since, known.hold.take()));
-            let ledger = &self.shared.invalidations;
             let is_held = is_due && !host::without("doubts hold keys");
+            let (quiet_since, hold) = known.map_or((None, None), |known| {
+                (known.quiet_since, known.hold.take_if(|_| is_held))
+            });
+            let ledger = &self.shared.invalidations;
             let hold = is_held.then(|| {
                 hold.unwrap_or_else(|| ledger.hold(&Address::written(address), Arc::new(doubt.clone())))
             });
@@ -546,6 +562,12 @@ impl Driver {
             );
             self.is_confirming |= quiet_since.is_none();
         }
+        let holds = earlier
+            .into_iter()
+            .filter_map(|(address, watched)| Some((address, watched.hold?)));
+        self.former_holds.extend(holds);
+        self.former_holds
+            .retain(|(address, _)| self.doubts.get(address).is_some());
         self.astray.retain(|address| self.watched.contains_key(address));
         self.seen.is_suspicious |= self.seen.is_astray && self.astray.is_empty();
         self.seen.is_astray = !self.astray.is_empty();
@@ -606,6 +628,7 @@ impl Driver {
             return;
         }
         self.is_confirming = false;
+        self.former_holds.clear();
         self.seen.confirmed = self.seen.heard;
         self.seen.routes.paused = self.pausing.unwrap_or(0);
         for watched in self.watched.values_mut() {
