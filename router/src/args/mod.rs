@@ -158,7 +158,7 @@ pub struct Options {
     /// of its pod.
     ///
     /// Example: --zone eu-west-1a
-    #[arg(long, value_name = "ZONE", help_heading = heading::SERVERS)]
+    #[arg(long, value_name = "ZONE", hide_short_help = true, help_heading = heading::SERVERS)]
     pub zone: Option<OwnZone>,
     /// Store each key on all of these servers
     ///
@@ -191,6 +191,7 @@ pub struct Options {
     ///
     /// Example: --gossip-seed cache1,cache2:11212
     #[arg(long = "gossip-seed", alias = "join", value_name = "HOST,...", value_delimiter = ',', help_heading = heading::SERVERS)]
+    #[arg(hide_short_help = true)]
     pub join: Vec<String>,
     /// Name of the cluster, for --gossip-seed and --coordinator
     ///

@@ -95,7 +95,7 @@ impl Lane {
             #[cfg(not(test))]
             known: Cell::new(None),
             #[cfg(test)]
-            known: Cell::new(Some((0, Dialect::Any))),
+            known: Cell::new((!host::simulation::is_running()).then_some((0, Dialect::Any))),
         }
     }
 

@@ -34,6 +34,7 @@ pub(crate) struct Recording {
     /// The address hash of the client that sends the next test request.
     from: Cell<u64>,
     destinations: Vec<(ServerId, Arc<Server>)>,
+    ledger: Arc<invalidation::Ledger>,
 }
 
 impl Recording {
@@ -102,7 +103,13 @@ impl Recording {
             worker,
             from: Cell::new(0),
             destinations,
+            ledger,
         }
+    }
+
+    fn account(&self, id: ServerId) -> Arc<invalidation::ServerBacklog> {
+        let found = self.destinations.iter().find(|(known, _)| *known == id);
+        self.ledger.replica(&found.expect("a server of the tree").1)
     }
 
     fn name(&self, id: ServerId) -> &str {

@@ -8,9 +8,11 @@ use servers::server::FailureReply;
 
 use super::Recording;
 use crate::route::engine::task::PendingWrite;
-use crate::route::engine::walk::{ReplyTarget, RequestSink, RequestTable, deliver, run_tasks};
+use crate::route::engine::walk::{
+    ReplyTarget, RequestSink, RequestTable, deliver, resume_attempt, run_tasks,
+};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, ReplyTo, ServerId, TaskId};
+use crate::wire::ids::{ClientId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, ReplyFormat, RequestRef};
 
@@ -33,6 +35,8 @@ struct Sent {
     to: ReplyTo,
     expect: ReplyFormat,
     op: crate::wire::request::Op,
+    /// For an attempt: the pool that goes on after a miss, the server and the request.
+    attempt: Option<(PoolId, ServerId, Rc<OwnedRequest>)>,
 }
 
 impl RequestSink for TestCall<'_> {
@@ -71,12 +75,14 @@ impl RequestSink for TestCall<'_> {
         }
         let mut wire = bytes::BytesMut::new();
         request.encode(&mut wire);
+        let pool = self.tree.worker.attempt.get().pool;
         self.sent.push_back(Sent {
             server: self.tree.name(server).to_owned(),
             wire: String::from_utf8_lossy(&wire).replace("\r\n", "~"),
             to,
             expect: request.expect,
             op: request.op,
+            attempt: (pool != PoolId::NONE).then(|| (pool, server, request.owned())),
         });
         Ok(())
     }
@@ -156,6 +162,13 @@ impl<'t> TestCall<'t> {
             let Some(sent) = self.sent.pop_front() else { break };
             busy = true;
             let said = reply(self.says(&sent), sent.expect);
+            if let Some((pool, server, request)) = sent.attempt.filter(|_| !said.is_hit()) {
+                let route = self.tree.worker.pool(pool).expect("the route of the pool");
+                let memo = route.after_attempt(&self.tree.account(server));
+                let request = RequestRef::from(&request);
+                resume_attempt(self, (&route, memo), said.as_ref(), &request, (sent.to, false));
+                continue;
+            }
             let target = ReplyTarget {
                 to: sent.to,
                 op: sent.op,
