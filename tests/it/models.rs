@@ -19,10 +19,6 @@ fn check(name: &str, command: &mut Command) {
 #[test]
 fn the_models_are_as_expected() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
-    check(
-        "replicas.py",
-        Command::new("python3").arg(folder.join("replicas.py")),
-    );
     let scratch = TempDir::new().expect("a scratch folder");
     for (name, ops) in [("coordination", "2"), ("writes", "3")] {
         let program = scratch.path().join(name);

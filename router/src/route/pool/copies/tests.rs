@@ -64,7 +64,7 @@ fn a_copy_that_another_write_disturbs_is_deleted_and_made_again() {
             &["HD c9~", "HD~"],
         ],
         "f: claim | g: claim | l: set k 0 0 1~x~ | f: ms k 1 C8 F0 T0~x~ | g: ms k 1 C9 F0 T0~x~ | f: delete k~ \
-         | f: claim if missing | => STORED~ | l: fetch | f: ms k 1 C10 F0 T0~y~",
+         | => STORED~ | f: claim if missing | l: fetch | f: ms k 1 C10 F0 T0~y~",
     )]);
 }
 
@@ -212,11 +212,11 @@ fn a_claim_counts_as_a_missing_key() {
     check(&[(
         "add k 0 0 1~x~",
         [
-            &[CLAIM, CLAIM, "HD~"],
+            &[CLAIM, CLAIM, "STORED~"],
             &["EN~", "HD c8~", "HD~"],
             &["EN~", "HD c9~", "HD~"],
         ],
-        "l: look | f: look | g: look | l: look | f: claim | g: claim | l: ms k 1 C5 F0 T0~x~ \
+        "l: look | f: look | g: look | l: look | f: claim | g: claim | l: cas k 0 0 1 5~x~ \
          | f: ms k 1 C8 F0 T0~x~ | g: ms k 1 C9 F0 T0~x~ | => STORED~",
     )]);
 }
