@@ -1,10 +1,13 @@
 //! Runs the decisions against a store in memory. Jobs and requests end at once, as each test says.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use cluster::Weight;
 use cluster::transition::{Phase, ResizeRecord, Server};
+use cluster::{Spread, Weight};
+use coordination::contents::Run;
 use coordination::own::table::Table;
 use coordination::records::{OnPartition, PoolShape, Shape, View, Want};
 use coordination::store::{SESSION_TTL, SessionId, Swapped};
@@ -64,6 +67,8 @@ struct Cluster {
     /// The servers that do not answer, and those that have unknown items.
     silent: BTreeSet<String>,
     full: BTreeSet<String>,
+    /// How often each server has restarted.
+    restarts: BTreeMap<String, u32>,
     /// The phases and the jobs other than probes, in order.
     story: Vec<String>,
 }
@@ -78,6 +83,7 @@ impl Cluster {
             routers: Vec::new(),
             silent: BTreeSet::new(),
             full: BTreeSet::new(),
+            restarts: BTreeMap::new(),
             story: Vec::new(),
         };
         (0..routers).for_each(|_| cluster.add_router(mode, OnPartition::Serve, configured));
@@ -91,6 +97,7 @@ impl Cluster {
         let pool = Pool {
             hash: String::new(),
             servers: servers(configured),
+            spread: Spread::default(),
             is_discovered: false,
         };
         let mut seen = Observed {
@@ -143,6 +150,12 @@ impl Cluster {
         for _ in 0..seconds * 4 {
             (self.now, self.unix_ms) = (self.now + STEP, self.unix_ms + 250);
             self.store.expire(self.now);
+            for router in &mut self.routers {
+                router
+                    .seen
+                    .outcomes
+                    .retain(|job, _| !matches!(job, Job::Watch { .. }));
+            }
             let rests = (0..100).any(|_| (0..self.routers.len()).filter(|at| self.step(*at)).count() == 0);
             assert!(rests, "the routers never come to rest: {:?}", self.story);
         }
@@ -193,13 +206,22 @@ impl Cluster {
 
     fn outcome(&mut self, job: &Job) -> Outcome {
         let (address, told) = match job {
-            Job::Probe { address, .. } => (address, None),
+            Job::Probe { address, .. } | Job::Watch { address, .. } => (address, None),
             Job::Clean(cleaning) if cleaning.of == Items::All => (&cleaning.address, Some("empty")),
             Job::Clean(cleaning) => (&cleaning.address, Some("clean")),
             Job::Copy { source, .. } => (source, Some("copy")),
+            Job::Fill { source, .. } => (source, Some("fill from")),
+            Job::Mend { address, .. } => (address, Some("mend")),
         };
         if self.silent.contains(address) {
             return Outcome::Failed(format!("{address} does not answer"));
+        }
+        if matches!(job, Job::Watch { .. }) {
+            return Outcome::Runs(Run {
+                id: self.restarts.get(address).unwrap_or(&0).to_string(),
+                started: 0,
+                flushes: 0,
+            });
         }
         let Some(told) = told else {
             let count = u64::from(self.full.contains(address));
@@ -215,7 +237,7 @@ impl Cluster {
     fn act(&mut self, at: usize, action: Action, view: &View) {
         let router = &mut self.routers[at];
         let swap = match action {
-            Action::Write(swap) | Action::Found { swap, .. } => Some(swap),
+            Action::Write(swap) | Action::Found { swap, .. } | Action::Refill { swap, .. } => Some(swap),
             Action::Distrust(swap) => swap,
             Action::Want { pool, swap } => {
                 router.seen.wants.remove(&pool);

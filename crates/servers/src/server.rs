@@ -472,6 +472,23 @@ mod tests {
     }
 
     #[test]
+    fn a_zone_may_follow_an_address() {
+        for (text, address, zone) in [
+            ("a1=h:1@eu-west-1a", "h:1", Some("eu-west-1a")),
+            (" h:1 @ EU ", "h:1", Some("eu")),
+            ("[::1]:1@b", "[::1]:1", Some("b")),
+            ("unix:/run/m@1.sock", "unix:/run/m@1.sock", None),
+        ] {
+            let server = NamedAddress::read(text).unwrap();
+            let found = (server.address.to_string(), server.zone.as_deref());
+            assert_eq!(found, (address.to_owned(), zone));
+        }
+        for text in ["h:1@", "h:1@a/b", "h@a:1@"] {
+            assert!(read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn a_name_may_stand_for_several_servers() {
         use super::{Listed, Source};
         for (text, source, tls) in [
