@@ -142,7 +142,7 @@ fn copy(
         return Copied::Partly;
     }
     let targets = copies::targets(record);
-    if record.is_replicated() && targets.filling.is_empty() {
+    if record.is_replicated() && targets.filling.is_empty() && is_needed.is_empty() {
         return Copied::All;
     }
     let is_awaited = want.is_some_and(|want| differs(want, record));

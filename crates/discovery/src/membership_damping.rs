@@ -91,6 +91,7 @@ mod tests {
             DiscoveredServer {
                 name: name.to_owned(),
                 address: address.to_owned(),
+                zone: None,
                 weight: None,
                 is_leaving,
             }
