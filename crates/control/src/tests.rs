@@ -150,12 +150,6 @@ impl Cluster {
         for _ in 0..seconds * 4 {
             (self.now, self.unix_ms) = (self.now + STEP, self.unix_ms + 250);
             self.store.expire(self.now);
-            for router in &mut self.routers {
-                router
-                    .seen
-                    .outcomes
-                    .retain(|job, _| !matches!(job, Job::Watch { .. }));
-            }
             let rests = (0..100).any(|_| (0..self.routers.len()).filter(|at| self.step(*at)).count() == 0);
             assert!(rests, "the routers never come to rest: {:?}", self.story);
         }
@@ -192,10 +186,14 @@ impl Cluster {
             .map(|delay| (delay.why, delay.needs_force))
             .collect();
         seen.outcomes.retain(|job, _| decision.consulted.contains(job));
-        let is_busy = decision.action.is_some() || !decision.jobs.is_empty();
+        let mut is_busy = decision.action.is_some();
         for job in decision.jobs {
             let outcome = self.outcome(&job);
-            self.routers[at].seen.outcomes.insert(job, (outcome, now));
+            let outcomes = &mut self.routers[at].seen.outcomes;
+            // Servers are watched all the time, so only a new result counts.
+            let is_repeated = outcomes.get(&job).is_some_and(|(before, _)| *before == outcome);
+            is_busy |= !(is_repeated && matches!(job, Job::Watch { .. }));
+            outcomes.insert(job, (outcome, now));
         }
         decision
             .action

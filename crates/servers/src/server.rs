@@ -532,7 +532,14 @@ mod tests {
                 Some(true),
             ),
         ] {
-            assert_eq!(Listed::read(text), Ok(Listed::Several { source, tls }));
+            assert_eq!(
+                Listed::read(text),
+                Ok(Listed::Several {
+                    source,
+                    tls,
+                    zone: None
+                })
+            );
         }
         for (text, complaint) in [
             ("n=srv+x", "cannot all be called"),

@@ -153,7 +153,10 @@ mod tests {
     #[test]
     fn owners_are_the_same_everywhere_and_always() {
         let lists = ["user:1", "user:2", "user:3"].map(|key| named("a1 a2 b1 b2 c1 c2", 3, key.as_bytes()));
-        assert_eq!(lists.map(|list| list.join(" ")), ["", "", ""]);
+        assert_eq!(
+            lists.map(|list| list.join(" ")),
+            ["b2 a2 c2", "a2 c2 b1", "a2 b1 c1"]
+        );
     }
 
     #[test]
