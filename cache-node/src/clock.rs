@@ -73,7 +73,8 @@ impl Clock {
         }
     }
 
-    /// The id of the machine's boot and the seconds since then, if the system tells them.
+    /// Returns the kernel's boot id and the machine's uptime in seconds. `None` for a test clock, or if
+    /// `/proc` does not provide them.
     pub(crate) fn boot(&self) -> Option<(String, u64)> {
         if matches!(self.0, Kind::Manual(_)) {
             return None;

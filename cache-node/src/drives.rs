@@ -7,14 +7,17 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Items that may return to memory before a key list has taken them. A list that falls further behind fails.
+/// How many notices of items that moved from flash back to memory may be queued for one key dump. A dump that
+/// falls further behind fails.
 const RETURNED_MAX: usize = 1 << 16;
 
 /// The node's flash files.
 pub(crate) struct Drives {
-    /// Each drive, after the total size in MiB up to and including it.
+    /// The flash drives, each with the running total of the drive sizes in MiB. These totals divide the keys
+    /// among the drives.
     drives: Vec<(u64, Flash)>,
-    /// The key lists in progress. They have passed the items in memory, or may have.
+    /// One channel per running key dump. It reports items that move from flash back to memory, which the dump
+    /// could otherwise miss.
     lists: Mutex<Vec<Sender<Listed>>>,
     has_lists: AtomicBool,
 }
@@ -54,7 +57,8 @@ impl Drives {
         })
     }
 
-    /// The drive of a key. The choice is part of the stored format.
+    /// Returns the flash drive that stores this key. The mapping must not change between releases, or saved
+    /// items would not be found.
     #[inline]
     pub(crate) fn of(&self, key: &[u8]) -> &Flash {
         let at = match &self.drives[..] {
@@ -75,7 +79,7 @@ impl Drives {
         self.iter().for_each(Flash::remove_all);
     }
 
-    /// The sums over all drives.
+    /// Returns the flash statistics, summed over all drives.
     pub(crate) fn figures(&self) -> Figures {
         let mut sum = Figures::default();
         for figures in self.iter().map(Flash::figures) {
@@ -89,7 +93,8 @@ impl Drives {
         sum
     }
 
-    /// Returns the items that go back to memory from now on. The channel closes if the receiver falls behind.
+    /// Subscribes a key dump to the items that move from flash back to memory. The channel closes if the
+    /// receiver falls behind.
     pub(crate) fn follow_returns(&self) -> Receiver<Listed> {
         let (sender, receiver) = channel(RETURNED_MAX);
         let mut lists = self.lists.lock();
@@ -99,7 +104,7 @@ impl Drives {
         receiver
     }
 
-    /// Notifies the key lists that this item is going back to memory.
+    /// Notifies the running key dumps that this item is moving from flash back to memory.
     pub(crate) fn note_return(&self, record: &Record) {
         if self.has_lists.load(Ordering::SeqCst) {
             let mut lists = self.lists.lock();

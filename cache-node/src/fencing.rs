@@ -1,5 +1,5 @@
-//! The connections of routers, by name and by epoch. Fencing a connection makes sure that it executes
-//! nothing more, so a write or an order that is still on its way cannot land late.
+//! Tracks router connections by name and epoch, and fences outdated ones. A fenced connection executes no
+//! more requests, so a delayed write cannot take effect late.
 //!
 //! A connection holds the lock of its [`Gate`] while it executes a batch. A fence holds the lock of the
 //! [`Registry`] while it waits for that gate, so a second fence cannot answer before the first. A connection

@@ -10,18 +10,21 @@ use flash::{Pending, Place, Read, Record};
 use crate::drives::Drives;
 use crate::store::Lookup;
 
-/// A round takes no further record once it has this many bytes. That is as much as is answered in one write, so a
-/// client that does not read its replies holds no records.
+/// Size limit of one batch of flash reads for a connection.
+///
+/// The replies to this many bytes are sent in one write, so a client that does not read its replies keeps no
+/// flash records in memory.
 const ROUND_BYTES: usize = 256 << 10;
 
-/// A longer record ends its round. It is copied when no shard is locked, and the replies are then sent.
+/// A flash record longer than this is the last in its batch of reads. It is copied into the reply while no
+/// shard is locked, and the replies are then sent.
 pub(crate) const LONG_RECORD_BYTES: usize = 128 << 10;
 
-/// What a connection has read from flash, and what it wants next.
+/// The records that a connection has read from flash, and those that its requests need next.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     wanted: RefCell<Round>,
-    /// The round that is being read, or was read last.
+    /// The batch of flash reads that is in progress, or that finished last.
     read: Vec<Fetch>,
 }
 
@@ -46,12 +49,13 @@ pub(crate) enum Fetched<'f> {
     Record(&'f Record),
     /// The read failed, was refused or was late, or the record has another key.
     Unreadable,
-    /// The request must wait for the next round.
+    /// The record has not been read yet, so the request must wait for the next batch of flash reads.
     NotYet,
 }
 
 impl Fetches {
-    /// Returns the key's record at `place` if it was read. Otherwise adds it to the next round, if that has room.
+    /// Returns the key's flash record at `place` if it has been read. Otherwise adds it to the next batch of
+    /// reads, unless that batch is full.
     pub(crate) fn get(&self, key: Lookup<'_>, place: Place) -> Fetched<'_> {
         let is_it = |fetch: &Fetch| fetch.hash == key.hash && fetch.place == place && *fetch.key == *key.key;
         if let Some(fetch) = self.read.iter().find(|fetch| is_it(fetch)) {
@@ -77,7 +81,7 @@ impl Fetches {
         self.wanted.borrow().bytes > 0
     }
 
-    /// Starts the wanted reads. Ready when all have ended.
+    /// Starts the flash reads that the connection's requests need. Returns `Ready` when all have finished.
     pub(crate) fn poll(&mut self, drives: &Drives, task: &mut Context<'_>) -> Poll<()> {
         if self.is_waiting() {
             self.read = self.wanted.take().fetches;

@@ -19,7 +19,8 @@ const WRITE_BUFFER_SHARE: u64 = 16;
 const WRITE_BUFFER_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 /// The index of the items on flash may use at most the memory limit divided by this number.
 const INDEX_SHARE: u64 = 2;
-/// The index needs one part in this many more than it counts: for the allocator, and to grow until the store shrinks.
+/// Extra memory reserved for the flash index: its size divided by this number. It covers allocator overhead,
+/// and index growth until the store has shrunk.
 const INDEX_SLACK: u64 = 4;
 /// How long writes to flash are paused after a write error.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
@@ -27,7 +28,7 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
 /// Process supervisors kill a stopping service after 10 to 90 seconds.
 const LAST_WRITES: Duration = Duration::from_secs(7);
 const DAY_SECONDS: u64 = 86_400;
-/// The unused budget of this many seconds is kept for bursts.
+/// Unused flash write budget (`--flash-writes-per-day`) is saved for bursts, up to this many seconds' worth.
 const BUDGET_SAVED_SECONDS: u64 = 3_600;
 
 /// The settings of each flash file.
@@ -55,7 +56,8 @@ fn share(bytes: u64, part: u64, whole: u64) -> u64 {
     u64::try_from(u128::from(bytes) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(u64::MAX)
 }
 
-/// Gives the drives the budget of writes for `seconds`, if the node has one.
+/// Adds `seconds` worth of the `--flash-writes-per-day` budget to the drives, in proportion to their sizes.
+/// Does nothing if no limit is configured.
 pub(crate) fn allow_writes(drives: &Drives, config: &Config, seconds: u64) {
     let Some(per_day) = config.flash_writes_per_day_bytes else {
         return;
@@ -72,7 +74,8 @@ pub(crate) fn allow_writes(drives: &Drives, config: &Config, seconds: u64) {
 /// The part of a memory limit of `bytes` that the flash tier leaves for the store.
 pub(crate) fn store_limit(drives: &Drives, bytes: u64) -> u64 {
     let index = drives.figures().index_bytes;
-    // The buffers count with a fixed size. They are full only for moments, and evicting for them would fill them more.
+    // Reserve a fixed size for the flash write buffers instead of their current use. They are full only
+    // briefly, and evicting items to make room for them would fill them further.
     let (low, high) = WRITE_BUFFER_BYTES;
     let count = drives.iter().count() as u64;
     let buffers = (bytes / WRITE_BUFFER_SHARE).clamp(low * count, high * count);

@@ -289,7 +289,7 @@ impl Node {
         if let Some(flash) = &self.flash {
             let bytes = self.memory_limit_bytes.load(Ordering::Relaxed);
             let limit = flash_tier::store_limit(flash, bytes);
-            // Skip small changes: they are not worth the cost.
+            // Leave the store's memory limit as it is if it would change by less than 1/128.
             if self.store.memory_limit().abs_diff(limit) > limit / 128 {
                 self.store.set_memory_limit(limit);
             }

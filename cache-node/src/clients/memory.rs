@@ -67,8 +67,8 @@ pub(crate) struct ConnectionMemory {
     making_room: Mutex<()>,
 }
 
-/// Clients are closed until one part in this many of the budget is free, so that the limit is not hit again
-/// at once.
+/// When the connection memory limit is exceeded, clients are closed until the limit divided by this number is
+/// free, so that it is not hit again at once.
 const FREED_SHARE: usize = 8;
 
 impl ConnectionMemory {

@@ -10,9 +10,10 @@ use super::{ConfigError, bad};
 /// The name of the flash file inside the `--flash` folder.
 const FILE: &str = "items.flash";
 
-/// Each drive has eleven threads.
+/// Maximum number of flash drives per node. It is limited because each drive needs eleven threads.
 const DRIVES_MAX: usize = 32;
-/// The sizes that one path may have. More than 2 TiB are divided into several files.
+/// The allowed size range of one `--flash` or `ext_path` value. A size above 2 TiB is split into several
+/// files.
 const SIZES_BYTES: RangeInclusive<u64> = *flash::SIZES_BYTES.start()..=64 << 40;
 
 /// The location and size of the file in which the flash tier stores items.
@@ -25,7 +26,8 @@ pub struct FlashFile {
 }
 
 impl FlashFile {
-    /// The files that hold this size: the file itself, and above 2 TiB further ones with the suffixes `.1`, `.2`, …
+    /// Splits the configured size evenly into flash files of at most 2 TiB. The first file has the configured
+    /// path, and the others add the suffixes `.1`, `.2`, …
     pub(super) fn pieces(&self) -> impl Iterator<Item = Self> {
         let count = self.size_bytes.div_ceil(*flash::SIZES_BYTES.end()).max(1);
         (0..count).map(move |number| Self {
@@ -49,7 +51,7 @@ impl FlashFile {
                 .map(|text| Self::in_folder(text))
                 .collect::<Result<_, _>>()?,
         };
-        // The file of settings and the command line may both name a drive.
+        // Remove duplicates, because the configuration file and the command line may name the same drive.
         all.dedup();
         if all.len() > DRIVES_MAX {
             return Err(bad(

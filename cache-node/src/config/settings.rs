@@ -13,7 +13,8 @@ use super::tls::RawTls;
 use super::{Config, ConfigError, Gossip, LogFormat, MEMORY_MAX, OverLimit, Protocol, UnixSocket, bad};
 use crate::ttl::JitterMode;
 
-/// With this budget of a day, the budget of an hour fits several of the largest records.
+/// The minimum of `--flash-writes-per-day`, in bytes. One hour's share of it still fits several of the
+/// largest flash records.
 const FLASH_WRITES_MIN: u64 = 1 << 30;
 
 /// The headings of `--help`.
@@ -262,7 +263,8 @@ pub(super) struct Settings {
     #[arg(long, value_name = "TIME", help_heading = heading::PROCESS, hide_short_help = true)]
     drain_timeout: Option<String>,
 
-    // Switches have names of their own on the command line. The rest are options of `-o`.
+    // The following fields are not parsed by clap here. They are set from separate command line switches, or
+    // from options of `-o`.
     #[arg(skip)]
     pub(super) verbosity: Option<u8>,
     #[arg(skip)]

@@ -115,7 +115,8 @@ impl Context<'_> {
         &self.node.store
     }
 
-    /// Whether the last command has met an item on flash, and must be executed again when that has been read.
+    /// Whether the last command needs an item that is on flash, and must be executed again once the item has
+    /// been read.
     #[inline]
     pub(crate) fn must_wait(&self) -> bool {
         self.fetches.is_some_and(Fetches::is_waiting)

@@ -9,10 +9,11 @@ use super::Context;
 use crate::fetches::{Fetched, Fetches};
 use crate::store::{Change, Item, Lookup, Read, StoreError, Updated};
 
-/// How often a command takes an item back into memory, if other clients push it out before the command runs.
+/// Maximum number of times that one command copies its item from flash into memory. Other clients' writes may
+/// evict the item again before the command runs.
 const RESTORES_MAX: usize = 8;
 
-/// Why a command has no result.
+/// Why a command did not complete: the store returned an error, or the item must first be read from flash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Failure {
     Store(StoreError),
@@ -20,7 +21,7 @@ pub(crate) enum Failure {
     OnFlash,
 }
 
-/// The decision of [`Context::update_with`]. It is called at most once.
+/// The callback with which [`Context::update_with`] chooses the change to an item. It is called at most once.
 pub(super) type Decide<'d, 'c, R> = &'d mut dyn FnMut(Option<Item<'_>>) -> (Change<'c>, Option<R>);
 
 impl Context<'_> {
@@ -82,7 +83,8 @@ impl Context<'_> {
         })
     }
 
-    /// Like [`Self::update`]. `run` passes the decision to the store.
+    /// Updates an item in memory or on flash, like [`Self::update`]. The caller supplies `run`, which calls
+    /// the store's update method with the given callback.
     #[inline(never)]
     pub(super) fn update_with<'c, R>(
         &self,

@@ -1,5 +1,8 @@
-//! A note that the node has served without a flash file (`--flash-optional`). It lies beside the file's folder, and
-//! in it, because either may be hidden or missing when the drive is back.
+//! Marker files which record that the node has served without a flash file (`--flash-optional`), so the items
+//! in that file are outdated.
+//!
+//! A marker is written both in the flash folder and beside it, because either place may be hidden or missing
+//! when the drive is mounted again.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
@@ -8,13 +11,15 @@ use std::path::{Path, PathBuf};
 use atomic_file::Survives;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The places where a note about this file may be, the nearest first.
+/// Returns the possible paths of the marker that declares this flash file outdated: one in each ancestor
+/// folder, the nearest first.
 fn places(file: &Path) -> impl Iterator<Item = PathBuf> {
     let name = format!(".hearth-outdated-{:016x}", xxh3_64(file.as_os_str().as_bytes()));
     file.ancestors().skip(1).map(move |folder| folder.join(&name))
 }
 
-/// Writes the note into the two nearest folders that exist. Returns whether one of them took it.
+/// Marks the flash file as outdated by writing a marker into its two nearest existing ancestor folders.
+/// Returns whether at least one write succeeded.
 pub(super) fn note(file: &Path) -> bool {
     let text = format!("The items in {} are outdated.\n", file.display());
     let places = places(file).filter(|note| note.parent().is_some_and(Path::is_dir));
@@ -26,7 +31,7 @@ pub(super) fn is_noted(file: &Path) -> bool {
     places(file).any(|note| note.symlink_metadata().is_ok())
 }
 
-/// Removes the notes, once the file's old items are gone.
+/// Removes the markers that declare this flash file outdated. Call it once the file's old items are gone.
 pub(super) fn forget(file: &Path) {
     for note in places(file) {
         let _most_do_not_exist = fs::remove_file(note);

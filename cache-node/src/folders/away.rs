@@ -8,15 +8,18 @@ const CLOCK_SLACK_SECONDS: u64 = 10;
 /// A point in time, by the wall clock and by the time since the machine booted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Moment {
-    /// Unix seconds.
+    /// The wall clock time, in Unix seconds.
     pub(crate) wall: u64,
-    /// The id of this boot, and the seconds since.
+    /// The kernel's boot id and the machine's uptime in seconds, if known.
     pub(crate) boot: Option<(String, u64)>,
 }
 
 impl Moment {
-    /// The seconds from `earlier` to this moment, or `None` if the clocks do not tell. If the two clocks differ the
-    /// longer time counts, because an item may expire early but not late.
+    /// Returns the seconds since `earlier`, or `None` if that is unknown because the wall clock went back
+    /// across a reboot.
+    ///
+    /// If the wall clock and the uptime disagree, the longer time counts, because an item may expire early
+    /// but not late.
     pub(super) fn since(&self, earlier: &Self) -> Option<u64> {
         let by_wall = self.wall.saturating_sub(earlier.wall);
         match (&self.boot, &earlier.boot) {

@@ -163,7 +163,8 @@ fn lock_drives(config: &Config) -> Result<Vec<Locked>, OpenError> {
 
 /// Decides which of the saved items in `found` may be served at `moment`.
 fn judge(config: &Config, persist: Option<&PersistDir>, found: &[Found], moment: &Moment) -> Trust {
-    // A reboot empties a tmpfs. That hides nothing, if the node cannot have served without its drives.
+    // A reboot empties a `--persist` folder on tmpfs. The items on flash can still be trusted, unless
+    // `--flash-optional` allowed the node to serve without its drives in the meantime.
     let was_rebooted =
         persist.is_some_and(PersistDir::is_in_memory) && found[0] == Found::Blank && !config.flash_optional;
     let trust = Trust::decide(found, |stop, member| {
@@ -189,7 +190,8 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     moment: &Moment,
     start: impl Fn(Locked) -> Result<Flash, OpenError>,
 ) -> Result<Opened, E> {
-    // Everything is locked before anything is used up, so that a refused start loses nothing.
+    // Lock all folders and flash files before loading any. Saved items can be loaded only once, so a start
+    // that failed on a lock later would lose them.
     let mut persist = config.persist.as_deref().map(PersistDir::lock).transpose()?;
     let locked = lock_drives(config).map_err(FolderError::Flash)?;
     let (in_memory, mut on_flash) = folders_of(config);
@@ -252,7 +254,8 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         }
     }
     if let Some(stop) = stop.filter(|_stop| !has_memory) {
-        // The saved memory would have had these.
+        // No memory image was restored, so take the highest cas unique and any pending `flush_all` from the
+        // shutdown record.
         store.continue_after_cas(stop.cas_max);
         if let Some(seconds) = stop.flush_in_seconds {
             let at = UnixSeconds(now.0 + u64::from(seconds).saturating_sub(away));
@@ -270,7 +273,8 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         is_restored,
     };
     for folder in in_memory.iter().chain(&on_flash) {
-        // The saved files are used up, which shows this start too. So a full disk need not prevent it.
+        // Only warn if the stamp file cannot be written, as on a full disk. Loading has invalidated the saved
+        // files, so the next start can still see that the folder was used.
         if let Err(error) = folder.stamp(identity, None) {
             warn!(%error, "the node may not be able to save its items either");
         }
@@ -293,7 +297,8 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
     let (in_memory, on_flash) = folders_of(config);
     let (at, wall) = (store.seconds(now), UnixSeconds(moment.wall));
     let mut stop = Stop {
-        // The highest bit tells the number from a time.
+        // Set the highest bit, so that this random id cannot be mistaken for the shutdown time that earlier
+        // releases stored in its place.
         nonce: rand::random::<u64>() | 1 << 63,
         folders: Vec::new(),
         layout: layout_of(config),
@@ -303,7 +308,8 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
         cas_max: store.cas_max(),
     };
     if let Some(drives) = flash {
-        // With `--persist`, the items in memory are saved there. Without it, `--flash-optional` trusts no saved item.
+        // Copy the items in memory to flash only if that is useful. With `--persist` they are saved in that
+        // folder. With `--flash-optional` alone, the next start discards all saved items.
         if persist.is_none() && !config.flash_optional {
             flash_tier::take_all(store, drives, at);
         }

@@ -1,4 +1,5 @@
-//! The file that says whose items a folder holds, and which other folders were saved with it.
+//! The stamp file in each `--persist` or flash folder. It identifies the cache contents in the folder, and
+//! lists the other folders saved by the same shutdown.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read as _};
@@ -69,9 +70,9 @@ pub(super) struct Stop {
     /// The sizes of the flash files in MiB.
     pub(super) layout: Vec<u64>,
     pub(super) moment: Moment,
-    /// The same moment on the clock by which the records on flash expire.
+    /// The time of the shutdown on the flash tier's own clock, by which its records expire.
     pub(super) flash_time: u32,
-    /// The rest of the delay of a `flush_all`.
+    /// The seconds that were left at shutdown until a delayed `flush_all` takes effect, if one was pending.
     pub(super) flush_in_seconds: Option<u32>,
     pub(super) cas_max: u64,
 }

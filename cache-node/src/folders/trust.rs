@@ -1,7 +1,9 @@
-//! Decides whether saved items may be served. They may if the folders show that no node has served since.
+//! Decides at startup whether saved items may be served. They may if the folders show that no node has served
+//! since they were saved.
 //!
-//! A node that serves has replaced the stamp in each of its folders, and has used up their saved files. So all
-//! folders of the last stop must still have its stamp and its files, and no other folder may show later use.
+//! A node that starts serving replaces the stamp file in each of its folders and invalidates their saved
+//! files. So every folder of the last clean shutdown must still have that shutdown's stamp and files, and no
+//! other folder may show later use.
 
 use super::stamp::{Folder, Saved, Stamp, Stop};
 
@@ -110,7 +112,10 @@ pub(super) enum Doubt {
 }
 
 impl Trust {
-    /// `found` has the node's folders. `is_unused` is asked about each other folder of the last stop, by its number.
+    /// Decides which saved items may be restored, given the state of the node's folders in `found`.
+    ///
+    /// The last shutdown may have saved other folders too. `is_unused` gets the index of each, and returns
+    /// whether no node has used it since.
     pub(super) fn decide(found: &[Found], is_unused: impl Fn(&Stop, usize) -> bool) -> Self {
         let stamped = found.iter().filter_map(|found| match found {
             Found::Stamped {
@@ -165,7 +170,8 @@ impl Trust {
     }
 }
 
-/// Whether this is folder number `member` of `stop`, and still as the stop left it.
+/// Whether `found` is folder number `member` of those that the shutdown `stop` saved, and is unchanged since
+/// then.
 pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
     found.member_of(stop) == Some(member)
 }
@@ -174,7 +180,7 @@ pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
 mod tests {
     use super::*;
 
-    /// Folder `member` of a stop with `folders` folders.
+    /// Builds a test folder as a clean shutdown leaves it: number `member` of `folders` saved folders.
     fn stamped(id: u64, generation: u64, member: usize, folders: usize) -> Found {
         let stop = Stop {
             nonce: id * 100 + generation,

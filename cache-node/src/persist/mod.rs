@@ -232,11 +232,11 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
         .map_err(|error| PersistError::new(path, "write to the folder", error.into()))
 }
 
-/// The bytes of a superblock, and its time if they can be read.
+/// The raw bytes of a saved store's superblock, and the time of the save if the bytes can be parsed.
 type Peeked = (Vec<u8>, Option<UnixSeconds>);
 
-/// Reads a folder's superblock and its time without using up the saved store. Returns `None` if no node has used
-/// the folder.
+/// Reads the superblock and save time of the store saved in a folder, without invalidating that store.
+/// Returns `None` if no node has used the folder.
 pub(crate) fn peek(path: &Path) -> Result<Option<Peeked>, Refusal> {
     Ok(superblock_bytes(&Dir::open(path)?)?.map(|bytes| {
         let saved_at = Superblock::from_bytes(&bytes).ok().map(|found| found.saved_at);

@@ -464,7 +464,7 @@ fn stored(number: u32) -> (Vec<u8>, u32, Option<u64>) {
     };
     let value = format!("{number}:").repeat(len).into_bytes()[..len].to_vec();
     let flags = [0, 1, 32, u32::MAX][number as usize % 4];
-    // The last one is an absolute time five years ahead.
+    // The five-year TTL was sent to the node as an absolute Unix time.
     let ttl = [None, Some(86_400), Some(5 * 365 * 86_400)][number as usize % 3];
     (value, flags, ttl)
 }

@@ -8,12 +8,14 @@
 const BUCKETS: usize = 320;
 const BUCKETS_PER_DOUBLING: f64 = 8.0;
 const FIRST_DISTANCE: f64 = 1024.0;
-/// A bucket's own gets count as much as its neighbour's hit rate when it has this many.
+/// Smooths the hit rate of reuse distance buckets with few samples: the previous bucket's rate is mixed in
+/// with the weight of this many sampled gets.
 const PRIOR_GETS: f64 = 2.0;
-/// Sampled gets beyond the store's capacity that show how the store treats such distances.
+/// Minimum number of sampled gets with a reuse distance above the store's capacity. With fewer, the forecast
+/// assumes that such gets miss.
 const FAR_GETS_MIN: f64 = 10.0;
 
-/// Whether a key was read again before. Stores keep such keys longer than new ones.
+/// Whether a key is new or has already been read again. The store keeps keys that were read again for longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
     New,
@@ -41,11 +43,12 @@ pub(super) struct Curve {
     pub(super) hits: f64,
     /// The unweighted number of sampled gets.
     pub(super) seen: f64,
-    /// `BUCKETS` for each [`Standing`].
+    /// The reuse distance histogram. It has `BUCKETS` buckets for each [`Standing`]: new keys, and keys that
+    /// were read again.
     buckets: Box<[Bucket]>,
 }
 
-/// The position of a distance among the buckets, with a fraction.
+/// Converts a reuse distance in bytes to a fractional index into the histogram's buckets.
 fn position(distance: f64) -> f64 {
     (distance / FIRST_DISTANCE).max(1.0).log2() * BUCKETS_PER_DOUBLING
 }
@@ -115,7 +118,8 @@ impl Curve {
                     let at = (f64::from(at) - shift).max(0.0);
                     let (near, far) = (rates[index(at)], rates[index(at + 1.0)]);
                     let change = near + (far - near) * at.fract() - today;
-                    // Only gets that missed can gain, and only those that hit can lose.
+                    // A higher predicted hit rate turns some of the bucket's misses into hits, and a lower
+                    // one turns some of its hits into misses.
                     *gained += match change {
                         ..0.0 => f64::from(bucket.hits) * change / today,
                         _ => f64::from(bucket.gets - bucket.hits) * change / (1.0 - today).max(1e-9),
@@ -131,12 +135,14 @@ impl Curve {
         gained.into_iter().zip(factors).map(possible).collect()
     }
 
-    /// The hit rate at each distance. A bucket with few gets continues the rate of the one before it.
+    /// Estimates the hit rate for each reuse distance bucket. A bucket with few gets takes most of its rate
+    /// from the previous bucket.
     fn hit_rates(&self, buckets: &[Bucket], capacity: f64) -> Vec<f64> {
         let weight = (self.gets / self.seen).max(1.0);
         let full = index(position(capacity).round());
         let far: f32 = buckets[full..].iter().map(|bucket| bucket.gets).sum();
-        // If the store keeps a fixed part of a larger set of keys, its hit rate falls with the distance.
+        // Beyond the store's capacity, expect the hit rate to halve when the reuse distance doubles, as it
+        // does if the store keeps a fixed part of a larger set of keys.
         let beyond = match f64::from(far) >= FAR_GETS_MIN * weight {
             true => (-1.0 / BUCKETS_PER_DOUBLING).exp2(),
             false => 0.0,
@@ -175,8 +181,10 @@ mod tests {
 
     const CAPACITY: f64 = 1e8;
 
-    /// The hit rates at half, the same and twice the memory. `hits` says whether a distance hits today. All
-    /// distances are multiples of the capacity.
+    /// Simulates gets and returns the forecast hit rates at half, the same and twice the memory.
+    ///
+    /// `distances` are reuse distances in multiples of the store's capacity. `hits` says whether a get hits
+    /// with the current memory.
     fn hit_rates(distances: std::ops::Range<f64>, hits: impl Fn(f64, u32) -> bool) -> Vec<f64> {
         let mut curve = Curve::new();
         for get in 0..10_000 {

@@ -25,8 +25,8 @@ const SAMPLES_MAX: usize = 8192;
 /// Number of positions in the tree that orders sampled keys by last access. Each access takes a new position,
 /// and when they run out the keys are renumbered.
 const PLACES: usize = 2 * SAMPLES_MAX;
-/// At first, one key in `SHARE_MIN` to `SHARE_MAX` is sampled: as many as take `SAMPLE_BYTES` of the memory.
-/// A small store has too few items for a lower rate.
+/// Bounds of the initial sampling rate of one key in N, where N is the memory limit divided by
+/// `SAMPLE_BYTES`. A small store has few items, so it samples a larger share.
 const SHARE_MIN: u32 = 16;
 const SHARE_MAX: u32 = 256;
 const SAMPLE_BYTES: u64 = 4 << 20;
@@ -38,8 +38,10 @@ const PREFIX_LEN_MAX: usize = 64;
 const HORIZON: f64 = 8.0;
 /// Half-life of a sample's weight: a read from an hour ago counts a quarter.
 const HALF_LIFE_SECONDS: u64 = 1800;
-/// The estimate for autoscalers has two windows, and forgets what came before. A window lasts this long, and
-/// on a quiet node until it has `RECENT_GETS`. Fading would not do: a trace of the peak keeps a pool large.
+/// The length of each of the two time windows on which the recent forecast for autoscalers is based.
+///
+/// On a quiet node, a window lasts until it has `RECENT_GETS` sampled gets. Older samples are dropped instead
+/// of decayed, because the remainder of a traffic peak would keep a pool large.
 const RECENT_SECONDS: f64 = 30.0;
 const RECENT_GETS: f64 = 300.0;
 /// Minimum number of sampled gets for an estimate.
@@ -60,7 +62,7 @@ pub(crate) struct Held {
     pub(crate) expires: Option<Seconds>,
 }
 
-/// The traffic that an estimate is based on.
+/// The period of past traffic on which a hit rate forecast is based.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Period {
     Hour,
@@ -87,10 +89,11 @@ struct Sampled {
     next: usize,
     /// The total size in bytes of the items that the store holds when it is full.
     capacity_bytes: f64,
-    /// The sampled gets since the last refresh, which adds them to `hour` and `minute`.
+    /// The gets sampled since the last periodic refresh. The next refresh adds them to the statistics of the
+    /// last hour and the last minute.
     pending: Curve,
     hour: Window,
-    /// The window that is being filled, and the one before it.
+    /// The sampled gets of about the last minute, in two time windows: the current one and the previous one.
     minute: [Window; 2],
     prefixes: Vec<(Box<[u8]>, Curve)>,
     refreshed_at: u64,

@@ -286,7 +286,8 @@ fn reply_to(status: Status, not_stored: Reply) -> Reply {
         Status::NotStored => not_stored,
         Status::NonNumeric => Reply::NonNumeric,
         Status::TooLarge => Reply::TooLarge,
-        // The reply to a request that must wait is discarded.
+        // The client never sees the reply for `OnFlash`: it is discarded, and the request runs again after
+        // the flash read.
         Status::OutOfMemory | Status::OnFlash => Reply::OutOfMemory,
     }
 }

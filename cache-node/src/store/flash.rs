@@ -12,15 +12,15 @@ use super::{ScanCursor, Store};
 use crate::clock::Stopwatch;
 use crate::drives::Drives;
 
-/// One read in this many takes a long value back into memory. Most long values are not read again soon, and each
-/// pushes out many others.
+/// A long value on flash is copied back into memory on only one read in this many. Most long values are not
+/// read again soon, and each evicts many other items.
 const LONG_VALUE_READS: u32 = 4;
 
 /// What an orderly stop has copied from memory to flash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Copied {
     pub(crate) items: u64,
-    /// Whether the time ran out.
+    /// Whether the time limit for copying items to flash ran out.
     pub(crate) is_late: bool,
 }
 
@@ -48,7 +48,8 @@ impl Store {
         self.tier.as_ref().map_or(Seconds(0), |tier| tier.seconds(at))
     }
 
-    /// Like [`get`](Self::get), but returns the place and `visit` itself if the item is only on flash.
+    /// Looks up a key like [`get`](Self::get). If the item is only on flash, returns its location there and
+    /// hands `visit` back uncalled.
     pub(crate) fn get_or_find<R, V: FnOnce(Option<Item<'_>>) -> R>(
         &self,
         key: Lookup<'_>,
@@ -83,7 +84,8 @@ impl Store {
         self.tier.as_ref()?.view(record, now)
     }
 
-    /// Notes that a client was answered from this record. The item usually returns to memory.
+    /// Handles a read that was answered from this flash record. In most cases it copies the item back into
+    /// memory.
     pub(crate) fn note_read(&self, key: Lookup<'_>, place: Place, record: &Record, now: Seconds, read: Read) {
         let is_access = matches!(read, Read::Plain | Read::WithCas);
         let is_short = record.value().len() <= LOCKED_COPY_BYTES_MAX;
@@ -116,7 +118,8 @@ impl Store {
         });
     }
 
-    /// Notifies the flash tier of the items that are in memory too. The index of an earlier release does not say so.
+    /// Tells the flash tier which of its items are also in memory. A flash index saved by an earlier release
+    /// lacks this information.
     pub(crate) fn note_copies(&self, now: Seconds) {
         let Some(tier) = &self.tier else { return };
         let mut next = Some(ScanCursor::default());
@@ -152,15 +155,18 @@ impl Store {
             .for_each(|shard| shard.0.lock().continue_after_cas(cas));
     }
 
-    /// Copies the items in memory to flash, those that are read most first. It ends after `patience`, or when
-    /// further items would replace the first. The store must no longer be in use.
+    /// Copies the items in memory to flash at shutdown, the most often read first. The store must no longer
+    /// be in use.
+    ///
+    /// Copying ends after the time `patience`, or when more items would overwrite the first ones.
     pub(crate) fn write_to_flash(&self, now: Seconds, patience: Duration) -> Copied {
         let (watch, mut copied) = (Stopwatch::start(), Copied::default());
         let Some(tier) = &self.tier else { return copied };
         let (flash, memory) = (tier.drives.figures(), self.counters());
         let mean_bytes = memory.item_bytes / memory.items.max(1) + RECORD_BYTES;
         let needed_bytes = memory.items.saturating_sub(flash.copies) * mean_bytes;
-        // The oldest records are about to be replaced, and some are the copies of items that are read often.
+        // If these writes will overwrite the oldest flash records, write often-read items again even if they
+        // are on flash already. Their old records could be among those overwritten.
         let renews = needed_bytes > 0 && flash.used_bytes + needed_bytes + SPARE_BYTES > flash.size_bytes;
         let mut room_bytes = (flash.size_bytes - flash.size_bytes / 16).saturating_sub(SPARE_BYTES);
         for worth in [Worth::High, Worth::Some, Worth::Unknown] {
@@ -197,7 +203,8 @@ impl Store {
     }
 }
 
-/// The bytes of a record beside its key and value, with the mean padding.
+/// The overhead of a flash record beyond its key and value: 44 bytes of header and checksum, plus the mean
+/// padding.
 const RECORD_BYTES: u64 = 44 + 32;
-/// The part of the tier that segments need which are not full.
+/// Flash space set aside for segments that are only partly filled.
 const SPARE_BYTES: u64 = 3 << 20;

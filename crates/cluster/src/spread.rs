@@ -24,12 +24,13 @@ impl Default for Spread {
 }
 
 impl Spread {
-    /// Whether this is one copy without zones.
+    /// Whether the pool has the default settings: one copy of each key, and no zones.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether both give each key the same owners. With one copy, zones do not matter.
+    /// Whether these copy and zone settings place every key on the same servers as `other`. With one copy,
+    /// zones do not matter.
     pub fn places_like(&self, other: &Self) -> bool {
         self.copies == other.copies && (self.copies == 1 || self.zones == other.zones)
     }

@@ -277,7 +277,8 @@ impl ResizeRecord {
         distrusted
     }
 
-    /// Whether all servers are already marked as [`Self::distrusted`] would mark them.
+    /// Whether the record already marks every server as possibly holding a stale value of any key, as
+    /// [`Self::distrusted`] does.
     pub fn is_distrusted(&self) -> bool {
         let mut all = addresses(&self.old);
         all.extend(addresses(&self.new));

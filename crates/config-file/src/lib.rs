@@ -55,7 +55,7 @@ pub fn params(
         ("num-proxies", json!(threads)),
         ("router-name", json!("router")),
         ("service-name", json!("router")),
-        // mcrouter's name for the protocol that is routed.
+        // mcrouter sets this parameter to the name of the protocol that it routes.
         ("router-info-name", json!("Memcache")),
     ];
     own.into_iter()

@@ -1,4 +1,5 @@
-//! A pool without a change: cleans its servers, and begins the change that is wanted.
+//! Handles a pool with no server list change in progress: deletes stale items from its servers, and starts
+//! the next requested change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -207,7 +208,8 @@ fn is_cleaned(round: &mut Round<'_>, order: Cleaning, may_stay_down: bool) -> bo
     }
 }
 
-/// What becomes of the items on a server that the pool has never had.
+/// How a server list change treats the existing items on a server that is new to the pool: keep them, delete
+/// them, or wait.
 enum Stranger {
     Stays(Option<String>),
     IsEmptied,
@@ -270,7 +272,8 @@ fn fence(round: &Round<'_>, record: &PoolRecord, want: &Want, probes: &Probes<'_
     let hash = want.hash.clone().unwrap_or_else(|| record.hash.clone());
     let mut ring = record.fence(hash, want.servers.clone(), want.from.clone());
     ring.found.clone_from(&want.found);
-    // Proxies may lead to the same servers, so that a key has nowhere to move.
+    // Skip copying items if the change was aborted too often, or if a server is a proxy. Two proxies may lead
+    // to the same backend, so an item's source and target could be the same.
     let is_stuck = record.withdrawn >= FENCES_MAX && !has_copies(record, want);
     ring.cold = want.cold || is_stuck || probes.have_proxy();
     if changes(round) > 0 {
@@ -281,7 +284,8 @@ fn fence(round: &Round<'_>, record: &PoolRecord, want: &Want, probes: &Probes<'_
         old_hash: (ring.hash != record.hash).then(|| record.hash.clone()),
         spread: want.spread_after(record),
         old_spread: record.spread.clone(),
-        // If an operator aborts this change, it must not begin again.
+        // Record the configured number of copies as handled now, so that the change does not start again if
+        // an operator aborts it.
         configured_copies: match want.from == wishes::CONFIGURATION {
             true => Some(want.spread_after(record).copies).filter(|copies| *copies > 1),
             false => record.configured_copies,

@@ -10,40 +10,44 @@ use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
 use crate::round::Round;
 
-/// After this many aborted attempts, a change of servers is not aborted again. With one copy it runs without copying
-/// items, and then need not wait for requests in flight. With several copies it waits for them.
+/// Maximum number of times that a server list change is aborted because requests in flight did not finish.
+///
+/// After that, a pool with one copy of each key changes without copying items, and so need not wait for those
+/// requests. A pool with several copies waits for them.
 pub(crate) const FENCES_MAX: u32 = 3;
 /// The delay before a failed copy of items to their new servers is retried.
 const COPY_REST: Duration = Duration::from_secs(1);
-/// How long a copy may keep failing while another change waits.
+/// How long copying items to their new servers may keep failing while another server list change waits.
 const FAILING_MAX: Duration = Duration::from_secs(10);
 /// How long the copy phase (`pull`) lasts if a server cannot list its keys or accept copies. Meanwhile, items
 /// are copied when clients read them.
 const STAYS_OPEN: Duration = Duration::from_secs(60);
 const GO_ON_COLD: &str = r#"To go on without these items, send the same list with "how": "cold""#;
 
-/// Whether the request `want` places keys in another way than the pool's record.
+/// Whether the request `want` would change the pool's key placement: its servers, hash scheme, copies or
+/// zones.
 pub fn differs(want: &Want, record: &PoolRecord) -> bool {
     want.servers != record.new
         || want.hash.as_ref().is_some_and(|hash| *hash != record.hash)
         || !want.spread_after(record).places_like(&record.spread)
 }
 
-/// Whether a key has several owners, now or after `want`.
+/// Whether the pool stores each key on several servers, now or once the request `want` takes effect.
 pub(crate) fn has_copies(record: &PoolRecord, want: &Want) -> bool {
     record.has_copies() || want.spread_after(record).copies > 1
 }
 
-/// How far the items of a change are copied.
+/// The progress of copying items to their new servers during a server list change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Copied {
     NotYet,
-    /// The change goes on, although items are left.
+    /// Some items were not copied, but the server list change continues without them.
     Partly,
     All,
 }
 
-/// Takes the next step of a change. `is_watched` says whether the record knows what each server holds.
+/// Takes the next step of a server list change in progress. `is_watched` says whether the pool's record is up
+/// to date on which servers hold all their copies.
 pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, is_watched: bool) {
     let (record, view) = (&seen.record, round.view);
     let want = view.wants.get(pool).map(|want| &want.record);
@@ -61,7 +65,8 @@ pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, 
     };
     let is_patient = record.has_copies() && record.withdrawn >= FENCES_MAX;
     let progress = Progress {
-        // With copies, an unfinished request could leave an old value that a read then copies to a new owner.
+        // A pool with several copies also waits for requests in flight. One of them could leave a stale value
+        // that a read then copies to the key's new server.
         heard: are_listed && view.is_heard(seen.revision) && (confirmed || !record.has_copies()),
         confirmed,
         copied: copied != Copied::NotYet,
@@ -106,7 +111,8 @@ fn enter(
             next.spread = old_spread;
         }
         if seen.record.has_copies() {
-            // The former lists do not say which copies a server had.
+            // Drop the pool's earlier server lists. With several copies per key, they do not show which keys
+            // a server held.
             next.ring.former = None;
         }
         if !next.has_copies() {
@@ -121,7 +127,8 @@ fn enter(
     round.write(("ring", pool), seen.revision, &next);
 }
 
-/// Keeps copying items from the old servers, if it `may_begin`.
+/// Schedules the jobs that copy items from the old servers to the new ones, and returns their progress. No
+/// job runs unless `may_begin` is true.
 fn copy(
     round: &mut Round<'_>,
     pool: &str,
@@ -156,7 +163,8 @@ fn copy(
             targets: targets.clone(),
         };
         let rest = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_)).then_some(COPY_REST);
-        // A source that missed its probe is taken for dead only if it still fails a moment later.
+        // An old server that failed its probe counts as dead only if copying from it still fails after the
+        // retry delay.
         let has_failed_again = |(_, ended): &(_, Instant)| *ended >= began + COPY_REST;
         let is_dead =
             record.silent.contains(&source) && round.seen.outcomes.get(&job).is_some_and(has_failed_again);
@@ -187,7 +195,8 @@ fn copy(
             }
         };
     }
-    // The items of a server that leaves must not depend on a target that is down.
+    // Delay the change if the leaving servers hold the only full copy, and all new servers of some key are
+    // down. That key's item would be lost.
     let is_stranded = !is_needed.is_empty() && !survives(record, &targets.silent);
     if is_stranded {
         round.delay(format!(
@@ -203,7 +212,8 @@ fn copy(
     }
 }
 
-/// The full servers that leave, if the servers that stay do not hold a full copy.
+/// Returns the leaving servers that hold all their items, if the remaining servers lack a copy of some key.
+/// Empty for a pool with one copy per key.
 fn leaving_with_the_only_copy(record: &PoolRecord) -> BTreeSet<String> {
     let staying = addresses(&record.new);
     let had_copies = record.is_replicated() || record.old_spread.copies > 1;
@@ -217,7 +227,8 @@ fn leaving_with_the_only_copy(record: &PoolRecord) -> BTreeSet<String> {
     full.collect()
 }
 
-/// Whether every key has a new owner that is not `silent`.
+/// Whether every key has at least one server in the new list that is not among the unresponsive servers
+/// `silent`.
 fn survives(record: &PoolRecord, silent: &BTreeSet<String>) -> bool {
     let mut filled = record.with(record.advanced());
     filled

@@ -32,7 +32,8 @@ pub(crate) fn of_record(pool: &str, record: &PoolRecord, address: &str) -> Optio
     })
 }
 
-/// Keeps a cleaning running until it is done, and returns its last outcome.
+/// Schedules a job that deletes a server's stale items, retries it until it succeeds, and returns its last
+/// outcome.
 pub(crate) fn need<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Option<&'r Outcome> {
     let rest = match cleaning.of {
         Items::Unproven => UNPROVEN_REST,

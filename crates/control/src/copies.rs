@@ -27,13 +27,13 @@ const REFUSED_REST: Duration = Duration::from_secs(600);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Copies {
     pub wanted: usize,
-    /// The fewest copies that any key has on servers that are full.
+    /// The lowest number of copies that any key has, counting only servers that respond and need no refill.
     pub full: usize,
 }
 
 impl Copies {
-    /// Counts the copies on the full servers for which `counts` is true. While items are copied to a new list of
-    /// servers, it counts those of the old list.
+    /// Counts a pool's copies per key on the servers that need no refill and that `counts` accepts. During a
+    /// resize it uses the old server list until the items are copied.
     pub fn of(record: &PoolRecord, counts: impl Fn(&Server) -> bool) -> Self {
         let (servers, spread) = match record.phase {
             Phase::Fence | Phase::Pull => (&record.old, &record.old_spread),
@@ -65,7 +65,8 @@ pub(crate) fn is_full(record: &PoolRecord, address: &str) -> bool {
     contents.is_some_and(|contents| contents.is_full && !contents.is_silent)
 }
 
-/// Whether all routers can follow a change of a pool with copies. If not, the decision names the others.
+/// Whether all routers are new enough to change the servers of a pool with several copies per key. If not,
+/// reports the older routers as the reason for the delay.
 pub(crate) fn are_understood(round: &mut Round<'_>) -> bool {
     let older = round.view.routers().filter(|router| router.knows < KNOWS_COPIES);
     let older = Vec::from_iter(older.map(|router| router.name.as_str()));
@@ -83,8 +84,8 @@ pub(crate) fn are_all_current(round: &Round<'_>) -> bool {
     round.view.routers().all(|router| router.knows >= KNOWS_COPIES)
 }
 
-/// Watches the servers of a pool, and writes what has changed to its record. Returns whether the record is up to
-/// date.
+/// Polls a pool's servers for restarts, flushes and outages, and writes any change to the pool's record.
+/// Returns whether the record is up to date.
 pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) -> bool {
     let record = &seen.record;
     let (mut contents, mut are_all_seen) = (BTreeMap::new(), true);
@@ -114,7 +115,8 @@ pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) 
         };
         contents.extend(now.map(|now| (address, now)));
     }
-    // Each write makes all routers confirm the record again, which would prolong the short phases.
+    // Do not write the pool's record during `fence` or `settle`. All routers must confirm each write, which
+    // would prolong these short phases.
     let may_write = are_all_seen && matches!(record.phase, Phase::Steady | Phase::Pull);
     if may_write && contents != record.contents {
         let next = PoolRecord {
@@ -127,7 +129,8 @@ pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) 
     are_all_seen
 }
 
-/// The servers that need copies, and those that cannot take any now.
+/// Returns the pool's servers that need a refill, and those that cannot take copies because they do not
+/// respond.
 pub(crate) fn targets(record: &PoolRecord) -> Targets {
     let mut targets = Targets::default();
     for address in addresses(&record.new).into_iter().filter(|_| record.has_copies()) {
@@ -178,7 +181,8 @@ pub(crate) fn refill(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     }
 }
 
-/// Whether all items are copied once the sources `done` are: they are all `sources`, or they hold a full copy.
+/// Whether copying from the servers in `done` has covered every item: they include all `sources`, or together
+/// hold a copy of every key.
 pub(crate) fn are_enough(record: &PoolRecord, sources: &[Server], done: &BTreeSet<String>) -> bool {
     addresses(sources).is_subset(done) || Copies::of(record, |server| done.contains(&server.address)).full > 0
 }
@@ -191,8 +195,8 @@ fn rest(outcome: &Outcome) -> Option<Duration> {
     }
 }
 
-/// Copies the keys whose writes through this router have missed a server. If it has lost count of them, the server
-/// is refilled as a whole.
+/// Repairs servers that missed writes from this router by copying those keys to them. If the router no longer
+/// knows which keys they were, the whole server is refilled.
 pub(crate) fn mend(round: &mut Round<'_>) {
     let (view, seen) = (round.view, round.seen);
     for ((pool, address), &is_listed) in &seen.gaps {

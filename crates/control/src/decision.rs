@@ -1,4 +1,5 @@
-//! What the router is asked to do, and how jobs end.
+//! The output of the control logic: the actions and background jobs that the router must run, and the
+//! outcomes of those jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -19,7 +20,7 @@ pub struct Decision {
     pub delays: BTreeSet<Delay>,
     /// Warnings about the change that begins.
     pub notes: BTreeSet<String>,
-    /// When to decide again, if nothing happens before.
+    /// When the router must run the control logic again, unless an event triggers it earlier.
     pub wake: Option<Instant>,
 }
 
@@ -27,20 +28,24 @@ pub struct Decision {
 pub enum Action {
     /// Write one record with compare-and-swap.
     Write(Swap),
-    /// Write the first record of a pool, unless one of these addresses belongs to another cluster.
+    /// Create a pool's record in the coordination store, unless one of the server `addresses` belongs to
+    /// another cluster.
     Found { swap: Swap, addresses: Vec<String> },
-    /// Write the server list that was requested for this pool to the store. Without `swap`, drop the request.
+    /// Write this pool's requested server list to the coordination store. If `swap` is `None`, drop the
+    /// request instead.
     Want { pool: String, swap: Option<Swap> },
-    /// Write the next pool record that marks all its servers as possibly stale. When none is left, clear
-    /// `Observed::is_suspicious`.
+    /// Write one pool's record with all its servers marked as possibly stale. `None` means that all pools are
+    /// marked, so clear `Observed::is_suspicious`.
     Distrust(Option<Swap>),
-    /// Write the record that has a server refilled as a whole. Then remove the server from `Observed::gaps`.
+    /// Write a pool record that makes the server at `address` get all its keys copied again. Then remove the
+    /// server from `Observed::gaps`.
     Refill {
         pool: String,
         address: String,
         swap: Swap,
     },
-    /// Route new requests by the records. Then set `Observed::heard`, and `confirmed` once older requests have ended.
+    /// Route new requests by the latest pool records, and set `Observed::heard`. Set `Observed::confirmed`
+    /// once the earlier requests have finished.
     Follow,
     /// Switch to the new routes that this router has loaded and proposed.
     SwitchRoutes,
@@ -62,18 +67,20 @@ pub enum Job {
         source: String,
         targets: Targets,
     },
-    /// Poll a server of a pool with copies, until the outcome differs from the last one.
+    /// Poll a server of a pool with several copies per key, until it restarts, is flushed, goes down or comes
+    /// back.
     Watch {
         pool: String,
         address: String,
     },
-    /// Copy the items of the server `source` to those of their other owners that are filling.
+    /// Refill the servers in `filling`: copy to them the items on the server `source` that they should also
+    /// hold.
     Fill {
         pool: String,
         source: String,
         filling: BTreeMap<String, Run>,
     },
-    /// Copy the keys whose writes through this router have missed a server.
+    /// Copy to the server at `address` the keys for which it missed a write from this router.
     Mend {
         pool: String,
         address: String,
@@ -90,12 +97,14 @@ impl Job {
     }
 }
 
-/// In a pool with copies, the servers that a copy treats in a special way, by address.
+/// The destination servers, by address, that need special handling when items are copied in a pool with
+/// several copies per key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Targets {
-    /// These get all keys that they own, not only the new ones. After a restart, the job is another one.
+    /// The servers being refilled. They get all their keys, not only those that move. If one restarts, its
+    /// `Run` changes, so the copy job starts again.
     pub filling: BTreeMap<String, Run>,
-    /// These do not answer, and are refilled later.
+    /// The servers that do not respond. The copy job skips them, and they are refilled later.
     pub silent: BTreeSet<String>,
 }
 
@@ -112,7 +121,7 @@ pub struct Cleaning {
     pub is_awaited: bool,
 }
 
-/// Which items a cleaning deletes.
+/// Which items a cleanup job deletes from a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Items {
     /// Items that an earlier server list placed on the server, and that now belong to another server.
@@ -136,7 +145,7 @@ pub enum Outcome {
         count: u64,
         are_saved: bool,
     },
-    /// The watched server answers.
+    /// The polled server responds. The value identifies its process and flush count, which reveal lost items.
     Runs(Run),
     /// The probed server is a proxy, so its items belong to other servers.
     Proxy,

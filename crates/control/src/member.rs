@@ -99,7 +99,8 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
         knows: KNOWS,
         session,
         heard: seen.heard,
-        // No change may begin while old values may be left.
+        // Confirm no revision while this router is still deleting stale values that it caused. This keeps
+        // server list changes from starting.
         confirmed: if seen.is_astray { 0 } else { seen.confirmed },
         on_partition: round.terms.on_partition,
         finds: finds.collect(),
@@ -110,7 +111,8 @@ fn statement(round: &Round<'_>, session: SessionId) -> Router {
     }
 }
 
-/// Writes the record of a new pool, or one that the store has lost. Returns whether all pools have one.
+/// Creates the record of a pool that is new, or whose record the coordination store has lost. Returns whether
+/// all pools have a record.
 ///
 /// If the store has lost everything, an outdated list would bring back servers that left long ago. So a router that
 /// is not sure first gives the others the time to write the list that they know.

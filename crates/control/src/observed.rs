@@ -1,4 +1,5 @@
-//! What a router knows beside the records.
+//! A router's local inputs to the control logic: its settings, its pools and what it has observed. The shared
+//! records are a separate input.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use coordination::store::{Revision, SessionId};
 
 use crate::decision::{Cleaning, Job, Outcome};
 
-/// Whether other routers share the records.
+/// Whether the router runs alone, or shares its pool records with other routers through a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// The router has no coordinator. Routers that it does not know may use the same servers, so it leaves
@@ -32,7 +33,8 @@ pub struct Terms {
     pub name: String,
     /// The common prefix of the cluster's records.
     pub prefix: String,
-    /// The epoch of a pool's first record. It is above the epochs of any store that existed before.
+    /// The epoch (version number) that a new pool record starts with. It exceeds all epochs in any earlier
+    /// coordination store.
     pub first_epoch: u64,
     pub on_partition: OnPartition,
     /// `--router-dead-after`: how long changes wait for a router that has lost its coordinator session.
@@ -70,7 +72,7 @@ impl Pool {
         }
     }
 
-    /// The number of copies, if there are several.
+    /// The pool's configured number of copies per key, or `None` if it is 1.
     pub fn several_copies(&self) -> Option<usize> {
         Some(self.spread.copies).filter(|copies| *copies > 1)
     }
@@ -107,22 +109,25 @@ pub struct Observed {
     /// The system's clock, in Unix milliseconds.
     pub unix_ms: u64,
     pub pools: BTreeMap<String, Pool>,
-    /// New requests follow the records up to this revision. 0 until the router has followed them in this session.
+    /// The coordination store revision whose pool records the router uses for new requests. 0 until it has
+    /// applied them in this session.
     pub heard: Revision,
     /// All client requests that were routed by records older than this revision have finished.
     pub confirmed: Revision,
-    /// The records that the router follows, or that it saved before a restart.
+    /// The pool records by which the router routes requests, or those that it saved before a restart.
     pub followed: BTreeMap<String, PoolRecord>,
     /// Until this time, the pool records in `followed` are certain to be the newest ones.
     pub knew_until: Option<Instant>,
     /// No change begins before this time, because routers may follow records that the store has lost.
     pub rests_until: Option<Instant>,
-    /// The lists that were requested at this router, and are not in the store yet.
+    /// The server lists, by pool, that were requested at this router and are not yet written to the
+    /// coordination store.
     pub wants: BTreeMap<String, Want>,
     /// Whether the router routed requests by outdated pool records, and is still deleting the stale values that
     /// this caused.
     pub is_astray: bool,
-    /// The router may have left keys on any server, and the records do not say so yet.
+    /// Whether this router may have stored keys on the wrong servers, and the pool records do not yet mark
+    /// those servers as possibly stale.
     pub is_suspicious: bool,
     pub routes: Routes,
     pub offer: Option<Offer>,
@@ -139,8 +144,8 @@ pub struct Observed {
     /// The pools for which other routers already use a record. They announce that in an item on the cache
     /// servers.
     pub used_by_others: BTreeSet<String>,
-    /// The servers that lack copies because writes through this router have missed them, by pool and address. The
-    /// value says whether the router knows the keys.
+    /// The servers that missed writes from this router, by pool and address. The value is true if the router
+    /// knows which keys they missed.
     pub gaps: BTreeMap<(String, String), bool>,
     /// The last outcome of each job, and when it ended.
     pub outcomes: BTreeMap<Job, (Outcome, Instant)>,

@@ -89,7 +89,7 @@ impl<'r> Round<'r> {
         since
     }
 
-    /// Whether `time` has come. If not, the router decides again then.
+    /// Whether `time` has been reached. If not, schedules another run of the control logic for that time.
     pub(crate) fn has_come(&mut self, time: Instant) -> bool {
         if time > self.now {
             self.decision.wake = self.decision.wake.into_iter().chain([time]).min();
@@ -139,7 +139,8 @@ impl<'r> Round<'r> {
         routers.any(|id| !self.view.routers.contains_key(id))
     }
 
-    /// Whether new routes have taken a pool's record away from all routers.
+    /// Whether a pool's record is no longer needed: this router's routes do not use it, and all routers have
+    /// the same routes.
     pub(crate) fn is_unused(&self, pool: &str) -> bool {
         !self.seen.pools.contains_key(pool) && self.are_routes_the_same()
     }
@@ -150,7 +151,8 @@ impl<'r> Round<'r> {
         routes.all(|routes| routes.is_some_and(|routes| routes.shape == self.seen.routes.shape))
     }
 
-    /// Whether all routers that may serve can follow a change now.
+    /// Whether every router that may be serving clients has a live coordinator session, and so can take part
+    /// in a server list change.
     pub(crate) fn are_all_present(&self) -> bool {
         self.seen.out_of_touch.is_empty() && self.view.routers().all(|router| self.view.is_alive(router))
     }

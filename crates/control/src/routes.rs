@@ -114,12 +114,14 @@ fn is_vetted(round: &mut Round<'_>, offer: &Offer) -> bool {
     are_fit
 }
 
-/// The record of a pool that the routes of all routers have turned from sharded to replicated, or back.
+/// Returns the pool's updated record once all routers' routes have changed the pool from sharded to
+/// replicated, or back. Otherwise returns `None`.
 pub(crate) fn record_of_new_kind(round: &Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
     let own = round.seen.pools.get(pool)?;
     let mut other = record.of_other_kind(&own.hash, own.spread.copies)?;
     if other.is_replicated() {
-        // Each router has taken over the old values that the record listed.
+        // Stop listing the pool's servers as possibly stale in its record. Each router now tracks those stale
+        // values itself.
         other
             .ring
             .unclean

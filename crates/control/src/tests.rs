@@ -54,7 +54,8 @@ struct Router {
     seen: Observed,
     timers: Timers,
     is_running: bool,
-    /// Its requests never end during `fence`, and it never pauses.
+    /// Simulates a stuck router: its requests never finish during the `fence` phase, and it never pauses for
+    /// a route switch.
     is_stuck: bool,
     delays: BTreeSet<(String, bool)>,
 }
@@ -69,12 +70,13 @@ struct Cluster {
     full: BTreeSet<String>,
     /// How often each server has restarted.
     restarts: BTreeMap<String, u32>,
-    /// The phases and the jobs other than probes, in order.
+    /// A log for tests to assert on: the resize phases entered and the jobs run, except probes, in order.
     story: Vec<String>,
 }
 
 impl Cluster {
-    /// A cluster at rest, whose routers all have the servers `configured`.
+    /// Builds a test cluster with no change in progress, whose routers are all configured with the servers in
+    /// `configured`.
     fn of(routers: usize, mode: Mode, configured: &str) -> Self {
         let mut cluster = Self {
             now: host::clock::now(),
@@ -327,7 +329,8 @@ fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
     cluster.want(1, "a b", |_| {});
     cluster.run(1);
     cluster.silent.clear();
-    // This request was made before the last one, at a router that did not reach the store then.
+    // Simulate a server list request that arrives late: it was made before the previous one, at a router that
+    // could not reach the coordination store.
     cluster.want(0, "a b d", |want| want.unix_ms -= 10_000);
     cluster.run(5);
     assert_eq!(cluster.story, [""; 0]);

@@ -79,7 +79,8 @@ pub(crate) fn is_harmless(
     joining_servers_answer(round, change, probes)
 }
 
-/// Whether all servers that join answer. If not, the decision says so.
+/// Whether all servers that would join the pool answered their probes. If not, reports the others as the
+/// reason for delaying the change.
 pub(crate) fn joining_servers_answer(round: &mut Round<'_>, change: &Move, probes: &Probes<'_>) -> bool {
     let mut silent = joining(&change.old, &change.new);
     silent.retain(|server| probes.is_silent(&server.address));

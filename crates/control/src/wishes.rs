@@ -20,7 +20,8 @@ const EDITS_MAX: usize = 8;
 /// How long a server that was told to leave may still be discovered. Kubernetes gives a pod this long to stop.
 pub const LEAVE_MAX: Duration = Duration::from_secs(30);
 
-/// The cause of a change that the configurations of all routers call for.
+/// The origin recorded for a change that was requested because all routers' configurations have a new number
+/// of copies.
 pub(crate) const CONFIGURATION: &str = "configuration";
 
 fn millis(span: Duration) -> u64 {
@@ -32,7 +33,8 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let Some((pool, want)) = round.seen.wants.first_key_value() else {
         return;
     };
-    // A leader of an earlier release would begin the change, and no router of its release would follow it.
+    // Hold back a change to a pool with several copies while routers of an earlier release run. Such a leader
+    // would start the change, but those routers would not follow it.
     let record = round.view.rings.get(pool).map(|ring| &ring.record);
     let moves_copies = record.is_some_and(|record| has_copies(record, want) && differs(want, record));
     if moves_copies && !copies::are_understood(round) {
@@ -50,7 +52,8 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     round.act(Action::Want { pool, swap });
 }
 
-/// Whether a later request has reached the store before `want`.
+/// Whether the server list request `want` is superseded by a newer one that reached the coordination store
+/// first.
 fn is_outdated(round: &Round<'_>, want: &Want, ring: &PoolRecord, stored: Option<&Want>) -> bool {
     let now = round.seen.unix_ms;
     let latest = stored.map_or(0, |stored| stored.unix_ms).max(ring.wanted_unix_ms);
@@ -82,7 +85,8 @@ fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
         cold: stored.cold || want.cold,
         back: want.back,
         edit: want.edit.clone().or_else(|| stored.edit.clone()),
-        // A repeated request counts from now. A file that reaches one more router is no new request.
+        // Repeating a request updates its timestamp. The same edited configuration file arriving at another
+        // router does not, because that is not a new request.
         unix_ms: match want.edit {
             None => stored.unix_ms.max(want.unix_ms),
             Some(_) => stored.unix_ms,
@@ -102,7 +106,8 @@ fn with_edit(edits: &[(String, u64)], want: Option<&Want>) -> Vec<(String, u64)>
     edits.split_off(edits.len().saturating_sub(EDITS_MAX))
 }
 
-/// The record after `want` has taken effect.
+/// Returns the pool's record with the request `want` noted as applied: its timestamp, and the file edit that
+/// caused it.
 pub(crate) fn granted(record: PoolRecord, want: &Want) -> PoolRecord {
     PoolRecord {
         wanted_unix_ms: record.wanted_unix_ms.max(want.unix_ms),
@@ -115,7 +120,8 @@ pub(crate) fn granted(record: PoolRecord, want: &Want) -> PoolRecord {
 /// requested.
 pub(crate) fn discover(round: &mut Round<'_>) {
     let view = round.view;
-    // A partial view may not show what most routers find by now.
+    // Do nothing if only some of the cluster's records are current, because the other routers' discovery
+    // results may be outdated.
     for (name, pool) in round.seen.pools.iter().filter(|_| !view.is_partial) {
         let (Some(found), Some(ring)) = (pool.found(), view.rings.get(name)) else {
             continue;
@@ -151,8 +157,8 @@ pub(crate) fn discover(round: &mut Round<'_>) {
     }
 }
 
-/// Requests another number of copies once every router has it in its own configuration, after an edit or a restart.
-/// A number that an operator has requested since then stays.
+/// Requests a new number of copies per key once every router's configuration has it. It does so only once, so
+/// a number that an operator requests later stays in effect.
 pub(crate) fn follow_configured_copies(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     let (view, record) = (round.view, &seen.record);
     let Some(own) = round

@@ -2,10 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The error of a start time that is computed from two counts of whole seconds.
+/// The tolerance when comparing two readings of a server's start time. Each is computed from two values in
+/// whole seconds, so they may differ slightly.
 const START_ERROR_SECONDS: u64 = 2;
 
-/// A server's process since its last flush, as its `stats` show. Another run has lost items.
+/// Identifies a server's process and flush count, as read from its `stats`. If this value changes, the server
+/// has lost items.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Run {
     /// The contents id and generation of a `cache-node`, or the process id of memcached.
@@ -26,7 +28,8 @@ impl Run {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
     pub run: Run,
-    /// Whether this run has got the copies of all its keys. Until then, the server is *filling*.
+    /// Whether the server has received copies of all its keys since its last restart or flush. Until then, it
+    /// is *filling*.
     pub is_full: bool,
     /// Whether the server has stopped answering.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

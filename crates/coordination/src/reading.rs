@@ -48,7 +48,7 @@ impl Reading {
         }
     }
 
-    /// Records that the store may have changed.
+    /// Notes that records in the coordination store may have changed, so that they are read again.
     pub fn note_change(&mut self, news: News) {
         self.news = self.news.max(news);
     }

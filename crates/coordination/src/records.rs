@@ -40,7 +40,8 @@ pub struct Want {
     /// The hash scheme to change to, if any. Only a router without a coordinator can change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
-    /// The copies and zones to change to. Without this, the pool keeps those that it has.
+    /// The requested number of copies per key and the servers' zones. With `None`, the pool keeps its current
+    /// ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
     /// When the list was requested, in Unix milliseconds.
@@ -58,7 +59,7 @@ pub struct Want {
     pub renames: BTreeMap<String, String>,
 }
 
-/// What the record of a replicated pool has in the place of a hash.
+/// The value that a pool record has instead of a hash scheme name if the pool is replicated.
 pub const REPLICATED: &str = "replicated";
 
 /// The record of one pool: its servers, the phase of a change, and what a restart must know to continue it.
@@ -78,7 +79,8 @@ pub struct PoolRecord {
     /// The number of copies that all routers last had in their own configurations. `None` means 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured_copies: Option<usize>,
-    /// In a pool with copies: what each server holds, by address.
+    /// In a pool with several copies per key: for each server address, whether the server responds and holds
+    /// all its keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub contents: BTreeMap<String, Contents>,
     /// The addresses of old servers that did not answer when the change began.
@@ -130,8 +132,8 @@ impl PoolRecord {
         self.is_replicated() || self.spread.copies > 1 || self.old_spread.copies > 1
     }
 
-    /// The record after the routes have turned a sharded pool into a replicated one, or back. `hash` and `copies`
-    /// are those of the routes. `None` if the record fits them already.
+    /// Converts the record of a sharded pool to that of a replicated one, or back, to match the `hash` and
+    /// `copies` of new routes. `None` if the pool's kind is unchanged.
     pub fn of_other_kind(&self, hash: &str, copies: usize) -> Option<Self> {
         if self.is_replicated() == (hash == REPLICATED) {
             return None;
@@ -252,7 +254,7 @@ pub struct Router {
     #[serde(default = "known_at_first")]
     pub knows: u32,
     pub session: SessionId,
-    /// The router's new requests use all records up to this revision.
+    /// The coordination store revision whose records the router uses to route new requests.
     pub heard: Revision,
     /// All of the router's requests from before this revision have finished.
     pub confirmed: Revision,

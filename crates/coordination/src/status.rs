@@ -25,7 +25,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Whether the store has hash rings, or has not been read yet.
+    /// Whether the coordination store may hold pool records: it has at least one, or it has not been read
+    /// yet.
     pub fn may_have_rings(&self) -> bool {
         let view = self.view.lock();
         view.revision == 0 || !view.rings.is_empty()

@@ -21,8 +21,8 @@ pub trait ChangeSink: Send + Sync {
     /// Reports that changes of `table` are missing from the database log. `None` means all tables.
     async fn missed_changes(&self, table: Option<&Table>, reason: &str);
 
-    /// Saves a note that database changes may have been missed, before a step that can reveal this. The note
-    /// survives if the process ends during that step.
+    /// Durably notes that database changes may have been missed. Call it before a step that erases the
+    /// evidence, such as recreating a replication slot, in case the process then dies.
     async fn expect_missed_changes(&self);
 
     /// Cancels [`ChangeSink::expect_missed_changes`].

@@ -88,7 +88,7 @@ impl LookupState {
     }
 }
 
-/// The services that lookups go to.
+/// The settings for reaching the discovery sources, such as the DNS server and the Kubernetes API.
 #[derive(Default)]
 pub struct Sources {
     /// The DNS server to use instead of those in `/etc/resolv.conf`.

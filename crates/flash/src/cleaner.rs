@@ -12,12 +12,15 @@ use crate::record::Record;
 use crate::segments::{SEGMENT_UNITS, Whereabouts};
 use crate::{Shared, add};
 
-/// Slots that are inspected while the log is locked.
+/// How many segment slots of the flash file the cleaner checks for dead space in one pass, while it holds the
+/// log's lock.
 const INSPECTED: usize = 4096;
-/// The cleaner keeps this many slots free if it can, but at most a quarter.
+/// The number of segment slots in the flash file that the cleaner tries to keep free. It is capped at a
+/// quarter of all slots.
 const FREE_WANTED: usize = 16;
 
-/// Runs until the log is closed. Each full segment and each call of `Flash::tick` starts a round.
+/// The cleaner thread's loop, which frees dead space until the flash log is closed. It wakes when a segment
+/// fills up, and when `Flash::tick` advances the time.
 pub(crate) fn clean(shared: &Shared) {
     let mut log = shared.log.lock();
     let wanted = FREE_WANTED.min(log.segments.slots().len() / 4);
@@ -42,7 +45,8 @@ pub(crate) fn clean(shared: &Shared) {
     }
 }
 
-/// Moves the live records from position `from` to the end of a segment. Returns whether all have moved.
+/// Rewrites the live records of segment `number`, starting at position `from`, so that the segment can be
+/// freed. Returns whether all were rewritten.
 fn rescue(shared: &Shared, mut from: u64, number: u64, now: u32) -> bool {
     let mut is_whole = true;
     while from < (number + 1) * SEGMENT_UNITS {

@@ -62,7 +62,7 @@ impl Device for File {
     }
 }
 
-/// Direct reads begin and end at multiples of this, in the file and in memory.
+/// The alignment that `O_DIRECT` reads need for their file offset, length and buffer address.
 const BLOCK_BYTES: usize = 4096;
 
 /// A file that leaves nothing in the page cache, which would count against the memory limit of a container.
@@ -100,7 +100,8 @@ impl Uncached {
     }
 }
 
-/// Reads the whole blocks around a range, at most a segment at a time.
+/// Fills `bytes` using reads that are widened to aligned blocks, as `O_DIRECT` requires. It reads about 1 MiB
+/// at a time.
 fn read_blocks(file: &File, bytes: &mut [u8], mut offset: u64) -> io::Result<()> {
     for piece in bytes.chunks_mut(1 << 20) {
         let lead = usize::try_from(offset % BLOCK_BYTES as u64).unwrap_or(0);

@@ -157,7 +157,7 @@ impl Part {
         self.tables.iter().map(Vec::as_slice)
     }
 
-    /// The places of all entries.
+    /// Iterates over the flash locations of all records in this part of the index.
     pub(crate) fn places(&self, tail: u64) -> impl Iterator<Item = Place> {
         let entries = self.tables.iter().flatten();
         entries.map(move |entry| Place::unpack(entry & PLACE_MASK, tail))

@@ -55,9 +55,11 @@ pub use record::{Attributes, Record};
 use segments::SEGMENT_UNITS;
 pub use segments::Whereabouts;
 
-/// The tier counts as full when it has no more free slots than this, and no dead space to free.
+/// The flash tier counts as full when its file has at most this many free segment slots, and no dead space to
+/// reclaim.
 const FREE_SLOTS_FULL: usize = 2;
-/// Longer records are left to the reader threads even if the page cache has them.
+/// The longest flash record that the calling thread reads from the page cache itself. Longer ones always go
+/// to the reader threads.
 const INLINE_READ_BYTES_MAX: usize = 128 << 10;
 /// The number of independently locked parts of the flash index.
 const PARTS: usize = 64;
@@ -74,7 +76,8 @@ pub struct Settings {
     pub readers: usize,
     /// Maximum number of reads queued for the reader threads. Further reads are treated as misses.
     pub reads_waiting_max: usize,
-    /// Size of the write buffer, in bytes. Items that do not fit are dropped. Records that were read get as much.
+    /// Size of the write buffer, in bytes. Items that do not fit are dropped. The memory for records read
+    /// from flash has a separate limit of the same size.
     pub write_buffer_bytes: usize,
     /// Memory limit of the flash index in bytes. At this limit, the oldest items are dropped.
     pub index_bytes_max: u64,
@@ -120,17 +123,18 @@ pub struct Figures {
     pub damaged: u64,
     /// Number of reads that missed their deadline.
     pub reads_late: u64,
-    /// How many of the `items` are in the caller's memory too.
+    /// Number of items on flash that the cache also holds in memory.
     pub copies: u64,
-    /// Bytes of live records, by the lengths in the index, which are up to a quarter too long.
+    /// Total bytes of the live records on flash. It sums the rounded lengths in the index, so it may be up to
+    /// 25 % too high.
     pub live_bytes: u64,
     /// The part of `memory_bytes` that the index uses.
     pub index_bytes: u64,
     /// Number of live records that were written again to free the dead space around them.
     pub rescued: u64,
-    /// Number of segments that were given up with live records.
+    /// Number of flash segments that were freed while they still held live items, which were lost.
     pub segments_evicted: u64,
-    /// Number of segments that became free without a loss.
+    /// Number of flash segments that were freed without losing a live item.
     pub segments_reclaimed: u64,
     /// How many of the `refused` items exceeded the limit of [`Flash::allow_writes`].
     pub over_budget: u64,
@@ -161,7 +165,8 @@ fn add(counter: &AtomicU64, more: u64) {
 pub struct Flash {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// The marker that the previous process saved with the index.
+    /// The number that the previous process passed to `close` and saved with the flash index. It identifies
+    /// that shutdown.
     mark: Option<u64>,
 }
 
@@ -170,11 +175,11 @@ struct Shared {
     log: Mutex<Log>,
     readers: Readers,
     settings: Settings,
-    /// The log's id.
+    /// The id of this flash log. A record is valid only if it was written with this id.
     id: u32,
-    /// The caller's time, by which records expire.
+    /// The current time in seconds as last passed to `Flash::tick`. Records expire by this clock.
     now: AtomicU32,
-    /// How many more bytes the log may take.
+    /// The remaining write budget: how many more bytes may be written to flash.
     allowed_bytes: AtomicU64,
     /// Bytes of memory that the flash index uses.
     index_bytes: AtomicU64,
@@ -184,7 +189,7 @@ struct Shared {
     written: Condvar,
     /// Whether the writer thread should end once everything is written.
     is_closing: AtomicBool,
-    /// Wakes the cleaner.
+    /// Wakes the cleaner thread, which frees dead space in the flash file.
     dirty: Condvar,
     /// The seed for hashing keys into the flash index.
     seed: u64,
@@ -218,7 +223,8 @@ impl Flash {
         let mut part = shared.part(hash);
         let mut log = shared.log.lock();
         if shared.index_bytes.load(Ordering::Relaxed) > shared.settings.index_bytes_max {
-            // Drop twice the mean size of a record, so that the index shrinks.
+            // The index is over its memory limit. Drop about two of the oldest records for each new one, so
+            // that it shrinks.
             let mean = (log.head() - log.tail()) / log.segments.totals.items.max(1);
             log.give_up(2 * mean.max(1));
         }
@@ -245,7 +251,8 @@ impl Flash {
         self.shared.with_entry(key, |_part, _log, place| place)
     }
 
-    /// Like [`find`](Self::find), and records whether the caller has the item in memory too.
+    /// Looks up a key's flash location like [`find`](Self::find), and records whether the cache also holds
+    /// the item in memory.
     pub fn note(&self, key: &[u8], whereabouts: Whereabouts) -> Option<Place> {
         self.shared.with_entry(key, |_part, log, place| {
             log.segments.mark(place, whereabouts);
@@ -253,7 +260,7 @@ impl Flash {
         })
     }
 
-    /// Records that the caller has none of the items in memory.
+    /// Marks every item as being only on flash, for when the cache in memory is empty.
     pub fn note_empty_memory(&self) {
         self.shared.log.lock().segments.unmark_all();
     }
@@ -313,8 +320,8 @@ impl Flash {
         }
     }
 
-    /// Lets the tier write `more_bytes` beyond what it may write already, but at most `saved_bytes_max` from now
-    /// on. Without a call there is no limit.
+    /// Adds `more_bytes` to the flash tier's write budget, and caps the budget at `saved_bytes_max`. Writes
+    /// are unlimited until the first call.
     pub fn allow_writes(&self, more_bytes: u64, saved_bytes_max: u64) {
         let _log = self.shared.log.lock();
         let allowed = &self.shared.allowed_bytes;
@@ -426,7 +433,8 @@ impl Shared {
         !log.is_paused() && !log.is_behind() && self.allowed_bytes.load(Ordering::Relaxed) > 0
     }
 
-    /// Appends a record if the drive and the budget allow it, and wakes the threads that a full segment concerns.
+    /// Appends a record to the flash log, unless writes are paused or over budget. If that fills a segment,
+    /// wakes the background threads.
     fn append(
         &self,
         log: &mut Log,
@@ -453,7 +461,8 @@ impl Shared {
         Some(place)
     }
 
-    /// Reads the rest of a record and verifies it. A damaged record is counted and leaves the index.
+    /// Finishes reading a record from the drive and verifies it. A damaged record is counted and removed from
+    /// the index.
     fn read(&self, job: Job, charge: Charge) -> Option<Record> {
         let Job { mut excerpt, key } = job;
         let place = excerpt.place;
@@ -469,7 +478,8 @@ impl Shared {
             if current != place {
                 return;
             }
-            // The drive is not to blame if a segment has left the log, and its slot has other bytes now.
+            // Do not count the record as damaged if one of its segments was freed meanwhile, because other
+            // data may have overwritten it.
             let last = (place.position + needed.min(place.units) - 1) / SEGMENT_UNITS;
             let is_whole = (place.position / SEGMENT_UNITS..=last).all(|number| log.offset(number).is_some());
             if is_whole && self.counters.damaged.fetch_add(1, Ordering::Relaxed) == 0 {

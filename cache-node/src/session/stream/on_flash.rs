@@ -25,12 +25,14 @@ type Piece = io::Result<Vec<Listed>>;
 #[derive(Debug)]
 pub(super) struct OnFlash {
     returned: Receiver<Listed>,
-    /// What the helper thread has read. `None` until it is started.
+    /// Receives the batches of items that the helper thread reads from flash. `None` until that thread is
+    /// started.
     pieces: Option<Receiver<Piece>>,
 }
 
 impl OnFlash {
-    /// Call this before the items in memory are listed. Returns `None` if there is no flash tier.
+    /// Prepares the flash part of a key dump. Call this before the items in memory are listed. Returns `None`
+    /// if there is no flash tier.
     pub(super) fn new(node: &Node) -> Option<Self> {
         let returned = node.flash.as_ref()?.follow_returns();
         Some(Self {

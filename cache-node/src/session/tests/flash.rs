@@ -206,7 +206,8 @@ fn a_key_list_has_the_items_that_clients_take_into_memory_meanwhile() {
     let mut talk = start(folder.path(), START);
     talk.text("set read 0 0 1\r\nx\r\nset touched 0 0 1\r\nx\r\n");
     talk.spill();
-    // With more keys in memory than one piece of the list has, the reads happen while it is being sent.
+    // Store more keys than fit in one piece of a key dump, so that the items on flash are read while the dump
+    // is still being sent.
     (0..20_000).for_each(|number| drop(talk.text(&format!("set {number} 0 0 1\r\nx\r\n"))));
     let mut out = BytesMut::new();
     let Some(ReplyStream::Dump(dump)) =
@@ -295,7 +296,7 @@ fn what_every_earlier_format_stored_opens_whole() {
     }
 }
 
-/// Checks the items of `tests/stored/make-memory-image`.
+/// Asserts that the node returns the 200 items that the script `tests/stored/make-memory-image` stores.
 fn has_the_stored_items(talk: &mut Talk) {
     for number in 0..200_usize {
         let len = if number.is_multiple_of(50) {

@@ -55,7 +55,8 @@ impl History<'_> {
         format!("1{:06}", self.writes).repeat(repeats)
     }
 
-    /// The state of a key that the node has found.
+    /// Returns the expected state of a key that the node has reported as present. Panics if the key should be
+    /// missing or expired.
     fn found(&self, key: u32) -> Known {
         let known = self
             .known
@@ -125,7 +126,7 @@ impl History<'_> {
                 Some(Known { value, ..before })
             }
             ("add", "NOT_STORED") | ("cas", "EXISTS") => Some(self.found(key)),
-            // A sum that is too large is refused with the same word.
+            // An append or prepend also gets `NOT_STORED` if the combined value would be too large.
             ("append" | "prepend", "NOT_STORED")
                 if self
                     .known
@@ -216,7 +217,8 @@ impl History<'_> {
         if after.id == before.id {
             assert!(after.generation > before.generation, "seed {}", self.seed);
         } else {
-            // A router relies on this: other contents are empty, or it empties them.
+            // The contents id has changed, so expect an empty cache. Routers rely on this too: such a node is
+            // empty, or the router empties it.
             self.uniques.clear();
             self.known.clear();
             self.flush_at = None;
@@ -240,7 +242,8 @@ impl History<'_> {
         });
     }
 
-    /// Takes a snapshot of one folder, serves, and puts the snapshot back. The other folders must expose it.
+    /// Copies one of the node's folders, serves more requests, and then restores the old copy. The node must
+    /// detect from its other folders that the copy is outdated.
     fn restore_snapshot(&mut self) {
         let name = if self.config.persist.is_some() && self.rng.random() {
             "memory"
@@ -263,7 +266,8 @@ impl History<'_> {
         });
     }
 
-    /// An earlier release serves and crashes. It uses up the saved files of the folder that it knows, and leaves the stamp.
+    /// Simulates a downgrade in which an earlier release serves and crashes. That release invalidates the
+    /// saved files, but leaves the stamp file unchanged.
     fn roll_back(&mut self) {
         self.restart(true, |history| {
             let saved = if history.config.persist.is_some() {

@@ -168,21 +168,25 @@ struct Replies<'b, 'k> {
     /// The index of the first key left unanswered, because the reply buffer was full or its item is on flash.
     stopped: Option<usize>,
     flash: Option<(&'b Store, &'b Fetches, Seconds)>,
-    /// The keys that were answered from records, by their index.
+    /// The keys that were answered from flash, each as its index in the batch, its flash location and its
+    /// record.
     from_flash: Vec<(usize, Place, &'b Record)>,
-    /// The record at which the batch has stopped, because it is too long to copy while shards are locked.
+    /// The flash record at which the batch of gets stopped, because it is too long to copy while shards are
+    /// locked.
     long: Option<(usize, Place, &'b Record)>,
 }
 
 impl<'b> Replies<'b, '_> {
-    /// What is known about the record of a key that is not in memory. Its shard must be locked.
+    /// Looks up a key on flash after a miss in memory, and queues a read of its record if needed. The key's
+    /// shard must be locked.
     fn on_flash(&self, index: usize) -> Option<(Place, Fetched<'b>)> {
         let (key, (store, fetches, _at)) = (self.lookups[index], self.flash?);
         let place = store.find_on_flash(key.key)?;
         Some((place, fetches.get(key, place)))
     }
 
-    /// Answers a key that is not in memory, or stops the batch.
+    /// Answers a key that is not in memory with its flash record or a miss. Stops the batch of gets if the
+    /// record is not read yet, or is too long to copy now.
     #[cold]
     fn answer_missing(&mut self, index: usize) {
         match self.on_flash(index) {
@@ -204,7 +208,8 @@ impl<'b> Replies<'b, '_> {
         );
     }
 
-    /// Does what had to wait until no shard is locked.
+    /// Finishes a batch of gets once no shard is locked: writes the reply for a long flash record, and
+    /// reports the flash hits to the store.
     #[cold]
     fn finish_flash(&mut self, read: Read) {
         if let Some((index, place, record)) = self.long.take() {
@@ -240,7 +245,8 @@ impl Visit for Replies<'_, '_> {
     #[inline(always)]
     fn visit(&mut self, index: usize, item: Option<Item<'_>>) {
         if self.stopped.is_some() {
-            // If the batch waits for flash, the remaining keys are read in the same round.
+            // If the batch of gets already waits for flash, queue the reads for its remaining keys too, so
+            // that it waits only once.
             if item.is_none()
                 && self
                     .flash

@@ -310,7 +310,8 @@ impl Log {
         }
     }
 
-    /// A cas unique that exceeds those of all segments, and all that were sent.
+    /// Returns an upper bound for the cas uniques that this shard has derived from positions or sent to
+    /// clients.
     pub(super) fn cas_max(&self, arena: &Arena) -> u64 {
         self.cas_of(arena, self.upcoming_seq(arena), 0)
     }

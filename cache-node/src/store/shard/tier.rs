@@ -73,7 +73,7 @@ impl Tier {
         Seconds(u32::try_from(u64::from(at).saturating_sub(self.epoch.0)).unwrap_or(u32::MAX))
     }
 
-    /// Shows a flash record as an item. Returns `None` if it has expired.
+    /// Returns a read-only item view of a flash record, or `None` if the record has expired.
     pub(in crate::store) fn view<'r>(&self, record: &'r Record, now: Seconds) -> Option<Item<'r>> {
         let NewItem {
             flags,
@@ -135,7 +135,8 @@ impl Shard {
     pub(super) fn keep_on_flash(&mut self, found: &FoundItem, now: u32) -> bool {
         let Some(tier) = &self.tier else { return false };
         let is_kept = tier.keep(key_of(&self.arena, found.loc), &self.view(found, now));
-        // A client may get this cas unique from the record, and the shard would not see that.
+        // Treat the item's cas unique as sent to a client, because a later read from flash may send it
+        // without involving the shard.
         self.log.note_cas_sent(self.cas_of(found));
         is_kept
     }
@@ -153,7 +154,8 @@ impl Shard {
                 tier.drives.of(key.key).note(key.key, whereabouts);
             }
         };
-        // Noted first, because storing the item may evict it again.
+        // Mark the flash record as also in memory before storing the item, because storing may evict it again
+        // at once.
         note(self, Whereabouts::MemoryToo);
         self.log.note_cas_sent(item.cas.unwrap_or(0));
         let cas = self.put(key, None, item, staged, false, now);

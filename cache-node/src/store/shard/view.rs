@@ -39,9 +39,9 @@ pub(in crate::store) enum Source<'a> {
 /// How likely an item is to be read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum Worth {
-    /// It was read several times lately.
+    /// The item was read several times recently.
     High,
-    /// It was read.
+    /// The item was read at least once.
     Some,
     Unknown,
 }

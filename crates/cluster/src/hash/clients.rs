@@ -236,8 +236,8 @@ pub(super) fn points(client: Client, servers: &[Server]) -> Vec<(u32, u32)> {
             Client::EnyimKetama => {
                 (0..MD5_EACH).for_each(|digest| add(&md5_words(format!("{name}-{digest}").as_bytes())));
             }
-            // Enyim's FNV state is zero for the first point, and has the standard start value only after
-            // that.
+            // The Enyim client starts its FNV hash from zero for a server's first ring point, and from the
+            // standard start value for the others.
             Client::Enyim => (0..FNV_EACH).for_each(|point| {
                 let start = if point == 0 { 0 } else { FNV_START };
                 add(&[fnv1a(start, format!("{name}-{point}").as_bytes())]);

@@ -53,9 +53,9 @@ pub enum PlacementError {
     TooLarge {
         /// The hash scheme.
         hash: HashKind,
-        /// The number that the topology needs.
+        /// How many servers, points or slots the topology needs.
         given: u64,
-        /// The maximum allowed.
+        /// The maximum allowed number of servers, points or slots.
         max: u64,
         /// The unit of the count: servers, points or slots.
         what: &'static str,

@@ -72,12 +72,14 @@ impl Owners {
         ranked
     }
 
-    /// Whether each zone has a copy of every key. The best server of a zone is then an owner.
+    /// Whether there are enough copies for each zone to hold every key. A zone's highest-ranked server for a
+    /// key then always has a copy.
     pub const fn cover_all_zones(&self) -> bool {
         self.copies >= self.zone_count
     }
 
-    /// The server among `places` that ranks highest for a key.
+    /// Returns the server that ranks highest for a key by rendezvous hashing, among those at the list
+    /// positions `places`.
     #[inline]
     pub fn best_of(&self, part: &[u8], places: &[usize]) -> Option<usize> {
         if let [only] = places {
@@ -91,7 +93,8 @@ impl Owners {
         places.max_by_key(|place| self.score(key, *place))
     }
 
-    /// The fewest copies that any key has on the servers for which `counts` is true.
+    /// Returns how many copies the worst-placed key has, counting only the servers whose list position
+    /// `counts` accepts.
     pub fn copies_on(&self, counts: impl Fn(usize) -> bool) -> usize {
         let (mut sizes, mut lacking) = (vec![0; self.zone_count], vec![0; self.zone_count]);
         for (place, zone) in self.zones.iter().enumerate() {
@@ -100,8 +103,8 @@ impl Owners {
                 lacking[zone] += usize::from(!counts(place));
             }
         }
-        // Zones get their copies in rounds. The worst key has its copies on the lacking servers of each zone, and
-        // gets those zones in the last round.
+        // Copies are assigned in rounds, one per zone and round. In the worst case, a key's copies land on
+        // the uncounted servers of each zone, and the last, partial round picks zones with such servers.
         let (mut left, mut lost) = (self.copies, 0);
         for round in 0..self.copies {
             let above = |counts: &[usize]| counts.iter().filter(|count| **count > round).count();
@@ -117,7 +120,8 @@ impl Owners {
         let contender = &self.contenders[place];
         match self.are_equal {
             true => contender.draw(key),
-            // Positive floats sort like their bits, and the shortest time wins.
+            // With weights, the server with the smallest rendezvous "time" wins. Positive floats sort like
+            // their bits, so inverting the bits gives it the highest score.
             false => !contender.time(key).to_bits(),
         }
     }
@@ -149,7 +153,8 @@ mod tests {
         places.into_iter().map(|place| all[place]).collect()
     }
 
-    /// Routers of different releases must agree, so these lists never change.
+    /// Routers of different releases must pick the same owners for a key, so the expected lists must never
+    /// change.
     #[test]
     fn owners_are_the_same_everywhere_and_always() {
         let lists = ["user:1", "user:2", "user:3"].map(|key| named("a1 a2 b1 b2 c1 c2", 3, key.as_bytes()));

@@ -5,9 +5,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::rendezvous::mix;
 use crate::server::Server;
 
-/// A place on the circle: `u32` for the ketama family, `u64` for our own ring.
+/// A position on a hash ring: `u32` for the ketama variants, `u64` for Hearth's `ring` scheme.
 pub(super) trait Position: Copy + Ord {
-    /// The `bits` (1 to 31) highest bits.
+    /// Returns the highest `bits` bits (1 to 31) of the ring position.
     fn top(self, bits: u32) -> usize;
 }
 

@@ -345,7 +345,8 @@ mod tests {
         }
     }
 
-    /// The table of Lamping and Veach's paper.
+    /// The expected imbalance of a ring for each number of points comes from Lamping and Veach's jump hash
+    /// paper.
     #[test]
     fn the_formula_is_the_papers_table() {
         for (points, cv) in [(1, 0.998), (10, 0.315), (100, 0.0997), (1000, 0.03157)] {

@@ -19,7 +19,7 @@ fn with_two_copies(servers: &str) -> Cluster {
     cluster
 }
 
-/// The full and the wanted copies.
+/// Returns how many complete copies of its keys the test pool has, and how many it should have.
 fn copies(cluster: &Cluster) -> (usize, usize) {
     let copies = Copies::of(&cluster.view().rings["main"].record, |_| true);
     (copies.full, copies.wanted)

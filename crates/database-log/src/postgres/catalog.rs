@@ -123,7 +123,8 @@ impl Catalog {
         self.tables.contains_key(table)
     }
 
-    /// Remembers a table that has been dropped since its last change.
+    /// Adds an empty entry for a table that appears in the log but has since been dropped, so that its
+    /// changes cause no more catalog reloads.
     pub(super) fn add_dropped(&mut self, table: Table) {
         self.tables.insert(table, Known::default());
     }
