@@ -42,7 +42,7 @@ pub struct AccessArgs {
 #[derive(Clone, Default)]
 pub struct Access {
     tls: Option<Arc<(Tls, ServerTls)>>,
-    /// `user password`, as the text protocol sends it.
+    /// The login credentials in the form `user password`, as the text protocol sends them.
     login: Option<Arc<str>>,
 }
 
@@ -95,7 +95,8 @@ impl AccessArgs {
 }
 
 impl Access {
-    /// `written` is the `HOST:PORT` or `NAME=HOST:PORT` that `address` was resolved from.
+    /// Creates the endpoint of a server. `written` is the `HOST:PORT` or `NAME=HOST:PORT` that `address` was
+    /// resolved from.
     #[must_use]
     pub fn to(&self, address: SocketAddr, written: &str) -> Endpoint {
         let written = written.split_once('=').map_or(written, |(_, address)| address);
@@ -145,7 +146,8 @@ impl Endpoint {
         let mut secured = self.stream().await?;
         let (near, mut far) = tokio::net::UnixStream::pair()?;
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut far, &mut secured).await });
-        // The generator only reads and writes, which works alike on all stream sockets.
+        // Pass the Unix socket off as a `TcpStream`. That works, because the load generator only reads and
+        // writes.
         TcpStream::from_std(std::os::fd::OwnedFd::from(near.into_std()?).into())
     }
 

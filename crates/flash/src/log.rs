@@ -16,7 +16,8 @@ use crate::place::{Place, UNIT_BYTES, units_max};
 use crate::record::{self, Attributes, CHECKSUM_BYTES};
 use crate::segments::{NEVER, SEGMENT_BYTES, SEGMENT_UNITS, Segments, Slot};
 
-/// The expiry of one byte in this many is noted, to find the time when half of a segment has expired.
+/// The log samples the record's expiry once per this many bytes of a segment. The samples show when half of
+/// the segment has expired.
 const SAMPLE_BYTES: usize = 16 << 10;
 
 /// A full segment that is not on the drive yet.
@@ -34,7 +35,7 @@ pub(crate) struct Log {
     pub(crate) segments: Segments,
     /// The segment being filled. Numbering starts at 1, so that no log position is 0.
     open: Vec<u8>,
-    /// The expiry of the record being appended, and samples of those in the open segment.
+    /// The expiry of the record being appended. `expiries` has samples of the expiries in the open segment.
     expiry: u32,
     expiries: Vec<u32>,
     sealed: VecDeque<Sealed>,
@@ -44,13 +45,13 @@ pub(crate) struct Log {
     spare: Vec<Vec<u8>>,
     /// Records before this log position are invalid, even if the drive still holds them.
     forgotten: u64,
-    /// Total units dropped early, by a flush or to keep the index within its limit.
+    /// Total 64-byte log units that were dropped early, by a flush or to keep the index within its limit.
     given_up: u64,
     /// The segments before this one have left the page cache.
     pub(crate) settled: u64,
     /// After a write error, no record is taken until this time.
     pub(crate) paused_until: Option<Instant>,
-    /// Whether the cleaner has seen segments that it can free.
+    /// Whether the cleaner's last pass found flash segments that are at least half dead and can be compacted.
     pub(crate) has_dead_space: bool,
 }
 
@@ -74,7 +75,7 @@ impl Excerpt {
         missing.try_for_each(|(range, offset)| device.read(&mut self.bytes[range], offset))
     }
 
-    /// Reads what the page cache has.
+    /// Reads those missing byte ranges of the record that are in the page cache.
     pub(crate) fn fill_from_cache(&mut self, device: &dyn Device) {
         self.bytes.resize(self.len, 0);
         self.missing
@@ -120,7 +121,8 @@ impl Log {
             && self.segments.slot_of(place.position / SEGMENT_UNITS).is_some()
     }
 
-    /// The place that `part` has for this hash, if its record is still in the log.
+    /// Looks up a key's hash in one part of the index. Returns the record's location if it is still in the
+    /// log.
     pub(crate) fn find(&self, part: &Part, hash: u64) -> Option<Place> {
         part.find(hash, self.tail()).filter(|place| self.holds(*place))
     }
@@ -180,7 +182,7 @@ impl Log {
             .for_each(|number| self.segments.evict(number));
     }
 
-    /// Total units written or freed early, which measures how many index entries may have become useless.
+    /// Total log units written or freed early, which measures how many index entries may have become useless.
     pub(crate) fn passed(&self) -> u64 {
         self.head() + self.given_up + self.segments.totals.reclaimed * SEGMENT_UNITS
     }

@@ -224,7 +224,8 @@ impl Flash {
             ..
         } = &*self.shared;
         {
-            // From here on the cleaner moves no record, so that none stays behind in the open segment.
+            // Stop the cleaner from moving records. A record moved after this point would stay in the open
+            // segment and never be written.
             let mut log = log.lock();
             self.shared.allowed_bytes.store(0, Ordering::Relaxed);
             log.seal_rest();
@@ -313,7 +314,7 @@ fn open_file(settings: &Settings) -> Result<File, OpenError> {
     match reserve(&file, size_bytes) {
         Ok(()) => {}
         Err(Errno::NOSPC | Errno::DQUOT) => {
-            // Give back what was reserved until the file system was full.
+            // The file system is full, so release the disk space that the failed call has already reserved.
             let _stays_reserved = file.metadata().and_then(|found| file.set_len(found.len()));
             return Err(OpenError::NoRoom {
                 file: path(),

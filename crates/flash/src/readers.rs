@@ -13,14 +13,17 @@ use tokio::sync::oneshot;
 use crate::log::Excerpt;
 use crate::record::{Charge, Record};
 
-/// The time for a read, its wait in the queue included, in calls of `Flash::tick`. That is half a second, and a
-/// router gives a server a whole one. Ticks stand still while the process does, so a pause is not blamed on the
-/// drive. A record gets one more tick for each whole MiB.
+/// The deadline of a flash read, including its wait in the queue, in calls of `Flash::tick`. A record gets
+/// one more tick for each whole MiB.
+///
+/// The deadline is half a second, which is half of a router's timeout for a server. Ticks stop while the
+/// process is paused, so a pause does not count as a slow drive.
 const DEADLINE_TICKS: u64 = 5;
 /// While an overdue short read hangs, further short reads are refused for this many ticks. Otherwise their deadlines
 /// would add up for a router that sends one request after the other.
 const STALL_TICKS: u64 = 10;
-/// A longer read may be late because the drive is busy, and so is no sign of a stall.
+/// The largest flash read whose timeout counts as a stalled drive. A larger read may be late just because the
+/// drive is busy.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 /// How often a reader looks whether memory for its record has become free.
 const MEMORY_POLL: Duration = Duration::from_millis(1);
@@ -68,7 +71,7 @@ pub(crate) struct Readers {
     queue: Mutex<Queue>,
     work: Condvar,
     waiting_max: usize,
-    /// The bytes of all records that are being read or were not dropped yet.
+    /// The memory used by flash records that are being read, or that a caller still holds, in bytes.
     held_bytes: Arc<AtomicUsize>,
     held_bytes_max: usize,
 }
@@ -147,7 +150,7 @@ impl Readers {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts `bytes` as held until the result is dropped.
+    /// Adds `bytes` to the memory in use by flash reads, until the returned guard is dropped.
     pub(crate) fn charge(&self, bytes: usize) -> Charge {
         Charge::new(&self.held_bytes, bytes)
     }

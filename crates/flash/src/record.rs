@@ -68,7 +68,7 @@ pub(crate) fn header(
     header
 }
 
-/// Bytes that count in a shared total until this is dropped.
+/// A guard that adds a number of bytes to a shared memory counter, and subtracts them when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Charge(Arc<AtomicUsize>, usize);
 

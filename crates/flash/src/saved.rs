@@ -181,11 +181,12 @@ fn decode_slots(mut bytes: &[u8]) -> Option<Vec<Slot>> {
     Some(slots)
 }
 
-/// The slots of version 1, whose file is a ring. Its records' expiries are not known.
+/// Builds the table of slots for a saved index of version 1, which used the flash file as a ring and stored
+/// no expiries.
 fn slots_of_ring(head: &Head) -> Vec<Slot> {
     let number_in = |slot| {
         let behind = (head.number % head.slots + head.slots - slot) % head.slots;
-        // The open segment has taken the slot of the oldest.
+        // The segment being filled has overwritten the oldest segment, so its slot counts as free.
         if behind == 0 {
             0
         } else {

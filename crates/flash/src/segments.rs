@@ -12,25 +12,27 @@ pub(crate) const SEGMENT_BYTES: usize = 1 << 20;
 pub(crate) const SEGMENT_UNITS: u64 = (SEGMENT_BYTES / UNIT_BYTES) as u64;
 /// The expiry of a record that never expires.
 pub(crate) const NEVER: u32 = u32::MAX;
-/// A segment is dropped when the drive has been written this many times since.
+/// A flash segment is dropped once the log has grown by this many times the file's size since it was written.
 const AGE_MAX_DRIVES: u64 = 8;
-/// The same limit in segments, so that the index can tell all live positions apart.
+/// The maximum age of a segment, counted in later segments. It keeps the shortened log positions in the index
+/// unambiguous.
 const AGE_MAX: u64 = (3 << (POSITION_BITS - 2)) / SEGMENT_UNITS;
 const NO_SLOT: u32 = u32::MAX;
 
-/// One segment in the file.
+/// A slot of the flash file, which holds one segment of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Slot {
     /// The segment's number, or 0 if the slot is free.
     pub(crate) number: u64,
-    /// When all records that touch the segment have expired, and when half of its bytes have.
+    /// The time when all records that touch the segment have expired. `half_expiry` is the time when half of
+    /// its bytes have.
     pub(crate) last_expiry: u32,
     pub(crate) half_expiry: u32,
-    /// The sorted offsets of the records whose items are in the caller's memory too.
+    /// The sorted offsets in this segment of the records whose items the cache also holds in RAM.
     pub(crate) copies: Vec<u16>,
     items: u32,
     live_units: u64,
-    /// The live record that spills into this segment.
+    /// The live record that begins in an earlier segment and extends into this one, if any.
     spill: Option<Place>,
 }
 
@@ -45,7 +47,7 @@ impl Slot {
         }
     }
 
-    /// The units that must be written again to empty this segment.
+    /// The size of the live records that must be rewritten before this segment can be freed, in log units.
     fn cost_units(&self) -> u64 {
         self.live_units + self.spill.map_or(0, |place| place.units)
     }
@@ -57,22 +59,22 @@ pub(crate) struct Totals {
     pub(crate) items: u64,
     pub(crate) live_units: u64,
     pub(crate) copies: u64,
-    /// Live items that were given up for space.
+    /// The number of live items that were evicted from flash to make room.
     pub(crate) dropped: u64,
-    /// Segments that were given up with live items, and segments that were dead when they became free.
+    /// The number of segments evicted with live items. `reclaimed` counts those freed without losing an item.
     pub(crate) evicted: u64,
     pub(crate) reclaimed: u64,
 }
 
-/// The table of a file's slots.
+/// Tracks which log segment each slot of the flash file holds, and which slots are free.
 #[derive(Debug)]
 pub(crate) struct Segments {
     slots: Vec<Slot>,
     free: VecDeque<u32>,
-    /// The slot of each segment from `first` on. The last is being filled.
+    /// The file slot of each segment, starting with segment number `first`. The last segment is being filled.
     by_number: VecDeque<u32>,
     first: u64,
-    /// The next slot that [`Self::inspect`] looks at.
+    /// The slot at which [`Self::inspect`] continues its search for dead segments.
     inspected: usize,
     pub(crate) totals: Totals,
 }
@@ -81,13 +83,14 @@ fn offset_of(place: Place) -> u16 {
     u16::try_from(place.position % SEGMENT_UNITS).unwrap_or(0)
 }
 
-/// The later segments that a record may reach.
+/// The numbers of the segments after its first one into which a record may extend.
 fn spilled(place: Place) -> std::ops::RangeInclusive<u64> {
     place.position / SEGMENT_UNITS + 1..=(place.position + place.units - 1) / SEGMENT_UNITS
 }
 
 impl Segments {
-    /// A table whose next segment gets the number `next`. Slots with impossible numbers count as free.
+    /// Creates the table of file slots, in which the next segment gets the number `next`. A slot whose
+    /// segment number is out of range counts as free.
     pub(crate) fn new(mut slots: Vec<Slot>, next: u64) -> Self {
         let numbers = next.saturating_sub(AGE_MAX).max(1)..next;
         let used = slots
@@ -164,7 +167,7 @@ impl Segments {
         }
     }
 
-    /// Gives up a segment with its live items.
+    /// Frees a flash segment and evicts the live items in it.
     pub(crate) fn evict(&mut self, number: u64) {
         if let Some(items) = self.get_mut(number).map(|slot| slot.items) {
             self.totals.dropped += u64::from(items);
@@ -191,7 +194,7 @@ impl Segments {
         }
     }
 
-    /// Stops counting the records that begin in this segment.
+    /// Removes the records that begin in this segment from the counts of live items and bytes.
     pub(crate) fn forget_records(&mut self, number: u64) {
         let Some(at) = self.slot_of(number) else { return };
         let slot = &mut self.slots[at];
@@ -212,7 +215,7 @@ impl Segments {
         }
     }
 
-    /// Counts a record that the index has gained.
+    /// Counts a record as live in its segment, after it was added to the index.
     pub(crate) fn add(&mut self, place: Place) {
         let Some(slot) = self.get_mut(place.position / SEGMENT_UNITS) else {
             return;
@@ -221,7 +224,8 @@ impl Segments {
         slot.live_units += place.units;
         self.totals.items += 1;
         self.totals.live_units += place.units;
-        // Lengths are rounded up, so an earlier record may seem to spill too. The last one really does.
+        // Lengths are rounded up, so several records may seem to extend into a later segment. Only the last
+        // of them really can, so keep that one.
         for number in spilled(place) {
             if let Some(slot) = self.get_mut(number)
                 && slot.spill.is_none_or(|other| other.position < place.position)
@@ -231,7 +235,8 @@ impl Segments {
         }
     }
 
-    /// Stops counting a record that the index has lost. Returns whether it was marked as copied.
+    /// Stops counting a record as live, after it was removed from the index. Returns whether its item was
+    /// marked as also being in RAM.
     pub(crate) fn remove(&mut self, place: Place) -> bool {
         let was_copied = self.mark(place, Whereabouts::FlashOnly);
         let slot = self.get_mut(place.position / SEGMENT_UNITS);
@@ -247,7 +252,7 @@ impl Segments {
         was_copied
     }
 
-    /// Records whether the caller holds this item in memory too. Returns whether that changed.
+    /// Records whether the cache also holds this flash item in RAM. Returns whether that changed.
     pub(crate) fn mark(&mut self, place: Place, whereabouts: Whereabouts) -> bool {
         let Some(slot) = self.get_mut(place.position / SEGMENT_UNITS) else {
             return false;
@@ -271,8 +276,10 @@ impl Segments {
         self.totals.copies = 0;
     }
 
-    /// Looks at the next `count` slots, as far as their segments are older than `before`. Frees those that are
-    /// dead at `now`, and returns those that are at least half dead, the emptiest last.
+    /// Scans the next `count` slots for dead space, skipping segments numbered `before` or higher.
+    ///
+    /// Frees the segments that have no live record at `now`. Returns those that are at least half dead, the
+    /// emptiest last.
     pub(crate) fn inspect(&mut self, count: usize, before: u64, now: u32) -> Vec<u64> {
         let mut sparse = Vec::new();
         for _slot in 0..count.min(self.slots.len()) {
@@ -292,18 +299,19 @@ impl Segments {
         sparse.into_iter().rev().map(|(_cost, number)| number).collect()
     }
 
-    /// The position of the first record that keeps this segment alive.
+    /// The log position from which to scan for this segment's records. It lies in an earlier segment if a
+    /// live record extends from there into this one.
     pub(crate) fn first_position(&self, number: u64) -> Option<u64> {
         let spill = self.slots[self.slot_of(number)?].spill;
         Some(spill.map_or(number * SEGMENT_UNITS, |place| place.position))
     }
 }
 
-/// Where an item on flash is.
+/// Whether an item on flash also has a copy in RAM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whereabouts {
-    /// Only on flash.
+    /// The item is only on flash.
     FlashOnly,
-    /// In the caller's memory too.
+    /// The item is on flash and also in the cache's RAM.
     MemoryToo,
 }

@@ -239,7 +239,8 @@ fn a_scan_visits_every_item_that_can_be_found_once() {
             settle(&flash);
         }
     }
-    // The cleaner may still move or drop items, and a scan visits a moved item twice. Scan while it rests.
+    // The cleaner may still move or drop items, and a scan visits a moved item twice. Repeat the scan until
+    // the log does not change during it.
     let state = || {
         let head = flash.shared.log.lock().head();
         (head, flash.figures().items)
@@ -380,7 +381,7 @@ fn store_until(flash: &Flash, key: &str, expires: u32) {
 
 #[test]
 fn dead_space_is_used_before_live_items_are_given_up() {
-    // Of 15 MB, a tenth stays. The rest expires, or is removed.
+    // The test stores 15 MB, of which a tenth stays live. The other items expire or are removed.
     for expires in [100, 0] {
         let (flash, _device) = on_faulty(16);
         for number in 0..1_500 {

@@ -11,9 +11,9 @@ use crate::log::Log;
 use crate::segments::SEGMENT_BYTES;
 use crate::{Shared, add, clock};
 
-/// Segments that may be in the page cache before the drive has them.
+/// The most segments that may be written but not yet synced to the drive. At this limit, the writer waits.
 const UNSETTLED_MAX: u64 = 32;
-/// The drive is asked to take them when there are this many, or after `SETTLE_AFTER`.
+/// The flash file is synced when this many written segments are not synced yet, or after `SETTLE_AFTER`.
 const SETTLE_AT: u64 = 8;
 const SETTLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -50,7 +50,8 @@ pub(crate) fn write_segments(shared: &Shared) {
     }
 }
 
-/// Makes the drive take what was written, so that its errors are seen and the page cache stays small.
+/// Syncs written segments to the drive until the tier closes, so that write errors are detected and the page
+/// cache stays small.
 pub(crate) fn settle_segments(shared: &Shared) {
     let mut log = shared.log.lock();
     while !shared.is_closing.load(Ordering::Relaxed) {
@@ -61,7 +62,8 @@ pub(crate) fn settle_segments(shared: &Shared) {
         let written = log.first_unwritten();
         if written > log.settled {
             if let Err(cause) = MutexGuard::unlocked(&mut log, || shared.device.settle()) {
-                // The system does not say which pages failed, and the writer has gone on meanwhile.
+                // A failed sync does not say which pages were lost, so evict all unsynced segments, including
+                // those written during the sync.
                 (log.settled..log.first_unwritten()).for_each(|number| log.segments.evict(number));
                 pause(shared, &mut log, &cause);
             }

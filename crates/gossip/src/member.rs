@@ -34,10 +34,12 @@ const ROUND_TRIP: Duration = Duration::from_millis(200);
 pub(crate) const SUSPICION: Duration = Duration::from_millis(1500);
 /// How many times a suspected member is pinged during `SUSPICION`.
 const APPEALS: u32 = 8;
-/// Interval between announcements to absent members and seeds: for a member that is alone, and otherwise.
+/// The interval between announcements to absent members and seeds while this member is alone. The next
+/// constant applies when it has live peers.
 const ANNOUNCE_ALONE: Duration = Duration::from_secs(1);
 const ANNOUNCE: Duration = Duration::from_secs(10);
-/// How many absent members and seeds are contacted per round: when alone, and otherwise.
+/// How many absent members and seeds are contacted per round while this member is alone. The next constant
+/// applies when it has live peers.
 const LOOKED_FOR_ALONE: usize = 16;
 const LOOKED_FOR: usize = 3;
 /// How long dead members are remembered and contacted again.

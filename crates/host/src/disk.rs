@@ -56,7 +56,7 @@ impl Disk {
     pub async fn run<T: Send + 'static>(&self, job: impl FnOnce(&dyn Files) -> T + Send + 'static) -> T {
         let (done, result) = oneshot::channel();
         let job: Job = Box::new(move |files| {
-            // The caller may have stopped waiting.
+            // Ignore a failed send, because the caller may have stopped waiting for the job's result.
             let _ = done.send(catch_unwind(AssertUnwindSafe(|| job(files))));
         });
         let _ = self.jobs.send(job).await;
@@ -66,7 +66,7 @@ impl Disk {
         }
     }
 
-    /// The files, for blocking calls while the program starts.
+    /// Direct access to the file operations, bypassing the disk thread. For blocking calls at program start.
     pub fn files(&self) -> &dyn Files {
         &*self.files
     }
@@ -102,7 +102,7 @@ impl Files for SystemFiles {
             if length == 0 { sync_name(path) } else { Ok(()) }
         });
         if written.is_err() {
-            // The first error is the one to report.
+            // Undo the failed append. Ignore an error here, so that the caller gets the error of the append.
             let _ = match length {
                 0 => fs::remove_file(path),
                 _ => file.set_len(length),

@@ -16,7 +16,7 @@ pub mod clock;
 pub mod disk;
 pub mod random;
 
-/// Starts a task on this thread. See [`ordered`].
+/// Spawns an async task on this thread. In a simulation, tasks run in a repeatable order: see [`ordered`].
 pub fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> tokio::task::JoinHandle<T> {
     tokio::task::spawn_local(ordered(task))
 }

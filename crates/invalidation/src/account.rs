@@ -1,4 +1,5 @@
-//! Everything that one server must forget, and the next thing to do about it. This module does no I/O.
+//! One server's pending deletes and timed-out writes, and the choice of the next job that resolves them. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::scope::{Pattern, Rings};
 use crate::statement::{ConnectionName, Notice, Report, Text};
 
-/// Deletes that are sent before their replies are read.
+/// The most deletes that are pipelined to a server in one batch.
 const BATCH: usize = 500;
 
 /// Counters of one server's pending deletes since the router started.
@@ -176,7 +177,7 @@ impl Account {
         self.is_marked || self.foreign.values().any(Foreign::forbids_any)
     }
 
-    /// Whether no key at all may be read.
+    /// Whether all reads from this server are blocked.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_marked || self.backlog.is_everything() || self.foreign.values().any(Foreign::closes)
     }
@@ -186,7 +187,7 @@ impl Account {
         !self.is_clean() || !self.doubts.is_empty()
     }
 
-    /// Whether this router has nothing to delete there now.
+    /// Whether this router has no pending deletes for the server. Timed-out writes do not count.
     pub(crate) fn is_clean(&self) -> bool {
         self.backlog.is_empty() && self.wide.is_empty()
     }
@@ -222,7 +223,8 @@ impl Account {
     /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
         let reaches = self.reaches && self.server.is_some();
-        // Every router reads each change of each notice, so the routers share the limit.
+        // Every router reads every change of every announcement. To bound that work, divide the limit of
+        // listed keys among the routers that have pending deletes for this server.
         let stalled_max = terms.stalled_max / (1 + self.foreign.len());
         let terms = Terms {
             reaches,
@@ -297,7 +299,7 @@ impl Account {
             || self.doubts.values().any(Doubt::awaits_answer)
     }
 
-    /// Hands out the next job.
+    /// Returns the next job for the task that applies this server's pending deletes.
     pub(crate) fn next_job(&mut self, now: Instant) -> Option<Job> {
         let fence = self
             .fences()
@@ -339,7 +341,7 @@ impl Account {
         let Some(last) = sequences.last() else {
             return fence.map(|(at, ..)| Job::Wait(at));
         };
-        // Emptying the server also completes all pending deletes that were queued after that entry.
+        // A pending flush empties the server, so it also completes all pending deletes queued after it.
         let upto = if count == 1 { self.backlog.last() } else { *last };
         self.backlog.hand_out(upto);
         Some(Job::Delete(keys, None, Report::of_keys(upto)))

@@ -1,4 +1,5 @@
-//! Keeps this router's statement at the coordinator, and reads and acknowledges those of the others.
+//! Publishes this router's announcement of pending deletes at the coordinator, and reads and acknowledges
+//! those of the other routers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -18,9 +19,9 @@ use crate::cluster::Cluster;
 use crate::records::{self, Found, Mark, Reader, Records};
 use crate::statement::Statement;
 
-/// How often the session is renewed.
+/// How often the router renews its session at the coordinator.
 const RENEWAL: Duration = Duration::from_secs(2);
-/// The pause after a request has failed.
+/// The pause after a request to the coordinator has failed.
 const REST: Duration = Duration::from_millis(500);
 /// How often the router polls the coordinator while it has announced pending deletes.
 const BUSY_TICK: Duration = Duration::from_millis(250);
@@ -33,7 +34,7 @@ const UNHEARD_MAX: usize = 64;
 
 pub(crate) struct Announcer {
     cluster: Rc<Cluster>,
-    /// The session, and when it was last renewed.
+    /// This router's session at the coordinator, and when it was last renewed.
     session: Option<(SessionId, Instant)>,
     /// The versions of this router's announcement that not all routers have acknowledged yet, each with its
     /// coordinator revision.
@@ -100,7 +101,7 @@ impl Announcer {
         self.write(swaps).await
     }
 
-    /// Makes the changes in order, and stops at the first that is refused.
+    /// Sends compare-and-swap writes to the coordinator in order, and stops at the first that is refused.
     async fn write(&self, swaps: Vec<Swap>) -> Result<(), StoreError> {
         for swap in swaps {
             if self.cluster.membership.store.swap(swap).await? == Swapped::Refused {
@@ -166,7 +167,7 @@ impl Announcer {
         Ok(records)
     }
 
-    /// Applies the records, and returns the changes to make.
+    /// Updates the ledger from the coordinator's records, and returns the writes to send to the coordinator.
     fn decide(&mut self, records: &Records, session: SessionId, renewed: Instant) -> Vec<Swap> {
         let (cluster, now) = (Rc::clone(&self.cluster), clock::now());
         let process = &cluster.membership.process;

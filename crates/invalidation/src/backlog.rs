@@ -1,9 +1,10 @@
 //! The pending deletes of one server, in the order of their sequence numbers. This module does no I/O.
 //!
-//! A delete can be repeated, or overtake a newer write, and costs a miss at worst. A key that is pending is
-//! therefore not added again, unless its entry was *handed out* to a deleter or in a notice: that delete may
-//! be older than the write that the server missed now. Entries are settled oldest first. Without room for
-//! another key, the entry [`EVERYTHING`] replaces all others.
+//! A repeated delete, or one that overtakes a newer write, costs a miss at worst. A key that is already
+//! pending is therefore not added again. The exception is an entry that was *handed out* to the delete task
+//! or announced to other routers: that delete may be older than the write that the server missed now. Entries
+//! are completed oldest first. If there is no room for another key, a pending flush ([`EVERYTHING`]) replaces
+//! all entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use ahash::AHashMap;
 /// The memory and disk space that an entry takes beside its key, roughly.
 const ENTRY_BYTES: u64 = 64;
 
-/// The key that stands for all keys. No item has it.
+/// The empty key, which no item has. A pending delete of it means that the whole server must be flushed.
 pub(crate) const EVERYTHING: &[u8] = b"";
 
 #[derive(Debug)]
@@ -28,14 +29,14 @@ struct Entry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Added {
     pub sequence: u64,
-    /// The entry's key, if the entry must be saved.
+    /// The key of the pending delete, if it still has to be saved to disk.
     pub to_save: Option<Arc<[u8]>>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     entries: BTreeMap<u64, Entry>,
-    /// The newest entry of each key.
+    /// For each key, the sequence number of its newest pending delete.
     newest: AHashMap<Arc<[u8]>, u64>,
     handed_out: u64,
     settled: u64,
@@ -44,7 +45,7 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Adds an entry from the files. Entries must come oldest first.
+    /// Restores a pending delete from the state files. Call this for the oldest one first.
     pub(crate) fn restore(&mut self, sequence: u64, key: Arc<[u8]>, since_unix: u64) {
         if *key == *EVERYTHING {
             self.remove(u64::MAX);
@@ -63,7 +64,7 @@ impl Backlog {
         );
     }
 
-    /// Makes new entries get higher numbers than `sequence`.
+    /// Makes new pending deletes get sequence numbers above `sequence`.
     pub(crate) fn continue_after(&mut self, sequence: u64) {
         self.last = self.last.max(sequence);
     }
@@ -105,7 +106,7 @@ impl Backlog {
         self.handed_out = self.handed_out.max(upto);
     }
 
-    /// Removes the entries up to a sequence number, and returns how many those were.
+    /// Removes the pending deletes up to a sequence number, and returns how many were removed.
     pub(crate) fn settle(&mut self, upto: u64) -> u64 {
         self.settled = self.settled.max(upto);
         self.remove(upto)
@@ -154,12 +155,12 @@ impl Backlog {
         self.bytes
     }
 
-    /// The number of the oldest entry.
+    /// The sequence number of the oldest pending delete.
     pub(crate) fn first(&self) -> Option<u64> {
         self.entries.keys().next().copied()
     }
 
-    /// The highest number that was ever used.
+    /// The highest sequence number that was ever given to a pending delete of this server.
     pub(crate) const fn last(&self) -> u64 {
         self.last
     }
@@ -173,7 +174,8 @@ impl Backlog {
 pub(crate) mod tests {
     use super::{Backlog, EVERYTHING};
 
-    /// Returns the number of the covering entry, and whether it must be saved.
+    /// Adds a pending delete of `key`. Returns the sequence number that covers it, and whether it must be
+    /// saved.
     pub(crate) fn add(backlog: &mut Backlog, key: &str) -> (u64, bool) {
         let added = backlog.add(key.as_bytes(), 1, u64::MAX);
         (added.sequence, added.to_save.is_some())

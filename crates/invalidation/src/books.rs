@@ -1,5 +1,5 @@
-//! The ledger's state: an account for each server, the journal of what must be saved, and the requests that wait
-//! for their entries. This module does no I/O.
+//! The ledger's state: each server's pending deletes, the changes not yet saved to disk, and the requests
+//! that wait for them. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::statement::{Report, Text};
 /// The most keys with timed-out writes that are tracked for one server. Above it, no key is read from the
 /// server until the additional writes are resolved.
 const LATE_KEYS_MAX: usize = 100_000;
-/// The most bytes of patterns for one server. Above it, the server is emptied.
+/// The size limit of one server's pending deletes by pattern, in bytes. Above it, the server is emptied.
 const PATTERNS_MAX_BYTES: usize = 16 * 1024;
 
 /// Wakes the ledger's tasks.
@@ -45,7 +45,7 @@ impl Wakers {
     }
 }
 
-/// A change of the segment files.
+/// A change to the pending deletes that must be written to the state folder.
 #[derive(Debug)]
 pub(crate) enum Change {
     Added {
@@ -73,7 +73,8 @@ pub(crate) struct Journal {
     /// Whether `doubts.json` must be rewritten, because timed-out writes, key patterns or a server's identity
     /// have changed.
     pub has_doubts: bool,
-    /// The last batch that the writer has taken, and the last one that it has finished.
+    /// The number of the last batch of changes that the disk writer has begun. `written` is the last one that
+    /// it has finished.
     pub taken: u64,
     pub written: u64,
     pub disk_bytes: u64,
@@ -137,7 +138,7 @@ pub(crate) struct Books {
     /// The outcome that a request gets once its pending delete is saved and announced to the other routers.
     success: AckOutcome,
     limit_bytes: u64,
-    /// The size of all backlogs.
+    /// The total size of the pending deletes of all servers, in bytes.
     bytes: u64,
     last_id: u64,
 }
@@ -284,7 +285,8 @@ impl Books {
         sequence
     }
 
-    /// Adds a pending delete in place of an entry that the other routers may know already.
+    /// Adds a pending delete that replaces an earlier entry, such as a timed-out write. Other routers may
+    /// already block its key, so the next announcement must keep blocking it.
     pub(crate) fn carry_over(&mut self, account: usize, key: &[u8]) {
         let sequence = self.add(account, key);
         self.accounts[account].outgoing.promise(sequence);
@@ -358,7 +360,8 @@ impl Books {
         }
     }
 
-    /// Removes entries of this router. Returns how many those were.
+    /// Removes this router's pending deletes and timed-out writes that `report` names. Returns how many were
+    /// removed.
     pub(crate) fn remove(&mut self, number: usize, report: &Report) -> u64 {
         let upto = report.upto.min(self.accounts[number].backlog.last());
         let keys = self.with_backlog(number, |account| account.backlog.settle(upto));

@@ -1,4 +1,5 @@
-//! What the coordinator's client and the lookout share.
+//! State shared by the two ways in which routers exchange pending deletes: through the coordinator, and
+//! through an item on the cache servers.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Greets each new connection to a server, and ties late writes to their connections.
+//! Does a handshake on each new connection to a server, and tracks which connection carried each timed-out
+//! write.
 //!
 //! The first contact finds the server's kind on a connection of its own, because twemproxy closes one that sends
 //! `stats`. After that, each new connection to a `cache-node` or memcached begins like this:
@@ -57,7 +58,8 @@ impl Greeting {
         self.request.as_bytes()
     }
 
-    /// Takes a line of the reply, without its end. Returns whether it was the last one.
+    /// Processes one line of the server's handshake reply, without its line ending. Returns whether the reply
+    /// is complete.
     pub fn hear(&mut self, line: &[u8]) -> io::Result<bool> {
         self.bytes += line.len() + 2;
         let line = String::from_utf8_lossy(line);
@@ -176,7 +178,7 @@ pub enum Ending {
     Reset,
 }
 
-/// A connection as the ledger knows it.
+/// The ledger's handle for one connection to a server, which tracks the writes that timed out on it.
 #[derive(Debug)]
 pub struct NamedConnection {
     ledger: Arc<Ledger>,
@@ -422,7 +424,8 @@ async fn kind_by_stats(connection: &mut Connection) -> io::Result<Option<Kind>> 
             Err(error)
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(Kind::Other)),
-        // The server knows `stats`, and the connection broke.
+        // The connection broke during the reply to `stats`. That is a real error, not a proxy that rejects
+        // the command.
         Err(error) if connection.has_partial_reply() => Err(error),
         Err(_) => Ok(None),
     }

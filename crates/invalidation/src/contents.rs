@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The error of a start time that is computed from whole seconds. memcached overstates its uptime by 2 s.
+/// The tolerance when comparing server start times, which are computed from whole seconds. memcached also
+/// overstates its uptime by 2 s.
 const START_ERROR_SECONDS: u64 = 4;
 
-/// What a server is, as far as its `stats` show.
+/// Which program a server runs, as far as its `stats` show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A `cache-node` that names and fences connections.
+    /// A `cache-node`. It lets routers name their connections, and stop (fence) a connection by its name.
     Node,
     Memcached,
     /// A proxy, an older `cache-node`, or another program.
@@ -48,7 +49,8 @@ pub(crate) enum Identity {
         generation: u64,
         run: String,
     },
-    /// `started` is by the server's clock. A warm restart (`memcached -e`) keeps it.
+    /// A memcached process. `started` is its start time by its own clock, which a warm restart
+    /// (`memcached -e`) does not change.
     Memcached { pid: u64, started: u64 },
 }
 
@@ -70,7 +72,7 @@ pub(crate) struct Sighting {
 }
 
 impl Sighting {
-    /// `run` is the reply to `hearth hello`.
+    /// Reads a server's identity from its `stats`. `run` is the id in its reply to `hearth hello`.
     pub(crate) fn read(stats: &Stats, run: Option<&str>) -> Option<Self> {
         let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
         let uptime_seconds = number("uptime")?;

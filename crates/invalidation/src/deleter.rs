@@ -1,4 +1,5 @@
-//! The tasks that delete on one server: keys, everything, and what a list of its keys finds.
+//! The tasks that apply one server's pending deletes: they delete single keys, flush the server, or list its
+//! keys and delete the matching ones.
 
 use std::io;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Ledger {
         sweep.run().await.map(Some)
     }
 
-    /// Whether a server forwards requests to others. A cache that is in use is not asked.
+    /// Whether a server is a proxy. A server in use that is already known to be a cache is not contacted.
     pub async fn is_proxy(&self, server: &Server) -> io::Result<bool> {
         let is_cache = {
             let books = self.books.lock();
@@ -164,9 +165,11 @@ impl Deleter {
         *failures = failures.saturating_add(1);
     }
 
-    /// Works over one connection, until it fails, the server's settings change, or nothing is left.
+    /// Applies pending deletes over one connection, until it fails, the server's settings change, or none is
+    /// left.
     async fn serve(&self, server: &Arc<Server>, failures: &mut u32) -> io::Result<()> {
-        // A server that is only slow must get its deletes too, and must not get ever more connections.
+        // Lengthen the timeout after failures, so that a slow server gets its deletes instead of ever more
+        // new connections.
         let patience = server
             .server_timeout
             .max(PATIENCE_MIN * (1 << (*failures).min(2)));
@@ -240,7 +243,8 @@ impl Deleter {
         }
         let began = clock::now();
         let refused = send_deletes(connection, keys).await?;
-        // A proxy refuses the keys of its servers that are down. They must not hold up the others.
+        // A proxy refuses deletes for its servers that are down. Queue those keys again, so that they do not
+        // hold up the other deletes.
         let is_done = refused.is_empty() || owner.is_none() && refused.len() < keys.len();
         if is_done {
             self.set_reaches(true);

@@ -1,4 +1,4 @@
-//! Keys that are in doubt because a write may still arrive. This module does no I/O.
+//! Tracks keys whose write timed out and may still reach the server ("in doubt"). This module does no I/O.
 //!
 //! Deleting such a key is not enough, because the write can land after the delete. The key is not read until
 //! the write has arrived or never will. Then it becomes a pending delete.
@@ -20,7 +20,7 @@ pub(crate) const LATE_MAX: Duration = Duration::from_secs(300);
 /// connection, so that the write can no longer run.
 pub(crate) const FENCE_AFTER: Duration = Duration::from_secs(1);
 
-/// The state of the connection that carried the writes.
+/// The state of a connection on which writes timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
     Open,
@@ -45,7 +45,7 @@ pub(crate) struct Doubt {
     pub link: Link,
     pub since: Instant,
     pub since_unix: u64,
-    /// When the writes count as lost.
+    /// The time after which these timed-out writes are assumed never to arrive.
     pub until: Instant,
     /// The first version of this router's announcement to other routers that includes these timed-out writes.
     pub told_in: Option<u64>,

@@ -50,7 +50,7 @@ pub(crate) struct Flagger {
 }
 
 impl Flagger {
-    /// One flagger for each server of a pool.
+    /// Creates the pollers of stale flags for a replicated pool, one for each server.
     pub(crate) fn for_pool(ledger: &Arc<Ledger>, pool: &ReplicatedPool, lease: Duration) -> Vec<Self> {
         let pool = Rc::new(Pool {
             ledger: Arc::clone(ledger),
@@ -112,7 +112,7 @@ impl Flagger {
         }
     }
 
-    /// Reads the flags, and sets or removes this router's own.
+    /// Reads the stale flags on one server, and sets or removes those of this router.
     async fn look(&mut self, connection: &mut Connection) -> io::Result<()> {
         let pool = &self.pool;
         let router = &pool.ledger.router_id;
@@ -144,8 +144,8 @@ impl Flagger {
             if value.len() > stale_flags::VALUE_MAX_BYTES {
                 return Err(io::Error::other("too many stale flags"));
             }
-            // The item is stored even without flags, so that the polls count as hits in the server's
-            // statistics.
+            // Store the item of stale flags even when it is empty, so that polls count as hits in the
+            // server's statistics.
             let is_current = found.is_some() && value == stored;
             if is_current
                 || shared_item::replace(connection, stale_flags::KEY, found.as_ref(), &value, Exptime(0))
@@ -163,7 +163,8 @@ impl Flagger {
 }
 
 impl Pool {
-    /// For each replica, whether this router has entries for it, and how often an operator has discarded them.
+    /// For each replica, whether this router has pending deletes or timed-out writes for it, and how often an
+    /// operator has discarded them.
     fn wanted(&self) -> (Vec<bool>, Vec<u64>) {
         let books = self.ledger.books.lock();
         let accounts = self.accounts.iter().map(|number| &books.accounts[*number]);
@@ -184,7 +185,7 @@ impl Pool {
         for (at, number) in self.accounts.iter().enumerate() {
             let account = &mut books.accounts[*number];
             let has_entries = account.has_entries();
-            // An earlier lease holds until enough servers have been asked.
+            // Keep the replica's previous read lease until enough servers have been polled for stale flags.
             let (Some(flagged), Some(readable)) = (&mut account.flagged, watch.readable(at)) else {
                 continue;
             };

@@ -1,4 +1,5 @@
-//! Another router's notice about one server, and how much of it is carried out. This module does no I/O.
+//! The pending deletes that another router has announced for one server, and which of them are applied. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -59,7 +60,7 @@ impl Foreign {
         open.map(|(id, patterns)| (*id, patterns))
     }
 
-    /// Whether no key at all may be read.
+    /// Whether the other router's announcement blocks all reads from the server.
     pub(crate) fn closes(&self) -> bool {
         self.notice.whole || self.has_keys() && self.notice.is_of_all()
     }

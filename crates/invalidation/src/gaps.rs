@@ -8,7 +8,7 @@ use crate::backlog::EVERYTHING;
 /// How many keys are remembered for one server. A server that has missed more is refilled as a whole.
 const KEYS_MAX: usize = 100_000;
 
-/// The copies that a server lacks because of its pending deletes.
+/// The keys that a replica lacks because it missed their writes. `Unknown` means that it needs a full refill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gaps {
     Keys(BTreeSet<Arc<[u8]>>),

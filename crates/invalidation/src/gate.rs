@@ -50,7 +50,7 @@ impl ServerBacklog {
         until == u64::MAX || clock::micros() < until
     }
 
-    /// Whether every key may be read there.
+    /// Whether every key may be read from this server.
     #[inline]
     pub fn is_readable(&self) -> bool {
         !self.is_behind.load(Ordering::Acquire) && self.has_read_lease()

@@ -21,7 +21,7 @@ const KEYS_MAX: usize = 500_000;
 /// A gutter: a child of a failover route, which takes writes while the primary is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gutter {
-    /// Tells the routes of a configuration apart.
+    /// An id that distinguishes this failover route from the others in the configuration.
     pub route: u64,
     pub child: usize,
 }
@@ -33,9 +33,10 @@ pub struct Moment(u64);
 /// The keys that this router has written to gutters.
 #[derive(Debug, Default)]
 pub struct GutterKeys {
-    /// Most writes check only this flag and skip the lock.
+    /// Whether any key may be in a failover (gutter) pool. Most writes check only this flag and skip the
+    /// lock.
     has_keys: AtomicBool,
-    /// The file was damaged, so any key may be in a gutter.
+    /// Whether the saved list of keys was damaged, so that any key may be in a failover (gutter) pool.
     has_every_key: bool,
     state: Mutex<State>,
     file: Option<KeyFile>,
@@ -50,10 +51,12 @@ struct State {
 #[derive(Debug, Default)]
 struct Entry {
     copies: Vec<GutterCopy>,
-    /// An earlier process wrote the key, to a gutter that is not known.
+    /// Whether an earlier router process wrote the key. It is then unknown which failover (gutter) pool has
+    /// it.
     is_inherited: bool,
     is_saved: bool,
-    /// Writes that wait for the disk. A later write waits too, so that it cannot overtake them.
+    /// The number of writes that wait until this key is saved to disk. Later writes of the key wait too, so
+    /// that they stay in order.
     waiting: u32,
 }
 
@@ -70,7 +73,7 @@ pub struct GutterWrite<'k> {
     keys: &'k GutterKeys,
     key: &'k [u8],
     gutter: Gutter,
-    /// Gets the outcome of saving the key, while the write waits for that.
+    /// Receives whether the key was saved to disk. `None` if the write does not wait for that.
     saving: Option<Arc<OnceLock<bool>>>,
 }
 
@@ -101,7 +104,7 @@ impl GutterKeys {
         })
     }
 
-    /// Writes the file until the future is dropped.
+    /// Saves changes to the list of failover (gutter) keys to disk, until the future is dropped.
     pub async fn run(&self) -> std::convert::Infallible {
         match &self.file {
             Some(file) => file.run().await,
@@ -109,8 +112,11 @@ impl GutterKeys {
         }
     }
 
-    /// Records a write that is about to be sent. Calls `wake` when a write that [waits](GutterWrite::waits) may go
-    /// on. Returns `None` if the table is full.
+    /// Records a key that is about to be written to a failover (gutter) pool. Returns `None` if too many keys
+    /// are tracked.
+    ///
+    /// If the write [waits](GutterWrite::waits) for the key to be saved, `wake` is called when it may be
+    /// sent.
     pub fn begin<'k>(
         &'k self,
         key: &'k [u8],
@@ -190,7 +196,7 @@ impl GutterKeys {
 }
 
 impl GutterWrite<'_> {
-    /// Whether the write must wait for the call of `wake` before it is sent.
+    /// Whether the write must wait until its key is saved to disk. The `wake` callback then ends the wait.
     #[must_use]
     pub const fn waits(&self) -> bool {
         self.saving.is_some()

@@ -1,5 +1,6 @@
-//! A set of keys in a file of the state folder. Changes are buffered, and [`KeyFile::run`] appends them in
-//! batches on the disk's thread. The records are those of pending deletes.
+//! A set of keys that is stored in a file of the state folder, in the same record format as pending deletes.
+//!
+//! Changes are buffered, and [`KeyFile::run`] appends them in batches on the disk thread.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,11 +18,11 @@ use crate::spool::SyncPolicy;
 /// The file is compacted when it has grown to this size, and to [`GROWTH_MAX`] times its compacted size.
 const COMPACT_MIN_BYTES: usize = 1024 * 1024;
 const GROWTH_MAX: usize = 4;
-/// Limits on what waits for a slow disk. Above them, changes are not saved.
+/// Limits on the bytes and callbacks that are queued for a slow disk. Above them, changes are not saved.
 const UNWRITTEN_MAX_BYTES: usize = 64 * 1024 * 1024;
 const WAITERS_MAX: usize = 200_000;
 
-/// Stands for any key. It takes the place of a damaged part of the file.
+/// A marker that means "any key may be in the set". It is added when part of the set's file is damaged.
 pub const EVERY_KEY: &[u8] = b"";
 
 /// A callback that is told whether the key was saved.
@@ -133,7 +134,7 @@ impl KeyFile {
         }
     }
 
-    /// Writes the changes until the future is dropped.
+    /// Appends buffered changes of the key set to its file, until the future is dropped.
     pub async fn run(&self) -> std::convert::Infallible {
         let (mut length, mut compacted) = (self.opened_bytes, self.opened_bytes);
         let mut has_failed = false;

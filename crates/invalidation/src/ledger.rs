@@ -1,4 +1,5 @@
-//! The ledger's interface for workers, routes and control.
+//! The interface through which the rest of the router records pending deletes and checks which keys it may
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -36,7 +37,7 @@ const WAIT_MAX: Duration = Duration::from_millis(2500);
 /// How long a starting router waits to learn the other routers' pending deletes.
 const FIRST_LOOK_MAX: Duration = Duration::from_millis(500);
 
-/// How pending deletes are kept and carried out.
+/// The settings for storing and applying pending deletes.
 #[derive(Debug, Clone)]
 pub struct BacklogConfig {
     /// The size of the pending deletes of all servers together.
@@ -81,7 +82,7 @@ pub struct ReplicatedPool {
     pub servers: Vec<Arc<Server>>,
 }
 
-/// The servers in use.
+/// The servers and replicated pools for which the ledger tracks pending deletes.
 #[derive(Debug, Default, Clone)]
 pub struct Recipients {
     pub replicated: Vec<ReplicatedPool>,
@@ -101,7 +102,8 @@ pub struct Peers {
     pub has_looked: bool,
 }
 
-/// An entry could not be saved, or the other routers could not be notified in time. It is still carried out.
+/// A pending delete could not be saved, or the other routers could not be notified in time. This process
+/// still applies it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it could not be saved, or the other routers could not be notified")]
 pub struct NotSaved;
@@ -208,13 +210,13 @@ impl Ledger {
         Ok(Arc::new(ledger))
     }
 
-    /// A ledger without files.
+    /// Creates a ledger that keeps its pending deletes only in memory.
     pub fn in_memory(limits: BacklogConfig) -> Arc<Self> {
         Arc::new(Self::new(limits, false))
     }
 
     fn new(mut limits: BacklogConfig, durable: bool) -> Self {
-        // Stale flags need an id that outlives the process.
+        // Disable stale flags without a state folder, because they need a router id that survives a restart.
         limits.lease = limits.lease.filter(|_| durable);
         let survives = durable || limits.marks == Some(Marks::Durable);
         let mut books = Books::new(
@@ -251,7 +253,8 @@ impl Ledger {
         }
     }
 
-    /// Sets the servers in use. During a change, they include the old owners.
+    /// Sets the servers for which pending deletes are tracked. During a server list change, they include the
+    /// keys' old owners.
     pub fn configure(&self, recipients: Recipients) {
         let mut books = self.books.lock();
         let replicas = || recipients.replicated.iter().flat_map(|pool| &pool.servers);
@@ -274,7 +277,8 @@ impl Ledger {
             let lease = self.limits.lease.filter(|_| has_copies);
             if lease.is_some() != account.flagged.is_some() {
                 account.flagged = lease.map(|_| Flagged::default());
-                // A server that has just been read stays readable until its first poll is due.
+                // A replica that was already in use stays readable for one lease, until the first poll of its
+                // stale flags. A new replica must be polled first.
                 let first = |lease: Duration| u64::try_from(lease.as_micros()).unwrap_or(0) + clock::micros();
                 let until = lease.map_or(u64::MAX, |lease| if was_read { first(lease) } else { 0 });
                 account.gate.readable_until.store(until, Ordering::Release);
@@ -599,7 +603,8 @@ impl Ledger {
         count
     }
 
-    /// Sets the epochs that this router uses, by pool. Routers without their coordinator find them on the servers.
+    /// Sets each pool's epoch (version of its server list). They are published on the cache servers for
+    /// routers that are cut off from the coordinator.
     pub fn set_epochs(&self, epochs: BTreeMap<String, u64>) {
         *self.epochs.lock() = epochs;
     }
@@ -623,12 +628,12 @@ impl Ledger {
         self.disk.as_ref()
     }
 
-    /// Whether entries are saved in a folder.
+    /// Whether pending deletes are saved in a state folder.
     pub const fn are_durable(&self) -> bool {
         self.durable
     }
 
-    /// Whether a server that has missed a write catches up even if this process ends.
+    /// Whether pending deletes survive the end of this process, in the state folder or at the coordinator.
     pub fn survive(&self) -> bool {
         self.durable || self.limits.marks == Some(Marks::Durable)
     }
@@ -712,7 +717,7 @@ impl Ledger {
     }
 }
 
-/// Which of a server's entries a request waits for.
+/// Whether a request waits only for a server's timed-out writes, or for its pending deletes too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entries {
     LateWrites,

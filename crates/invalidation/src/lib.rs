@@ -1,7 +1,9 @@
-//! The ledger: what each server must forget, for a key, a pattern, the keys that it no longer owns, or all keys.
+//! The ledger of pending deletes: for each server, the keys that must be deleted there. An entry covers one
+//! key, a pattern, the keys that the server no longer owns, or all keys.
 //!
-//! The router does not read such keys from the server until they are deleted there. The ledger saves its entries,
-//! carries them out, and notifies the other routers, which obey them and help.
+//! The router does not read such keys from the server until they are deleted there. The ledger saves its
+//! entries, applies them, and announces them to the other routers. Those stop reading the keys too, and help
+//! to delete them.
 //!
 //! Example: `set user:1` times out at the server `a`.
 //!

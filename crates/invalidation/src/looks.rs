@@ -1,7 +1,9 @@
-//! What follows from a router's looks at the item on the servers. This module does no I/O.
+//! Derives a router's read lease from its polls of the item through which routers exchange pending deletes on
+//! the cache servers. This module does no I/O.
 //!
-//! A router reads only within one [`LEASE`] of the start of its last look. So a notice that has stood on the
-//! servers for one lease is known to every router that reaches one of them. A look that fails counts as a look.
+//! A router serves reads only within one [`LEASE`] of the start of its last poll. An announcement that has
+//! been on the servers for one lease is therefore known to every router that reaches one of them. A failed
+//! poll also renews the lease.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,7 +17,7 @@ const BEAT_GAP_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Failed,
-    /// The server answers, but does not store the item.
+    /// The server answers, but refuses to store the routers' shared item.
     Refused,
     Answered {
         /// Whether the shared item already held this router's entry.

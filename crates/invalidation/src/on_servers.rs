@@ -1,5 +1,7 @@
-//! The lookout: exchanges statements through an item on a few servers, so that notices do not depend on the
-//! coordinator. The item exists only while some router has trouble.
+//! Exchanges the routers' announcements of pending deletes through a shared item on a few cache servers, so
+//! that they work without the coordinator.
+//!
+//! The item exists only while some router has pending deletes or is cut off from the coordinator.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -32,11 +34,13 @@ const TICK: Duration = Duration::from_millis(100);
 /// A poll that has taken this many timer ticks counts as failed. Counting ticks leaves out the time in which
 /// the process was paused.
 const TICKS_UNTIL_OVERDUE: usize = 3;
-/// The read timeout of the lookout's connections. It is long so that a slow server does not get ever more
-/// connections. The lease does not depend on it, because a slow look counts as failed much earlier.
+/// The read timeout of the connections that poll the routers' shared item.
+///
+/// It is long so that a slow server does not get ever more connections. The read lease does not depend on it,
+/// because a slow poll counts as failed much earlier.
 const PATIENCE: Duration = Duration::from_secs(3);
 const ITEM_MAX_BYTES: usize = 512 * 1024;
-/// The item expires when nobody has written it for this long.
+/// The TTL of the routers' shared item on the cache servers, in seconds.
 const ITEM_SECONDS: i64 = 60;
 
 /// The state shared by the tasks that poll the cache servers for other routers' pending deletes.
@@ -101,7 +105,8 @@ pub(crate) async fn look_out(cluster: Rc<Cluster>) {
 }
 
 impl Lookout {
-    /// Starts a task for each server that carries the item. All routers choose by the same hash of the address.
+    /// Starts a polling task for each server that stores the routers' shared item. All routers choose the
+    /// same servers, by a hash of the address.
     fn choose_servers(self: &Rc<Self>, tasks: &mut Vec<(Rc<Watcher>, Task)>) {
         let chosen: Vec<Arc<Server>> = {
             let books = self.cluster.ledger.books.lock();
@@ -170,7 +175,8 @@ impl Lookout {
             let was_connected = link.is_some();
             let mut looked = self.look(&watcher.server, &mut link).await;
             if looked.is_err() && was_connected {
-                // The server may only have closed the connection.
+                // Retry once on a new connection, because the server may be up and have only closed the old
+                // one.
                 looked = self.look(&watcher.server, &mut link).await;
             }
             let outcome = looked.unwrap_or_else(|error| {
@@ -272,7 +278,8 @@ impl Lookout {
                     "the item of notices is full",
                 ));
             }
-            // Unlike a delete, a write that expires at once can depend on the cas unique.
+            // Remove an empty shared item by storing it already expired. Unlike a delete, that write can be
+            // conditional on the cas unique.
             let exptime = Exptime(if lines.is_empty() { -1 } else { ITEM_SECONDS });
             if shared_item::replace(connection, &self.key, found.as_ref(), &value, exptime).await? {
                 if wrote.is_some() {

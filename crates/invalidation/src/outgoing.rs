@@ -1,12 +1,14 @@
-//! Decides which pending deletes of a server go into this router's notice, and when the notice covers the
-//! whole server. This module does no I/O.
+//! Decides which pending deletes of a server this router announces to the others, and when the announcement
+//! blocks the whole server. This module does no I/O.
 //!
-//! A notice lists the oldest keys. Any router that reaches the server deletes them, and the list moves on. If
-//! nobody does so for [`STALLED_AFTER`], then nobody reaches the server, and the list grows.
+//! The announcement (notice) lists the oldest keys. Any router that reaches the server deletes them, and the
+//! next keys are listed. If that does not happen for [`STALLED_AFTER`], no router reaches the server, and the
+//! list grows.
 //!
-//! When it is full, the notice *covers* all entries, also later ones, so that writes no longer wait for the other
-//! routers. It stays `whole` until every covered entry is settled or listed. That costs no hit while the server is
-//! away, but the server must be emptied if this router disappears.
+//! When the list is full, the announcement blocks the whole server and so *covers* all pending deletes, also
+//! later ones. Writes then no longer wait for the other routers. It stays `whole` until every covered delete
+//! is applied or listed. That costs no hits while the server is down, but the server must be emptied if this
+//! router disappears.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -40,7 +42,8 @@ pub(crate) struct Terms {
     pub known: u64,
     pub reaches: bool,
     pub room_bytes: usize,
-    /// While nobody reaches the server, the notice covers the whole server above this many pending deletes.
+    /// While no router reaches the server: the number of pending deletes above which the announcement blocks
+    /// the whole server.
     pub stalled_max: usize,
     pub now: Instant,
 }
@@ -221,7 +224,8 @@ mod tests {
             }
         }
 
-        /// Writes a statement. Returns the number of listed keys, and whether the notice is whole.
+        /// Builds the announcement at the time `millis`. Returns the number of listed keys, and whether it
+        /// blocks the whole server.
         fn at(&mut self, millis: u64) -> (usize, bool) {
             self.terms.now = self.start + Duration::from_millis(millis);
             self.terms.known = if self.is_heard { self.terms.version } else { 0 };

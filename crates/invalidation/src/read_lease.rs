@@ -1,22 +1,24 @@
-//! How long a replica may be read, by what the pool's servers say. Sans-io.
+//! Decides how long a replica may be read, from the stale flags on the pool's servers. This module does no
+//! I/O.
 //!
-//! A router that has invalidations pending for a replica flags it on every server of the pool that it can reach, and then waits for
-//! one *lease* before it acknowledges the first write that the replica missed. Every router reads a replica only for
-//! one lease after it began to ask most of the pool's servers for stale flags and heard of none. If most were told and most
-//! are asked, one of them was both: when the write is acknowledged, every router has stopped reading the replica.
+//! A router with pending deletes for a replica flags it as stale on every server of the pool that it reaches.
+//! It then waits for one *lease* before it acknowledges the first write that the replica missed. A router
+//! reads a replica only for one lease after it began a poll in which a majority of the servers had no such
+//! flag. Any two majorities share a server. So when the write is acknowledged, every router has stopped
+//! reading the replica.
 //!
-//! With most of a pool's servers gone, those that are left are told and asked. Then two routers that see different
-//! servers may not hear of each other. That is the hole, and it is counted: `LeaseEnd::with_quorum`,
-//! `EffectiveFlag::most`.
+//! If a majority of the servers is down, routers use those that are left. Two routers that reach different
+//! servers may then miss each other's flags. `LeaseEnd::with_quorum` and `EffectiveFlag::most` report this
+//! case, so that it can be counted.
 
 /// The result of the last poll of one server for stale flags.
 #[derive(Debug, Clone, Default)]
 enum ReplicaState {
-    /// Not asked yet.
+    /// The server has not been polled for stale flags yet.
     #[default]
     Unknown,
     Answered {
-        /// When the question was sent, in microseconds.
+        /// When the poll for stale flags was sent, in microseconds.
         asked_at: u64,
     },
     /// The server could not be reached.
@@ -26,7 +28,7 @@ enum ReplicaState {
 #[derive(Debug, Clone, Default)]
 struct ReplicaView {
     view: ReplicaState,
-    /// Per replica, whether another router had flagged it stale, as far as this server said last.
+    /// For each replica, whether another router had flagged it as stale in this server's last reply.
     flagged_stale: Vec<bool>,
     /// Per replica, since when our own stale flag has been on this server.
     own: Vec<Option<u64>>,
@@ -45,7 +47,7 @@ pub(crate) struct ReadLease {
 pub(crate) struct LeaseEnd {
     /// The end of the read lease, in microseconds. 0 means that the replica must not be read.
     pub until: u64,
-    /// Most of the pool's servers were asked.
+    /// Whether a majority of the pool's servers answered the poll for stale flags.
     pub with_quorum: bool,
     /// Whether another router has flagged the replica as stale.
     pub flagged_stale: bool,
@@ -99,7 +101,7 @@ impl ReadLease {
         }
     }
 
-    /// Server `at` could not be asked.
+    /// Records that the poll for stale flags failed on server number `at`.
     pub(crate) fn down(&mut self, at: usize) {
         if let Some(seen) = self.seen.get_mut(at) {
             seen.view = ReplicaState::Down;
@@ -176,7 +178,7 @@ mod tests {
 
     const LEASE: u64 = 300;
 
-    /// A pool of three of which all have answered at `asked_at` that nothing is flagged stale.
+    /// Builds the state of a pool of three servers that all reported no stale flags in a poll at `asked_at`.
     fn quiet(asked_at: u64) -> ReadLease {
         let mut watch = ReadLease::new(3, LEASE);
         for at in 0..3 {

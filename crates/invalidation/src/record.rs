@@ -1,18 +1,18 @@
-//! What stands in the spool's files, byte for byte. Sans-io.
+//! The binary format of the files in which pending deletes are saved. This module does no I/O.
 //!
 //! ```text
 //! crc32 of the rest (4) | kind (1) | key length (2) | sequence (8) | Unix seconds (8) | key       little-endian
 //! ```
-//! A file begins with one [`Record::Of`], which says whose invalidations it holds. Sequences grow within a server. Nothing is
-//! ever changed in place: what has been replayed is said by a later record.
+//! A file begins with one [`Record::Of`], which names the server whose pending deletes it holds. Sequence
+//! numbers grow per server. Files are append-only: a later record marks earlier deletes as applied.
 
-/// Bytes before the key.
+/// The size of a saved record's header, which precedes the key.
 pub(crate) const HEAD_BYTES: usize = 4 + 1 + 2 + 8 + 8;
 
-/// One record.
+/// One record in a file of pending deletes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record<'a> {
-    /// The server's address.
+    /// The first record of a file, with the address of the server that the file belongs to.
     Of { replica: &'a [u8] },
     /// A pending delete of this key. An empty key means that the whole server must be flushed.
     Enqueued {
@@ -22,11 +22,11 @@ pub(crate) enum Record<'a> {
     },
     /// All pending deletes up to and including this sequence number have been applied.
     Replayed { sequence: u64 },
-    /// This key is not in a set of keys any more: see `key_file`.
+    /// The key was removed from a saved set of keys. Only `key_file` uses this record.
     Removed { key: &'a [u8] },
 }
 
-/// What the next bytes of a file are.
+/// The result of parsing the next record of a file of pending deletes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next<'a> {
     Record {
@@ -34,7 +34,8 @@ pub(crate) enum Next<'a> {
         length: usize,
     },
     End,
-    /// No whole record: torn by a crash if nothing follows, else damaged.
+    /// The bytes are not a valid record. If no valid record follows, a crash cut off the write. Otherwise the
+    /// file is damaged.
     Broken,
 }
 
@@ -83,7 +84,8 @@ pub(crate) fn next(bytes: &[u8]) -> Next<'_> {
     read(bytes).unwrap_or(Next::Broken)
 }
 
-/// Whether `bytes`, which begin with no whole record, are the end of a file that a crash has torn: no whole record follows.
+/// Whether an invalid record at the start of `bytes` is a write that a crash cut off. That is assumed if no
+/// valid record follows it.
 pub(crate) fn is_torn(bytes: &[u8]) -> bool {
     (1..bytes.len()).all(|at| {
         let is_kind = bytes

@@ -27,7 +27,7 @@ pub(crate) struct Reader {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// The process that has the pending deletes.
+    /// The router process that has pending deletes for the server.
     pub by: String,
     /// Whether the process also publishes a detailed announcement of its keys. Newer routers use that and
     /// ignore this mark.
@@ -35,7 +35,7 @@ pub(crate) struct Mark {
     pub notice: bool,
 }
 
-/// Records of one kind by their names, each with the revision of its last write.
+/// Coordinator records of one kind, by name, each with the revision of its last write.
 pub(crate) type Found<T> = BTreeMap<String, (Revision, T)>;
 
 /// Parses the records under `prefix`.
@@ -54,7 +54,7 @@ pub(crate) struct Records {
     /// The coordinator revision of this read. All records here are at least that new.
     pub revision: Revision,
     pub readers: Found<Reader>,
-    /// Whether `readers` has the other routers too.
+    /// Whether `readers` holds the acknowledgement records of all routers, and not only this router's.
     pub has_all_readers: bool,
     pub marks: Found<Mark>,
     pub statements: Found<Statement>,

@@ -1,5 +1,5 @@
-//! Runs the ledger: starts a task for each server that has work, writes the journal, and takes part in the
-//! cluster.
+//! Runs the ledger's background work: applies each server's pending deletes, saves changes to disk, and
+//! exchanges announcements with other routers.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -24,12 +24,12 @@ use crate::task::Task;
 
 /// How often deadlines are checked while there are any.
 const TICK: Duration = Duration::from_millis(50);
-/// How long the router tries to tell the coordinator that it ends.
+/// How long a stopping router tries to deregister at the coordinator.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// The pause after the journal could not be written.
 const DISK_REST: Duration = Duration::from_millis(50);
 
-/// The kinds of task. A server has at most one of each.
+/// The kinds of background task that the ledger runs for a server. A server has at most one of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     Identify,
@@ -55,7 +55,7 @@ impl Ledger {
         let gutter_keys = self.gutter_keys();
         tokio::select! {
             biased;
-            // An error means that the sender is gone, which is an end too.
+            // Stop on the shutdown signal, and also on an error, which means that its sender was dropped.
             _ = ended.wait_for(|ended| *ended) => {}
             () = self.supervise() => {}
             _ = gutter_keys.run() => {}
@@ -69,7 +69,8 @@ impl Ledger {
             writer.disk.run(|_| ()).await;
         }
         if let Some(announcer) = &mut announcer {
-            // If this fails, the others find out when the session ends.
+            // If deregistering fails, the other routers notice when this router's coordinator session
+            // expires.
             let _ = timeout(LEAVE_MAX, announcer.leave()).await;
         }
     }
@@ -134,7 +135,8 @@ async fn optional(work: Option<impl Future<Output = ()>>) {
     }
 }
 
-/// Writes everything that waits as one batch, so that a slow disk delays only the requests that need it.
+/// The task that saves changes to pending deletes. It writes all queued changes as one batch, so that a slow
+/// disk delays only the requests that need it.
 struct Writer {
     storage: Arc<Mutex<Storage>>,
     disk: Disk,
@@ -151,7 +153,7 @@ impl Writer {
         }
     }
 
-    /// Returns false if there was nothing to write.
+    /// Saves all queued changes to pending deletes to disk. Returns false if there were none.
     async fn write_batch(&self, ledger: &Ledger) -> bool {
         let Some(batch) = Batch::take(&mut ledger.books.lock()) else {
             return false;

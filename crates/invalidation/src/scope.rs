@@ -1,4 +1,4 @@
-//! What a server must forget, and which keys the router may delete at all.
+//! Describes which keys must be deleted from a server, and which keys the router is allowed to delete.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub trait Rings: Debug + Send + Sync {
     fn is_due(&self, key: &[u8]) -> bool;
     /// Whether no current or earlier server list maps the key to this server.
     fn is_stray(&self, key: &[u8]) -> bool;
-    /// Whether the server keeps no key, so that `flush_all` can do the work.
+    /// Whether all keys must be deleted from the server, so that `flush_all` can do the work.
     fn keeps_nothing(&self) -> bool;
 }
 

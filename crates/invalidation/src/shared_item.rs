@@ -6,9 +6,10 @@ use client::ReplyKind;
 use protocol::{Exptime, Get, Key, Keys, Request, Response, Store, StoreVerb};
 use servers::plain::Connection;
 
-/// The cas unique of every item on a server that has none (`memcached -C`).
+/// The cas unique that a server reports for every item when cas is disabled (`memcached -C`).
 const NO_CAS: u64 = 0;
-/// How long the lock outlives a router that ended while it held it.
+/// The TTL of the lock item that replaces `cas` on a server without it (`memcached -C`). It frees the lock if
+/// a router dies while holding it.
 const LOCK_SECONDS: i64 = 3;
 /// How often a router tries to change an item that others change at the same time.
 pub(crate) const TRIES: usize = 8;
@@ -47,7 +48,8 @@ pub(crate) async fn read(connection: &mut Connection, key: &str) -> io::Result<O
     }
 }
 
-/// Stores `value` in place of `found`. Returns false if another router was faster.
+/// Replaces the shared item with `value` if it still equals `found`. Returns false if another router changed
+/// it first.
 pub(crate) async fn replace(
     connection: &mut Connection,
     key: &str,
@@ -78,7 +80,8 @@ pub(crate) async fn replace(
     }
 }
 
-/// Returns false if `verb` forbids the write, and the error `Unsupported` if the server refuses it.
+/// Sends a storage command. Returns false if its condition fails, as for an `add` of an existing key. Fails
+/// with `Unsupported` if the server refuses the command.
 async fn store(
     connection: &mut Connection,
     verb: StoreVerb,

@@ -1,12 +1,15 @@
-//! Stale flags: how routers that share a replicated pool tell each other which replica has invalidations pending. Sans-io.
+//! Stale flags, by which routers that share a replicated pool tell each other which replicas have pending
+//! deletes. This module does no I/O.
 //!
-//! Each server of the pool holds one item, [`KEY`], with a line per router and stale replica: `ROUTER SERVER`. A router
-//! changes only its own lines, and only by compare-and-swap, or under a lock; so the item says what all of them have to say.
+//! Each server of the pool holds one item, [`KEY`], with a line per router and stale replica:
+//! `ROUTER SERVER`. A router changes only its own lines, by compare-and-swap or under a lock, so no other
+//! router's flag is lost.
 
 /// The item's key on every server of a replicated pool.
 pub(crate) const KEY: &str = "hearth.debts";
 
-/// Whether only routers may use the key.
+/// Whether the key is reserved for the routers' own items on the cache servers, so that clients may not use
+/// it.
 #[inline]
 pub fn is_reserved(key: &[u8]) -> bool {
     key.strip_prefix(b"hearth.")

@@ -1,4 +1,4 @@
-//! What a router tells the other routers of its cluster, as JSON.
+//! The JSON format in which a router announces its pending deletes to the other routers of its cluster.
 //!
 //! Each router process has one [`Statement`]. It stands at the coordinator under `notice/PROCESS`, and in a
 //! [`Line`] of an item on some servers. A reader keeps the highest version that it has seen.
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::scope::Pattern;
 
-/// The bytes of a key that are written as `%XX`, beside those above 127.
+/// The ASCII bytes that are percent-encoded in announced keys. Bytes above 127 are always encoded.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ').add(b'"').add(b'\\');
 
 /// A key, or a part of one. It may hold any bytes.
@@ -19,7 +19,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ').add(b'"').add(b'\\');
 pub(crate) struct Text(pub Arc<[u8]>);
 
 impl Text {
-    /// The length in JSON, with quotes and a comma.
+    /// The bytes that a key takes in a JSON announcement: percent-encoded, with quotes and a comma.
     pub(crate) fn written_bytes(key: &[u8]) -> usize {
         let is_escaped = |byte: &&u8| !byte.is_ascii_graphic() || matches!(byte, b'%' | b'"' | b'\\');
         key.len() + 2 * key.iter().filter(is_escaped).count() + 3
@@ -78,9 +78,9 @@ impl ConnectionName {
 /// Writes that were sent on one connection and not answered. The server may still execute them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LateWrites {
-    /// `None` if the server cannot fence connections.
+    /// The name by which the writes' connection can be stopped (fenced). `None` if the server cannot do that.
     pub connection: Option<ConnectionName>,
-    /// The empty key stands for all keys.
+    /// The keys of the timed-out writes. The empty key stands for all keys.
     pub keys: BTreeSet<Text>,
 }
 
@@ -171,7 +171,7 @@ pub(crate) struct Line {
     /// A heartbeat counter that grows every second while the router process runs.
     pub beat: u64,
     pub is_out_of_touch: bool,
-    /// By pool, the epoch that the process uses.
+    /// For each pool, the epoch (version of the server list) that the router process uses.
     #[serde(default)]
     pub epochs: BTreeMap<String, u64>,
 }

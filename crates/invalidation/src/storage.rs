@@ -52,7 +52,8 @@ struct SavedDoubt {
 /// State loaded from disk that cannot be assigned to servers until the configuration is known.
 #[derive(Debug, Default)]
 pub(crate) struct Unassigned {
-    /// Files of format 1 know a server by its pool and its name.
+    /// Pending deletes from files of the old format 1, which identify a server by pool and name, not by
+    /// address.
     pub format_1: Vec<Recovered>,
     /// `doubts.json` was damaged, so any server may hold old values.
     pub is_damaged: bool,
@@ -77,7 +78,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Takes everything that waits to be saved.
+    /// Takes all unsaved changes to pending deletes as one batch. Returns `None` if there are none.
     pub(crate) fn take(books: &mut Books) -> Option<Self> {
         if books.journal.is_empty() {
             return None;
@@ -148,11 +149,12 @@ fn saved_doubts(books: &Books) -> SavedDoubts {
     }
 }
 
-/// The outcome of a batch.
+/// The result of writing one batch of changes to the state folder.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     number: u64,
-    /// The sequence numbers that are not saved, by account.
+    /// The sequence numbers of the pending deletes that could not be saved, by the server's index in the
+    /// ledger.
     failed: Vec<(usize, Vec<u64>)>,
     lacks_doubts: bool,
     error: Option<String>,
@@ -160,7 +162,7 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// Finishes the requests that waited for the batch.
+    /// Records the result of a disk write in the ledger, and answers the requests that waited for it.
     pub(crate) fn apply(self, books: &mut Books) {
         if self.error.is_some() && books.journal.error.is_none() {
             warn!(
@@ -186,7 +188,7 @@ impl Written {
     }
 }
 
-/// The locked folder and its files.
+/// The locked state folder and its files of pending deletes.
 #[derive(Debug)]
 pub(crate) struct Storage {
     spool: Spool,
@@ -257,7 +259,8 @@ impl Storage {
                 written.error = Some(error.to_string());
                 written.failed.push((account, part.added));
             }
-            // If this is lost, the deletes are repeated after a restart.
+            // Remove the files whose deletes are all applied. If that fails, the worst result is that the
+            // deletes are repeated after a restart.
             segments.replayed(files, part.settled);
         }
         // Timed-out writes stay in `doubts.json` until the pending deletes that replace them are saved.

@@ -17,11 +17,11 @@ use crate::scope::{OwnKeys, Pattern, Rings, is_routers_item};
 
 /// Deletes that are sent at once: enough to keep the server busy, and too few for its clients to notice.
 const BATCH: u64 = 500;
-/// The most key lists that one sweep requests.
+/// The most times that one sweep (a deletion of many keys) lists the server's keys.
 const LISTS_MAX: usize = 10;
-/// How long memcached needs to move a new item between its queues.
+/// The pause between two listings of a server's keys, in which memcached moves new items between LRU queues.
 const MOVED_WITHIN: Duration = Duration::from_millis(100);
-/// Longer than the second in which memcached may keep an item from a `flush_all`.
+/// The wait before a `flush_all` on memcached, whose flush may spare items stored in the current second.
 const WHOLE_SECOND: Duration = Duration::from_millis(1100);
 /// The most keys that are examined to find out whether another program uses the server.
 const SAMPLE_MAX: u64 = 20_000;
@@ -48,23 +48,23 @@ pub struct SweepOrder {
     /// The scope and the epoch of the server list change that requested the sweep. A `cache-node` refuses an
     /// outdated epoch.
     pub epoch: Option<(String, u64)>,
-    /// Whether a server that another program uses too is left as it is.
+    /// Whether to skip the sweep if another program also stores items on the server.
     pub spares_shared: bool,
 }
 
 /// The outcome of a sweep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Swept {
-    /// The server is clean. The value is the number of keys that were deleted one by one.
+    /// The sweep succeeded. The value is the number of keys that were deleted one by one.
     Deleted(u64),
     /// The server is a proxy. Its items belong to the servers behind it, and nothing was deleted.
     Proxy,
-    /// Nothing was deleted, because another program has at least so many items there.
+    /// Nothing was deleted, because another program has at least this many items on the server.
     Shared(u64),
-    /// The server refuses the commands, with this reply.
+    /// The server refused to flush or to list its keys. The value is its reply.
     Refused(String),
     Unreached(String),
-    /// The server knows a newer epoch.
+    /// The server refused the sweep, because it knows a newer version (epoch) of the server list.
     Outdated,
 }
 
@@ -128,7 +128,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
             learn(self.server, Lack::KeyLists, lacks_lists);
         }
         match lacks_lists && self.order.pace == Pace::Hurry {
-            // Misses are better than old values.
+            // The server cannot list its keys, so flush it: misses are better than stale values.
             true => self.empty().await,
             false => done.map(Done::Deleted),
         }

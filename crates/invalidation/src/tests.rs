@@ -1,4 +1,4 @@
-//! What a ledger finds in its folder, also after a restart and from earlier releases.
+//! Tests of loading pending deletes from the state folder, after a restart and from earlier releases.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -91,7 +91,8 @@ fn write_format_1(folder: &Path, server: &str, keys: &[&str]) {
     fs::write(folder.join("00000001.debt"), bytes).expect("written");
 }
 
-/// A copy of what a release stored: see `tests/stored/router/README.md`.
+/// Copies a state folder that an earlier release wrote into a temporary folder. See
+/// `tests/stored/router/README.md`.
 fn stored(name: &str) -> TempDir {
     let folder = TempDir::new().expect("a scratch folder");
     copy(
@@ -178,7 +179,7 @@ fn pending_deletes_of_format_1_are_converted_when_their_server_is_in_a_pool() {
 fn files_of_format_1_stay_while_the_new_ones_cannot_be_written() {
     let folder = TempDir::new().expect("a scratch folder");
     write_format_1(folder.path(), "main\0b", &["k1"]);
-    // A file takes the place of the server's folder.
+    // Make saving fail, by putting a file where the server's folder must be created.
     fs::write(folder.path().join(crate::spool::folder_name("h:2")), "").expect("written");
     close(open(folder.path(), &["a=h:1", "b=h:2"]));
     assert!(folder.path().join("main.b").exists());

@@ -13,7 +13,7 @@ const READS_MAX: usize = 32_768;
 pub(super) enum ReadState {
     Waits,
     InProgress,
-    /// The read takes longer than usual, or its client has disappeared.
+    /// The database read takes longer than usual, or its client has disappeared.
     Late,
     Over,
 }

@@ -41,7 +41,7 @@ pub struct Exposition {
     recorder: PrometheusRecorder,
     /// The type of the current metric.
     kind: String,
-    /// The metrics begun so far, also under their old names.
+    /// The metrics in this response so far. A renamed metric has an extra entry for each old name.
     families: Vec<Family>,
     /// The index in `families` of the current metric. Its old names follow it.
     current: usize,

@@ -1,6 +1,6 @@
 //! Hides the user names and passwords of URLs in messages.
 
-/// Where the value of a setting such as `password=` begins.
+/// Returns the offset in `text` at which a password begins, after a setting name such as `password=`.
 pub fn password_setting(text: &str) -> Option<usize> {
     let text = text.to_ascii_lowercase();
     let names = ["password=", "password:", "passwd=", "pass=", "pwd="];

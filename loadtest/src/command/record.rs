@@ -61,7 +61,7 @@ pub fn main(args: &RecordArgs) -> Exit {
     }
 }
 
-/// The servers to record, and all servers.
+/// Resolves the addresses of the servers to record (`--nodes`) and of all servers (`--servers`).
 fn resolve(args: &RecordArgs) -> Result<(Vec<Observed>, Vec<Observed>), String> {
     let access = args.access.load()?;
     let nodes = observe::resolve(&args.nodes, &access)?;
@@ -87,7 +87,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     let is_recorded = |server: &Observed| nodes.iter().any(|node| node.name == server.name);
     let mut taken = observe::take(fleet, is_recorded, limits).await?;
     taken.has_requests()?;
-    // A wrong --client must not cost the recording.
+    // Write the trace even if `--client` is wrong, so that the recording is not lost.
     let hash = taken.hash(args.client);
     taken.about.hash = hash.clone().unwrap_or_default();
     let (text, rows) = trace(&taken.recordings);

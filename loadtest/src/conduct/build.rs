@@ -19,7 +19,8 @@ use crate::workload::trace::{Row, Trace};
 /// be in flight.
 const LONE_PLACES: u32 = 16_384;
 
-/// A looped trace is written out up to this many rows. After them, it starts again with the same keys.
+/// The most rows to which a looped trace is expanded with new keys in each round. After these rows, the
+/// replay starts again with the same keys.
 const LOOPED_ROWS_MAX: f64 = 5e6;
 /// The request rate that a closed loop is taken to have until it is measured.
 const CLOSED_LOOP_RATE: f64 = 50_000.0;
@@ -38,7 +39,7 @@ pub struct Prepared {
     pub lens_fixed: bool,
     /// A one-line description of the workload.
     pub describe: String,
-    /// The rows of one round of the trace. 0 without a trace.
+    /// The number of rows in the trace before it is looped. 0 without a trace.
     round: usize,
 }
 

@@ -21,7 +21,8 @@ pub(super) struct Later {
 }
 
 pub(super) enum Step {
-    /// Fires a separate event, which gets its own summary in the report.
+    /// Fires a scenario event with its own summary in the report, such as one server's stop in a rolling
+    /// restart.
     Event(Action),
     /// Restarts a stopped node and returns it to the pool.
     Return(usize, Memory),

@@ -1,4 +1,5 @@
-//! Compares the gets after a change with the same gets of a run without changes.
+//! Measures what a cluster change cost, by comparing the gets after it with the same gets in a run without
+//! changes.
 //!
 //! The reason of a miss does not tell what a change cost. On full servers, a key that moved may have been
 //! evicted long before, and a new server also prevents evictions.
@@ -7,15 +8,18 @@ use std::ops::Range;
 
 use super::outcome::{After, Effect, Recovery};
 
-/// A difference counts if it exceeds this multiple of the square root of the misses that depend on chance.
+/// The noise limit for a difference in hits between two runs, as a multiple of the square root of the misses
+/// from evictions and expiry.
 const CHANCE: f64 = 1.5;
 /// The two runs are compared over this many gets before the first change, to find the simulation's error.
 const BEFORE_GETS: u64 = 20_000;
-/// A lasting difference is at least this share of the gets, and keeps this part of its size from the second
-/// third of the gets to the last.
+/// A loss of hits counts as lasting if it is at least this fraction of the gets.
+///
+/// In the last third of the gets, the loss must also be at least `LASTING_KEPT` of its size in the middle
+/// third.
 const LASTING_MIN: f64 = 0.005;
 const LASTING_KEPT: f64 = 0.7;
-/// The extra reads are over when this share of them has come.
+/// The extra database reads after a change count as over once this fraction of them has occurred.
 const MOST: f64 = 0.9;
 
 /// Up to 1,000 consecutive gets of a run.
@@ -26,11 +30,12 @@ pub struct Stretch {
     pub hits: u64,
     /// Misses of evicted and expired items. They differ between two runs of the same requests.
     pub by_chance: u64,
-    /// When the last of them ended, in seconds since the start of the run.
+    /// When the last of these gets ended, in seconds since the start of the run.
     pub end_seconds: f64,
 }
 
-/// Sums a figure over the gets with these numbers. A stretch across an edge counts by its part.
+/// Sums the counter `of` over a range of get numbers. A group of gets that is partly in the range counts in
+/// proportion.
 fn sum(run: &[Stretch], gets: &Range<u64>, of: fn(&Stretch) -> u64) -> f64 {
     let first = run.partition_point(|stretch| stretch.first_get + stretch.gets <= gets.start);
     let inside = run[first..]
@@ -43,12 +48,13 @@ fn sum(run: &[Stretch], gets: &Range<u64>, of: fn(&Stretch) -> u64) -> f64 {
     inside.map(|stretch| of(stretch) as f64 * part(stretch)).sum()
 }
 
-/// A run, and the same requests without its changes.
+/// The gets of two runs with the same requests: one with the cluster changes and one without.
 #[derive(Debug)]
 pub struct Pair<'a> {
     with: &'a [Stretch],
     without: &'a [Stretch],
-    /// The hits for each get that `without` has too many even before the first change.
+    /// The simulation's error: how much higher the hit rate of the run without changes is even before the
+    /// first change.
     bias: f64,
 }
 
@@ -72,9 +78,11 @@ impl<'a> Pair<'a> {
         hits(self.without) - hits(self.with) - self.bias * (gets.end - gets.start) as f64
     }
 
-    /// The lost hits, or 0 if chance explains them.
+    /// The hits that the cluster changes cost in this range of gets, or 0 if the difference is within the
+    /// noise.
     fn clearly_lost(&self, gets: &Range<u64>) -> f64 {
-        // An edge inside a stretch divides its misses only roughly.
+        // If the range starts or ends inside a group of gets, that group's misses are split only roughly.
+        // Count them as extra noise.
         let is_cut = |stretch: &&Stretch| {
             let inside = stretch.first_get + 1..stretch.first_get + stretch.gets;
             inside.contains(&gets.start) || inside.contains(&gets.end)
@@ -92,7 +100,8 @@ impl<'a> Pair<'a> {
             .unwrap_or(0.0)
     }
 
-    /// Replaces the estimates in `after` by the difference over these gets. They begin at `at_seconds`.
+    /// Sets an event's extra reads and lost hits in `after` by comparing the two runs over `gets`, which
+    /// begin at `at_seconds`.
     pub fn judge(&self, gets: Range<u64>, at_seconds: f64, after: &mut After) {
         let end_of = |run: &[Stretch]| run.last().map_or(0, |last| last.first_get + last.gets);
         let (start, end) = (
@@ -108,7 +117,7 @@ impl<'a> Pair<'a> {
         let is_lasting = rate <= -LASTING_MIN
             || (rate >= LASTING_MIN && rate >= LASTING_KEPT * self.lost(&middle) / third as f64);
         let lasting_loss = if is_lasting { rate.max(0.0) } else { 0.0 };
-        // For the end of each stretch: the hits that were lost so far, beside the lasting loss.
+        // After each group of gets, compute the hits lost so far, not counting a permanent drop in hit rate.
         let inside = self
             .with
             .iter()
@@ -154,7 +163,7 @@ impl<'a> Pair<'a> {
 mod tests {
     use super::{After, Effect, Pair, Stretch};
 
-    /// A run of full servers with these misses in each 1,000 gets.
+    /// Builds a test run from the number of misses in each 1,000 gets. All misses count as evictions.
     fn run(misses: impl IntoIterator<Item = u64>) -> Vec<Stretch> {
         let stretch = |(number, misses): (u64, u64)| Stretch {
             first_get: number * 1_000,

@@ -40,7 +40,8 @@ pub struct Outcome {
     /// For a metastable run: the results of simulating it again with routers that reject misses above their
     /// limit.
     pub protected: Option<Figures>,
-    /// The remedies that helped in a simulation. `None` if none could be simulated.
+    /// The suggested setting changes that reduced database reads in a simulation. `None` if none could be
+    /// simulated.
     pub remedies: Option<Vec<Remedy>>,
     /// Sentences on how the workload differs from its trace.
     pub caveats: Vec<String>,
@@ -103,7 +104,8 @@ impl Figures {
         })
     }
 
-    /// The reads of the measured phases, or of the whole run if it has only a warm-up.
+    /// The gets, hits, misses and database reads of the measured phases, or of the whole run if it has only a
+    /// warm-up.
     #[must_use]
     pub fn measured_totals(&self) -> Totals {
         let sum = self
@@ -121,12 +123,12 @@ impl Figures {
     }
 }
 
-/// An advice, and the database reads of a simulation without and with it.
+/// A piece of advice for the report, with the simulated database reads before and after following it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Remedy {
     pub advice: String,
-    /// Whether the figures are those of the busiest second, and not of all measured phases.
+    /// Whether the database reads are those of the busiest second, rather than of all measured phases.
     pub is_of_peak: bool,
     pub before: f64,
     pub after: f64,
@@ -295,7 +297,7 @@ pub struct EventSummary {
 }
 
 impl EventSummary {
-    /// The hits that the event cost, for a time or in all.
+    /// The number of hits that the event cost: its total loss, or its temporary loss if that is larger.
     #[must_use]
     pub fn cost(&self) -> f64 {
         let extra = self.after.extra_reads.or(self.after.excess_misses).unwrap_or(0.0);
@@ -305,15 +307,15 @@ impl EventSummary {
     }
 }
 
-/// The difference from the same requests without any change, between an event and the next one.
+/// An event's effect on hits until the next event, compared with the same requests in a run without changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Effect {
-    /// The hits that were lost in all. Negative if hits were gained.
+    /// The total number of hits that the event cost. Negative if hits were gained.
     pub lost: f64,
-    /// The hits that were lost until the cache had settled, beside a lasting loss.
+    /// The hits lost temporarily, until the cache had settled. A permanent drop in hit rate is not included.
     pub passing: f64,
-    /// The hit rates with and without the changes at the end, if they still differ.
+    /// The final hit rates of the runs with and without the cluster changes, if they still differ.
     pub lasting: Option<[f64; 2]>,
 }
 
@@ -330,8 +332,11 @@ pub struct After {
     pub excess_misses: Option<f64>,
     /// Whether the hit rate fell by more than random noise.
     pub fell: bool,
-    /// Database reads caused by the event: the lost hits of `effect`. Without it, the misses because a key's
-    /// server was new, empty or unreachable. If items were evicted, or if it is higher, `excess_misses`.
+    /// The number of database reads that the event caused.
+    ///
+    /// It is the lost hits of `effect`, if that is known. Otherwise it is the misses on servers that were
+    /// new, empty or unreachable. `excess_misses` replaces that count if it is higher or if items were
+    /// evicted.
     pub extra_reads: Option<f64>,
     /// Time from the event until 90 % of the extra reads had occurred.
     pub extra_reads_within: Recovery,

@@ -51,7 +51,8 @@ struct Epoch {
 pub struct Curves(Vec<Vec<f64>>);
 
 impl Curves {
-    /// The hit rate `since` gets after event number `epoch`. Epoch 0 is the start of the run.
+    /// Returns the hit rate at the point `since` gets after event number `epoch`. Epoch 0 is the start of the
+    /// run.
     fn at(&self, epoch: usize, since: u64) -> Option<f64> {
         let steps = self.0.get(epoch)?;
         steps.get(usize::try_from(since / STEP).ok()?).copied()
@@ -398,7 +399,8 @@ impl Recorder {
             })
             .collect();
         let after = recovery::after(&points, baseline, felt_after_seconds);
-        // On full servers, a key that moved may have been evicted long before. Its miss is no cost.
+        // If the servers were already evicting, a moved key might have missed anyway. Its miss then cannot be
+        // blamed on the event, so keep the estimate from the hit rate.
         let before = self.epochs[..event].iter().flat_map(|epoch| &epoch.steps);
         let (evicted, misses) = before.fold((0, 0), |sum, step| {
             (sum.0 + step.reasons.evicted, sum.1 + step.misses)

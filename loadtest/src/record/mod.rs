@@ -27,7 +27,7 @@ pub const HEADER: &str = "time_s,key,size,op,ttl,status,group\n";
 const PREFIXES_MAX: usize = 1_000;
 const GROUPS_MAX: usize = 12;
 
-/// What a server found for a request.
+/// Whether a recorded request hit, missed, or missed and was then filled by a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
     Hit,
@@ -48,7 +48,7 @@ impl Found {
     }
 }
 
-/// What a recording says of a row, beside the request itself.
+/// The extra columns of a recorded trace row: whether the request hit, and its key's prefix group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
     pub found: Found,
@@ -130,7 +130,7 @@ struct Key {
     /// The row of the key's previous lookup, if that was a miss that is still unfilled.
     missed: Option<usize>,
     size: Option<u32>,
-    /// The number of its prefix in `Recording::prefixes`.
+    /// The index of the key's prefix in `Recording::prefixes`.
     prefix: Option<usize>,
 }
 
@@ -373,7 +373,7 @@ pub fn trace(recordings: &[Recording]) -> (String, u64) {
             (false, Some(Op::Get), Some(_)) => Found::Filled,
             (false, ..) => Found::Miss,
         };
-        // The row goes on, so remove its line end.
+        // Remove the row's line ending, to append the `status` and `group` columns.
         out.pop();
         let _ = writeln!(out, ",{},{group}", found.word());
     }

@@ -8,7 +8,8 @@ use super::spans::{of_changes, of_phases};
 use super::verdict::Verdict;
 use crate::measure::outcome::{Outcome, ThresholdEnd};
 
-/// GitHub-flavoured Markdown: the answers, the expectations, and the figures of the changes and of the run.
+/// Formats a run's report as GitHub-flavoured Markdown: the summary, the threshold results, and the metrics
+/// of each change and of the whole run.
 #[must_use]
 pub(super) fn markdown(outcome: &Outcome) -> String {
     let mut out = format!(

@@ -417,8 +417,8 @@ impl Comparison {
         }
     }
 
-    /// Answers the report's three questions for the first run of each group. With several groups, the advice
-    /// says which to choose.
+    /// Summarizes the hit rate, the extra database reads and the advice for the first run of each group. With
+    /// several groups, the advice says which to choose.
     #[must_use]
     pub(super) fn answers(&self, groups: &[Group]) -> Vec<Answer> {
         let mut all = QUESTIONS.map(|question| Answer {

@@ -34,7 +34,8 @@ impl Verdict {
     #[must_use]
     pub fn of(outcome: &Outcome) -> Self {
         let totals = &outcome.measured.run.totals;
-        // The simulation answers most requests, so it is the machine that made them fail.
+        // Blame failed requests on the test machine if it was too busy and most requests succeed in the
+        // simulation.
         let simulated = outcome.predicted.as_ref().map(|figures| figures.run.totals);
         let is_starved =
             outcome.generator.was_starved && simulated.is_some_and(|run| run.failed() <= run.done);

@@ -1,5 +1,6 @@
-//! Writes this router's statement, and applies the statements of the others. This module does no I/O: the
-//! coordinator's client and the lookout carry the statements.
+//! Builds this router's announcement of pending deletes, and applies those of the other routers.
+//!
+//! This module does no I/O. The modules `at_coordinator` and `on_servers` transport the announcements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,9 +70,9 @@ impl Other {
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub process: String,
-    /// Whether this router does not reach the coordinator, as of the last call of `Cluster::statement`.
+    /// Whether this router is cut off from the coordinator, as of the last call of `Cluster::statement`.
     pub is_out_of_touch: bool,
-    /// Whether this router has stopped serving, so that no more writes can wait for its notices.
+    /// Whether this router has stopped serving, so that no more client writes wait for its announcements.
     pub is_leaving: bool,
     own: Arc<Statement>,
     changed_at: Option<Instant>,
@@ -114,7 +115,8 @@ impl Exchange {
             .iter()
             .filter(|account| account.has_entries())
             .count();
-        // A router without the coordinator learns a key only after a read lease. Each write would wait that long.
+        // A router that is cut off from the coordinator sees an announced key only after a read lease. To
+        // spare each write that wait, block the whole server instead of listing keys.
         let is_slow = self.is_out_of_touch || self.out_of_touch(now).next().is_some();
         let covers_at_once =
             is_slow && !self.is_leaving && !host::without("writes go on without the coordinator");
@@ -370,7 +372,8 @@ impl Exchange {
         } else {
             patience + STAND_IN_AFTER
         };
-        // A router may see the last announcement of an ended process late, or see one that its successor never saw.
+        // Take over at once from an ended process that a new one has replaced, because the new process may
+        // never have seen its last announcement.
         let succeeded: BTreeSet<String> = self
             .others
             .keys()

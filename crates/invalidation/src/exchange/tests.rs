@@ -1,4 +1,4 @@
-//! Routers that pass their statements to each other by hand.
+//! Tests in which routers exchange their announcements of pending deletes by direct calls, without I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::statement::{ConnectionName, LateWrites, Statement, Text};
 
 const DEAD_AFTER: Duration = Duration::from_secs(60);
 
-/// A router with one server, whose account has the number 0.
+/// A test router with one server, which has index 0 in its ledger.
 struct Router {
     books: Books,
     exchange: Exchange,
@@ -48,7 +48,7 @@ impl Router {
             .hear(&mut self.books, [(process, &**statement)].into_iter(), self.now);
     }
 
-    /// Which of the keys `a`, `b` and `c` it does not read.
+    /// Returns which of the keys `a`, `b` and `c` this router refuses to read from its server.
     fn refuses(&self) -> String {
         let refused = ["a", "b", "c"].into_iter();
         refused
@@ -56,7 +56,7 @@ impl Router {
             .collect()
     }
 
-    /// Carries out all jobs that are due.
+    /// Marks all of the server's due delete and fence jobs as done.
     fn deletes(&mut self) {
         while let Some(Job::Delete(_, owner, report) | Job::Fence(_, _, owner, report)) =
             self.books.accounts[0].next_job(self.now)
@@ -65,13 +65,15 @@ impl Router {
         }
     }
 
-    /// Loses the coordinator, and stalls until its notice is whole.
+    /// Cuts this router off from the coordinator and lets it miss a write. Returns its announcement, which
+    /// then blocks the whole server.
     fn closes_the_server(&mut self) -> (String, Arc<Statement>) {
         self.exchange.is_out_of_touch = true;
         self.stalls()
     }
 
-    /// Misses a write of `a` on a server that no router reaches.
+    /// Simulates a missed write of `a` on a server that no router reaches. Returns the announcement a second
+    /// later.
     fn stalls(&mut self) -> (String, Arc<Statement>) {
         self.books.add(0, b"a");
         self.says();

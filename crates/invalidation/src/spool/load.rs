@@ -1,4 +1,4 @@
-//! What the files of a server say when a router starts.
+//! Loads each server's saved pending deletes when a router starts.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,13 @@ pub(crate) struct Recovered {
     /// The server's address. In the old format 1, it is the pool name and the server name, separated by a zero
     /// byte.
     pub server: String,
-    /// Where the files are.
+    /// The folder with this server's files of pending deletes.
     pub folder: PathBuf,
     /// The pending deletes as sequence number, Unix time of creation and key, oldest first.
     pub enqueued: Vec<(u64, u64, Box<[u8]>)>,
-    /// The highest sequence ever used.
+    /// The highest sequence number ever given to a pending delete of this server.
     pub last_sequence: u64,
-    /// A segment is damaged: what it held is unknown.
+    /// Whether one of the server's files is damaged, so that some pending deletes may be lost.
     pub damaged: bool,
 }
 

@@ -3,8 +3,9 @@
 //! ```text
 //! DIR/lock  DIR/router-id  DIR/10.0.0.1.11211.5d2c8f01/00000001.debt  00000002.debt …
 //! ```
-//! A segment whose invalidations are all replayed is removed. A crash can tear only the end of the newest segment: it is cut off.
-//! Damage anywhere else means that nobody knows what was pending, so everything is pending for the server.
+//! A segment file is removed when all its deletes are applied. A crash can leave only the end of the newest
+//! segment incomplete, and that end is cut off. After damage anywhere else, the pending deletes are unknown,
+//! so the server is emptied.
 
 mod load;
 mod segments;
@@ -22,20 +23,20 @@ pub(crate) use load::Recovered;
 use load::load_server;
 pub(crate) use segments::Segments;
 
-/// The folder, locked by this process.
+/// The state folder in which pending deletes are saved, locked by this process.
 #[derive(Debug)]
 pub(crate) struct Spool {
     pub folder: PathBuf,
     _lock: Box<dyn Any + Send + Sync>,
 }
 
-/// Why a spool cannot be used.
+/// Why the folder of saved pending deletes (the spool) cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SpoolError {
     #[error("spool {path}: another router uses it")]
     Locked { path: PathBuf },
-    /// This happens, for example, with a container volume that was written by an image that ran as another
-    /// user.
+    /// The folder belongs to another user, for example a container volume written by an image that ran as
+    /// that user.
     #[error(
         "spool {path}: it belongs to user {owner}, and the router runs as user {user}: start the router as user {owner} (a container: --user \
          {owner}:{group}), or give it the folder (chown -R {user} FOLDER)"
@@ -124,7 +125,8 @@ impl Spool {
     }
 }
 
-/// A name that any file system takes, and that no other server has.
+/// Returns the name of a server's folder. It is valid on any file system, and a checksum keeps it distinct
+/// from other servers' names.
 pub(crate) fn folder_name(server: &str) -> String {
     let plain: String = server
         .chars()

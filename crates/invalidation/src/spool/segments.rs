@@ -1,4 +1,5 @@
-//! The files of one server. They are appended to, and removed when all their entries are settled.
+//! The append-only files (segments) with one server's pending deletes. A file is removed when all its deletes
+//! are applied.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +17,7 @@ pub(crate) struct Segments {
     header: Vec<u8>,
     /// The server's segment files, oldest first.
     all: Vec<Segment>,
-    /// Whether this process has begun the newest segment.
+    /// Whether this process created the newest segment file, and so may append to it.
     is_open: bool,
     next_number: u64,
 }
@@ -43,7 +44,7 @@ impl Segments {
         }
     }
 
-    /// Adds the segments of an earlier process.
+    /// Adopts the segment files that an earlier router process left.
     pub(super) fn found(self, all: Vec<Segment>, next_number: u64) -> Self {
         Self {
             all,

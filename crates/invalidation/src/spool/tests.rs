@@ -1,4 +1,4 @@
-//! What is on disk after every way in which a router can end.
+//! Tests of which pending deletes are found on disk after a router stops or crashes.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -27,7 +27,7 @@ fn enqueued(sequence: u64, key: &str) -> Vec<u8> {
     bytes
 }
 
-/// The keys that a spool opened anew holds, and whether it is damaged.
+/// Reopens the state folder. Returns the keys of its pending deletes, and whether a file is damaged.
 fn found(folder: &Path) -> (Vec<String>, bool) {
     let recovered = open(folder).load(disk().files()).expect("readable");
     let keys = recovered
@@ -145,7 +145,8 @@ fn damage_in_the_middle_is_no_torn_end() {
     assert_eq!(found(folder.path()), (vec!["b".to_owned()], true));
 }
 
-/// A crash tears only what was written last: a record that is damaged before others was acknowledged.
+/// A crash can cut off only the last write. A damaged record before valid ones was already acknowledged, so
+/// it must be reported as damage.
 #[test]
 fn damage_before_other_records_of_the_newest_file_is_no_torn_end() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -319,7 +319,8 @@ pub fn main(args: &BenchArgs) -> Exit {
 
 fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
     let keys = bench.plan.keys;
-    // Targets may share their items, as a server and its proxy do. So all use one version for each key.
+    // The benchmarked servers may share their items, as a server and its proxy do. So they all use the same
+    // table of key versions.
     let versions: Arc<[AtomicU32]> = (0..keys).map(|_| AtomicU32::new(0)).collect();
     let crew = Crew::start(bench, vec![versions; bench.targets.len()])?;
     for (number, target) in bench.targets.iter().enumerate() {

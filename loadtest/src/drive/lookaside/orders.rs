@@ -18,7 +18,7 @@ impl Lookaside {
         self.running = true;
     }
 
-    /// Sets the factor for times to live until the speed of the replay is measured.
+    /// Sets the factor by which a trace's TTLs are scaled until the speed of the replay has been measured.
     pub fn expect_pace(&mut self, ttl_factor: Option<f64>) {
         self.trace_time.expected = ttl_factor;
     }

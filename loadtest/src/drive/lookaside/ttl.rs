@@ -9,14 +9,15 @@ use crate::workload::seed::Random;
 /// Number of trace rows to replay before the replay speed can be estimated.
 const ROWS_MIN: u64 = 1_000;
 const PASSED_MS_MIN: f64 = 10_000.0;
-/// memcached takes a longer TTL for a Unix time.
+/// The longest relative TTL, 30 days. memcached reads a larger exptime as a Unix time.
 const RELATIVE_TTL_MAX: u32 = 30 * 86_400;
 
 /// Scales a trace's TTLs to the replay speed. Otherwise nothing would expire when an hour of traffic is
 /// replayed in a minute.
 #[derive(Debug, Default)]
 pub(super) struct TraceTime {
-    /// The factor until the speed is measured. `None` if the requests have no times of their own.
+    /// The factor by which TTLs are scaled until the replay speed is measured. `None` if the requests have no
+    /// timestamps.
     pub(super) expected: Option<f64>,
     rows: u64,
     began: Nanos,
@@ -26,7 +27,7 @@ pub(super) struct TraceTime {
 }
 
 impl TraceTime {
-    /// Notes that the row with the time `at_ms` is sent at `now`.
+    /// Records that the trace row with the timestamp `at_ms` is sent at `now`, to measure the replay speed.
     pub(super) fn note(&mut self, at_ms: u32, now: Nanos) {
         if self.rows == 0 {
             (self.began, self.last_ms) = (now, at_ms);
@@ -38,9 +39,9 @@ impl TraceTime {
         self.took_ms = now.saturating_sub(self.began) as f64 / 1e6;
     }
 
-    /// The time of the replay divided by the time of the trace.
+    /// The factor by which TTLs are scaled: the replay's elapsed time divided by the trace's elapsed time.
     pub(super) fn factor(&self) -> f64 {
-        // Many traces have only whole seconds.
+        // Trust the measured speed only after enough trace time, because many traces have only whole seconds.
         let is_measured = self.rows >= ROWS_MIN && self.passed_ms >= PASSED_MS_MIN && self.took_ms > 0.0;
         match is_measured {
             true => self.took_ms / self.passed_ms,

@@ -155,7 +155,8 @@ impl Condition {
         metrics.any(|(.., term)| matches!(term, Term::Metric { predicted: true, .. }))
     }
 
-    /// Whether the condition asks for right values. A busy machine is no excuse for wrong ones.
+    /// Whether the condition checks for wrong or stale values. Such a threshold is judged even on a busy
+    /// machine.
     fn is_about_values(&self) -> bool {
         let terms = self.0.iter().flat_map(|(left, _, right)| [left, right]);
         let mut metrics = terms.flat_map(Term::metrics);

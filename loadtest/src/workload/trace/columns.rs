@@ -1,4 +1,5 @@
-//! Which column of a table says what, found by the names in its heading; or by their number where there is none.
+//! Determines the meaning of each column of a text trace, from the header's names or, without a header, from
+//! the number of columns.
 //!
 //! | whose | columns |
 //! |---|---|

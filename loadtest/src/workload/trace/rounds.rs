@@ -1,4 +1,4 @@
-//! Repeats a trace without making it look better than it is.
+//! Loops a trace without inflating its hit rate.
 //!
 //! Real traffic keeps bringing keys that were never asked for. In a plain repetition they all come again,
 //! and every read hits. So the keys that the trace uses for the shortest time get new names in each round.
@@ -6,13 +6,15 @@
 use super::{Row, Trace};
 use crate::workload::keyspace::KeySpace;
 
-/// The rate of new keys is taken from the last of this many parts of the trace.
+/// To estimate how often new keys appear, the trace is split into this many parts, and the last one is
+/// counted.
 const PARTS: usize = 4;
 /// The longest suffix of a renamed key.
 const SUFFIX_LEN: usize = 12;
 
 impl Trace {
-    /// The trace `rounds` times in a row. Each round has new keys at the rate at which the trace ends.
+    /// Returns the trace repeated `rounds` times. Each round brings new keys at the rate seen at the end of
+    /// the original trace.
     #[must_use]
     pub fn repeated(self, rounds: u32) -> Self {
         let renewed = self.short_lived_keys();
@@ -34,7 +36,7 @@ impl Trace {
                 } else {
                     format!("~{round}")
                 };
-                // A key keeps its name if no new one fits.
+                // Do not rename a key if the suffix would make it too long or overflow the key buffer.
                 let end = u32::try_from(bytes.len() + text.len() + suffix.len()).ok();
                 let (Some(end), true) = (end, round == 0 || text.len() + SUFFIX_LEN <= 250) else {
                     continue;
@@ -57,7 +59,8 @@ impl Trace {
         }
     }
 
-    /// As many keys as a round must bring, those with the shortest time from first to last request.
+    /// Picks the keys to rename in each repetition of the trace: those with the shortest span from first to
+    /// last request, enough to match the trace's rate of new keys.
     fn short_lived_keys(&self) -> Vec<u32> {
         let mut spans = vec![(usize::MAX, 0); self.keys.len() as usize];
         for (at, row) in self.rows.iter().enumerate() {
