@@ -241,7 +241,8 @@ impl<'a> Keys<'a> {
         })
     }
 
-    /// How many keys there are, at least one; each repetition counts.
+    /// Returns the number of keys in the retrieval command, which is at least one. A repeated key counts each
+    /// time.
     #[inline]
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "there is always a key")]
@@ -357,7 +358,7 @@ pub struct KeysIter<'a> {
     /// The offset of the next key, or of a space before it.
     start: usize,
     blanks: Positions<'a, Blank>,
-    /// How many keys are left.
+    /// The number of keys that the iterator has not returned yet.
     left: usize,
 }
 

@@ -4,15 +4,15 @@ use std::marker::PhantomData;
 
 /// A class of byte values to search for.
 pub(crate) trait Class {
-    /// Tests the eight bytes of `word` at once. The result has only the top bit of each byte that belongs to
-    /// the class set.
+    /// Tests all eight bytes of `word` at once for membership in this byte class. In the result, the top bit
+    /// of each matching byte is set, and all other bits are clear.
     fn marks(word: u64) -> u64;
 
     /// Finds the first of the eight bytes in `word` that belongs to the class, more cheaply than `marks`.
     /// Only the lowest set bit of the result is reliable, because subtraction borrows into the higher bytes.
     fn first_mark(word: u64) -> u64;
 
-    /// Whether a byte is of the class.
+    /// Whether this byte is one of the values that are searched for.
     fn has(byte: u8) -> bool;
 }
 
@@ -133,8 +133,8 @@ pub(crate) fn token(bytes: &[u8]) -> (&[u8], &[u8]) {
         .unwrap_or((bytes, &[]))
 }
 
-/// The first of [`positions`], or the input's length if there is none. This takes fewer instructions than the
-/// iterator.
+/// Returns the position of the first byte of class `C`, or the input's length if there is none. This takes
+/// fewer instructions than the iterator [`positions`].
 #[inline]
 fn first<C: Class>(bytes: &[u8]) -> usize {
     let mut rest = bytes;

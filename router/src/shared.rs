@@ -73,7 +73,7 @@ pub(crate) struct Progress {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct PoolCopies {
     pub wanted: usize,
-    /// The fewest copies that any key has on servers that answer and lack nothing.
+    /// The lowest number of copies that any key has, counting only servers that answer and need no refill.
     pub full: usize,
     /// The names of the servers that are being refilled.
     pub filling: Vec<String>,

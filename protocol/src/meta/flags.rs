@@ -37,7 +37,7 @@ impl<'a> Flags<'a> {
         }
     }
 
-    /// Whether the flag was given.
+    /// Whether the meta command has the flag with this letter.
     #[inline]
     #[must_use]
     pub const fn has(self, letter: u8) -> bool {
@@ -62,14 +62,14 @@ impl<'a> Flags<'a> {
         self.iter().find(|flag| flag.letter == b'O').map(|flag| flag.arg)
     }
 
-    /// Whether there is no flag.
+    /// Whether the meta command has no flags.
     #[inline]
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.wire.is_empty()
     }
 
-    /// The flags in request order.
+    /// Iterates over the meta command's flags in the order in which the client sent them.
     #[inline]
     #[must_use]
     pub fn iter(self) -> FlagsIter<'a> {

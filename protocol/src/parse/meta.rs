@@ -130,7 +130,8 @@ const fn arith_mode(mode: Option<u8>) -> Option<ArithMode> {
     }
 }
 
-/// A bitmap of the flags that take no argument, except `b`.
+/// A bitmap of the meta flags without an argument that the fast parser accepts. It leaves out `b` (base64
+/// key), which needs the full parser.
 const USUAL_PLAIN: u64 = {
     let mut letters = 0;
     let mut plain: &[u8] = b"cfhklqstuvxI";

@@ -112,7 +112,7 @@ fn without_block(line: &[u8]) -> Response<'_> {
         }
         b"ERROR" => Response::Error,
         b"CLIENT_ERROR" => Response::ClientError(rest),
-        // One memcached reply has a colon: "SERVER_ERROR: shutdown not enabled".
+        // Accept a colon after the keyword, because memcached sends "SERVER_ERROR: shutdown not enabled".
         b"SERVER_ERROR" | b"SERVER_ERROR:" => Response::ServerError(rest),
         _ => match digits(scan::trim_end(line)) {
             Some(number) => Response::Number(number),

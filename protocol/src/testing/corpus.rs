@@ -20,9 +20,9 @@ pub enum Outcome {
     Message(Vec<u8>),
     /// A rejected request: the error line, and whether it is sent to the client.
     Refusal { line: Vec<u8>, told: bool },
-    /// The key to delete because its new value is too large.
+    /// The decoder rejects a value as too large, and asks for this key to be deleted.
     Oversized(Vec<u8>),
-    /// The connection is closed for this reason.
+    /// The decoder closes the connection, with this reason.
     End(String),
     /// The input ends with an incomplete message.
     Rest,

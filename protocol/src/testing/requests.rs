@@ -18,11 +18,11 @@ pub enum Event {
     Reject { error: ProtocolError, reply: bool },
     /// An oversized value, with the key that must be deleted.
     Oversized { key: Vec<u8> },
-    /// The end of the connection.
+    /// The decoder asks to close the connection, possibly with an error.
     Close { error: Option<ProtocolError> },
 }
 
-/// Limits small enough that short inputs reach them.
+/// Size limits for values and command lines that are so small that short test inputs exceed them.
 const SMALL: RequestLimits = RequestLimits {
     value_len_bytes: 40,
     line_len_bytes: 100,

@@ -149,8 +149,8 @@ fn check_meta(source: &mut Source<'_>, wire_flags: &[u8]) {
     } else {
         MetaKey::text(source.key()).expect("a token is a bare key")
     };
-    // Build the line from raw flags and let the decoder parse them, so this checks only that their text
-    // survives.
+    // Write the meta command with its flags as raw text, and let the decoder parse them. The round trip
+    // therefore checks only that the text of the flags is unchanged.
     let mut out = BytesMut::new();
     let data = source.data();
     match source.byte() % 4 {

@@ -88,7 +88,7 @@ pub(super) async fn abort(State(admin): State<Admin>) -> Answer {
     expecting = r#"a JSON object such as {"servers": ["n1=10.0.0.1:11211", "n2=10.0.0.2:11211"]}"#
 )]
 pub(super) struct TopologyChange {
-    /// Defaults to the only pool, or to `main` if there are several.
+    /// The pool whose servers change. The default is the only pool, or `main` if there are several.
     pool: Option<String>,
     hash: Option<String>,
     /// How many servers hold each key. Without `servers`, only this number changes.
@@ -175,8 +175,8 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         servers.any(|used| used.name == server)
     };
     while is_used() || admin.shared.change.progress.borrow().phase != Phase::Steady {
-        // Request the removal again, because a server list sent to another router may have replaced this
-        // request.
+        // Request the server's removal again, because a server list that an operator sent to another router
+        // may have replaced the earlier request.
         if is_used() {
             admin.control.leave(server.clone()).await?;
         }

@@ -25,7 +25,8 @@ pub(super) async fn status(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &to_json(&admin))
 }
 
-/// The status as JSON, also used by the live page. `null` without invalidation rules.
+/// Returns the status of cache invalidation by database changes as JSON, for the admin API and the status
+/// page. It is `null` without invalidation rules.
 pub(super) fn to_json(admin: &Admin) -> Value {
     let Some(database) = &admin.shared.database else {
         return Value::Null;

@@ -87,7 +87,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .with_state(admin)
 }
 
-/// All paths, to suggest one after a typo.
+/// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
 const PATHS: [&str; 23] = [
     "/",
     "/history",
@@ -291,8 +291,8 @@ async fn servers(State(admin): State<Admin>) -> Response {
     answer(StatusCode::OK, &json!({"servers": servers}))
 }
 
-/// Lists the discovery names, with the result in use (`found`) and the servers in the latest answer
-/// (`heard`).
+/// Lists the DNS and discovery names that the router resolves, each with the result in use (`found`) and the
+/// servers in the latest answer (`heard`).
 async fn names(State(admin): State<Admin>) -> Response {
     let names: Vec<Value> = admin
         .shared
@@ -360,7 +360,7 @@ fn order(State(admin): State<Admin>, body: &Posted, order: AdminState) -> Answer
     let named: ServerQuery = body.read()?;
     let known = admin.shared.registry.destinations();
     let names: Vec<&str> = known.iter().map(|(name, _)| name.as_str()).collect();
-    // A drained server may have left its pool since.
+    // Accept the name of a drained server even if it has left its pool since it was drained.
     let is_drained = admin.shared.drained.lock().contains(&named.server);
     if !is_drained && !names.contains(&named.server.as_str()) {
         return Err(bad(unknown("server", &named.server, &names)));

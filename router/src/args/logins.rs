@@ -1,4 +1,4 @@
-//! Keeps the logins of URLs out of messages.
+//! Keeps the user names and passwords in command-line URLs out of error messages and debug output.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -21,7 +21,8 @@ pub(super) fn error_without_logins(args: &[OsString], error: clap::Error) -> cla
     again.unwrap_or_else(|| clap::Error::new(error.kind()))
 }
 
-/// Shows only some options, because URLs can contain passwords.
+/// The debug output shows only a few command-line options, because others are URLs that can contain
+/// passwords.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")

@@ -1,5 +1,5 @@
-//! Builds the configuration that the records call for: this router's own routes, with the servers and phases of the
-//! records in the place of its own lists.
+//! Builds the configuration that the workers use: this router's own routes, with each pool's server list and
+//! change phase taken from the pool's stored record.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

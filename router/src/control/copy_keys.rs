@@ -31,7 +31,8 @@ use crate::shared::Shared;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CopiedItem, Op, OwnedRequest};
 
-/// Batch limits per source server: keys, and approximate bytes.
+/// The size limits for one batch of items copied from a server: the number of keys, and the approximate
+/// bytes.
 const BATCH: usize = 500;
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 /// The batch size for keys whose sizes are unknown.
@@ -41,7 +42,7 @@ const COPIES_AT_ONCE: u32 = 3;
 /// By default, copying runs 30 % of the time, so that clients barely notice it.
 const WORKS: u32 = 3;
 const RESTS: u32 = 7;
-/// How often to read a new owner's eviction statistics.
+/// How often the background copy reads the eviction statistics of a server that it copies items to.
 const EVICTIONS_LOOK: Duration = Duration::from_secs(1);
 /// Maximum number of passes over a server's key list. One pass may not be enough, because memcached skips items
 /// that move between its LRU queues during the dump.
@@ -52,7 +53,7 @@ const HANDLED_MAX: usize = 2_000_000;
 /// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
 const CLAIMS_TICK: Duration = Duration::from_millis(100);
 
-/// The progress of one attempt to copy from one server.
+/// The progress of one attempt to copy a server's items to other servers.
 #[derive(Debug, Default)]
 pub(super) struct Copying {
     is_stopped: AtomicBool,
@@ -65,7 +66,7 @@ pub(super) struct Copying {
 }
 
 impl Copying {
-    /// Ends the copy after its current batch.
+    /// Asks the background copy of items to stop after its current batch.
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
     }
@@ -98,22 +99,22 @@ impl Copying {
     }
 }
 
-/// What a server needs from the others.
+/// Which items must be copied to a server from the other servers of its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     Nothing,
-    /// The items of the keys that it did not own before the change.
+    /// The server needs only the items of keys that it did not own before the change of servers.
     NewKeys,
     AllKeys,
 }
 
-/// A server that keys are copied from, to their owners in the ring `after`.
+/// A server from which items are copied to the servers that own their keys in the new hash ring, `after`.
 pub(super) struct Source {
     pub shared: Arc<Shared>,
     pub server: Arc<Server>,
     pub moving: Arc<Moving>,
     pub after: Arc<KeyRing>,
-    /// The servers of `after`, in its order.
+    /// The servers of the new hash ring in ring order, each with the items that must be copied to it.
     pub targets: Vec<(Arc<Server>, Need)>,
     /// The scope and epoch number of this change of servers. A destination `cache-node` that receives it
     /// rejects work from earlier epochs.
@@ -166,7 +167,8 @@ impl Source {
         }
     }
 
-    /// Copies only these keys, as far as this server has them.
+    /// Copies the items of `keys` from this server to the servers that need them. Keys that this server lacks
+    /// are skipped.
     async fn copy_keys(&self, keys: &BTreeSet<Arc<[u8]>>) -> Result<(), Missed> {
         let connect = self.shared.invalidations.connect(&self.server, None);
         let mut from = connect.await.map_err(|_| Missed::Closed)?;
@@ -269,7 +271,8 @@ impl Source {
         Ok((all, stats.contains_key("contents_id")))
     }
 
-    /// Copies batches from `list` until it ends. `concurrency` is the number of tasks that do this.
+    /// Copies items to their new servers in batches, until the server's key listing `list` ends.
+    /// `concurrency` is the number of tasks that share this work.
     async fn copy_batches(&self, list: &Mutex<List<'_>>, concurrency: u32) -> io::Result<Copies> {
         let mut from = self.shared.invalidations.connect(&self.server, None).await?;
         let mut to: BTreeMap<usize, Option<NewOwner>> = BTreeMap::new();
@@ -322,16 +325,17 @@ impl Source {
                 None if all.failure.is_some() && count == 0 => Duration::ZERO,
                 None => took * RESTS / WORKS,
             };
-            // Even a sleep of zero would take a millisecond.
+            // Skip the pause between batches if it is zero, because even a sleep of zero takes a millisecond.
             if !rest.is_zero() {
                 sleep(rest).await;
             }
         }
     }
 
-    /// The next listed items to copy, by the index of their new owner. Empty at the end of the list.
+    /// Reads the next batch of items to copy from the server's key listing, grouped by the index of their
+    /// destination server. The batch is empty at the end of the listing.
     async fn next_batch(&self, list: &mut List<'_>) -> io::Result<BTreeMap<usize, Vec<Listed>>> {
-        // At least ten batches per second, to keep a low rate smooth.
+        // With a low copy rate, shrink the batches so that about ten are sent per second. This avoids bursts.
         let rate = self.shared.settings.warm_rate;
         let whole = rate.map_or(BATCH, |rate| BATCH.min((rate / 10).max(1) as usize));
         let (mut batch, mut count, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), 0, 0);
@@ -361,7 +365,8 @@ impl Source {
         Ok(batch)
     }
 
-    /// The positions of the owners that need the key from this server.
+    /// Returns the indexes, in the new hash ring, of the servers to which this server's item for `key` must
+    /// be copied.
     fn targets_of(&self, key: &[u8]) -> Vec<usize> {
         let before = self.moving.before.owners(key, key);
         let had = |server: &Server| {
@@ -477,7 +482,8 @@ impl Source {
     }
 }
 
-/// Copies `keys` from those of `sources` that answer. A key's other owners have the same item, so one is enough.
+/// Repairs a replica by copying `keys` to it from those `sources` that answer. One readable source counts as
+/// success, because all owners of a key have the same item.
 pub(super) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Outcome {
     let mut is_any_read = sources.is_empty();
     for source in sources.iter().filter(|source| !source.copying.is_stopped()) {

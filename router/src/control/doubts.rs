@@ -1,8 +1,9 @@
-//! Which servers may hold values of keys that this router's earlier configurations placed there. It has no sockets
-//! and no clock, and is saved with the records.
+//! Tracks which servers may still hold stale values of keys that earlier configurations placed there. This
+//! module does no I/O. Its state is saved in the router's state file.
 //!
-//! A server gets a doubt when it loses keys. Clients do not read those keys there, so it is cleaned at leisure. If it
-//! gets keys back before that, the doubt *is due*: the ledger holds those keys until the server is clean.
+//! A *doubt* is the set of possibly stale keys that a server gets when keys move away from it. Clients no
+//! longer read those keys there, so deleting them is not urgent. If the keys move back first, the doubt is
+//! *due*: reads of those keys on that server are blocked until they have been deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -360,7 +361,8 @@ mod tests {
     use super::{Doubts, LEFT_MAX, Shares};
     use crate::route::tree::Config;
 
-    /// The keys of each server in a pool such as `a b c`, or `replicated a b`.
+    /// Returns the key sets that each server owns in a test pool, which is written as `a b c` or `replicated
+    /// a b`.
     fn shares(pool: &str) -> Shares {
         let (route, names) = match pool.strip_prefix("replicated ") {
             Some(names) => (json!("ReplicatedPoolRoute|p"), names),
@@ -374,7 +376,8 @@ mod tests {
         Shares::of(&config.unwrap(), std::iter::empty())
     }
 
-    /// The doubts after these configurations, with a restart after each.
+    /// Returns the servers' possibly stale keys after a router has used each of these test pools in turn. The
+    /// state is saved and reloaded after each, as in a restart.
     fn after<'p>(pools: impl IntoIterator<Item = &'p str>) -> Doubts {
         pools.into_iter().fold(Doubts::default(), |mut doubts, pool| {
             doubts.advance(shares(pool), |_| false);

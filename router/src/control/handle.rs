@@ -1,4 +1,5 @@
-//! How the admin API, signals and the file watcher reach the driver.
+//! The handle through which the admin API, signal handlers and the file watcher send commands to the control
+//! loop.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ const ORDERS_MAX: usize = 64;
 const INFORMED_POLL: Duration = Duration::from_millis(10);
 /// How long a starting router waits for its coordinator, before it reports that it has started.
 const MEET_MAX: Duration = Duration::from_secs(5);
-/// How long a starting router without a coordinator waits for the change to an edited list to begin.
+/// How long startup waits for a change of servers to begin, if the server list was edited while the router
+/// was stopped. It applies only without a coordinator.
 const APPLY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]

@@ -21,12 +21,13 @@ use crate::shared::Shared;
 
 /// Minimum timeout for probing a server, in addition to the connect timeout.
 const PROBE_MIN: Duration = Duration::from_secs(1);
-/// How often a server with copies is asked whether it has restarted or was flushed.
+/// How often the router checks whether a server that holds replicas has restarted or was flushed.
 const WATCH_TICK: Duration = Duration::from_millis(500);
-/// How long a server that did not answer, or a proxy, is left alone.
+/// How long the router waits before it checks again on a server that did not answer.
 const SILENT_TICK: Duration = Duration::from_secs(1);
 const PROXY_TICK: Duration = Duration::from_secs(60);
-/// A server with at most this many items may have only those that routers store for themselves.
+/// If a server reports at most this many items, they may all be the routers' own bookkeeping items instead of
+/// client data.
 const ROUTERS_ITEMS_MAX: u64 = 4;
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
@@ -71,7 +72,8 @@ async fn has_items_of_clients(server: &Server, tls: &Tls) -> Result<bool, Inspec
     Ok(false)
 }
 
-/// Polls a server until the outcome differs from the `last` one.
+/// Polls a server until its state differs from `last`, the result of the previous call, and returns the new
+/// state.
 pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome>) -> Outcome {
     match &last {
         Some(Outcome::Proxy) => sleep(PROXY_TICK).await,

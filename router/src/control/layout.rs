@@ -1,4 +1,5 @@
-//! How a configuration places keys, in the terms of the records.
+//! Describes a configuration's key placement (each pool's hash, servers and copies) in the form that the
+//! stored pool records use.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::route::config::definition::Definition;
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 
-/// The kind of a pool that is hashed. A pool must not be sharded on one router of a cluster and replicated on another.
+/// The name of the pool kind in which keys are spread over the servers by hash. A pool must not be sharded on
+/// one router of a cluster and replicated on another.
 pub(super) const SHARDED: &str = "sharded";
 
 /// A pool's hash, servers, copies and zones, which decide the owners of every key.
@@ -168,8 +170,8 @@ impl Layout {
         Some(&self.shape.0.get(pool)?.kind)
     }
 
-    /// The records as these routes use them. After a pool has turned from sharded to replicated or back, its record
-    /// keeps the former kind until all routers have switched.
+    /// Adapts the pool records to whether these routes use each pool as sharded or as replicated. A stored
+    /// record keeps the former kind until all routers have switched.
     pub(super) fn adapted(&self, mut records: BTreeMap<String, PoolRecord>) -> BTreeMap<String, PoolRecord> {
         for (name, record) in &mut records {
             let pool = self.pools.get(name);

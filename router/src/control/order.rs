@@ -1,4 +1,4 @@
-//! What operators and files ask of `control`.
+//! The commands that the admin API and configuration reloads send to the control loop.
 
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ pub(crate) enum KeyMigration {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListChange {
     pub pool: String,
-    /// An empty list keeps the servers.
+    /// The pool's new servers. If the list is empty, the pool keeps its current servers.
     pub list: ServerList,
     pub hash: Option<String>,
     pub copies: Option<usize>,

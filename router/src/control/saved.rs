@@ -1,5 +1,8 @@
-//! The file in which a router keeps its records and recent configurations, so that a restart continues where it
-//! stood. Earlier releases read `configurations` alone, and drop `record` when they write the file.
+//! The state file, in which a router saves its pool records and recent configurations so that it can resume
+//! after a restart.
+//!
+//! Earlier releases read only the field `configurations`, and drop the field `record` when they write the
+//! file.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! The threads that serve clients, as `control` sees them.
+//! The control loop's interface to the worker threads: it switches their configuration, and sends them
+//! commands and queries.
 
 use std::sync::Arc;
 use std::time::Duration;

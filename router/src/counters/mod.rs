@@ -169,7 +169,7 @@ worker_counters! {
 }
 
 impl WorkerCounters {
-    /// All counters, in a fixed order.
+    /// Iterates over all counters of this worker, in a fixed order.
     fn all(&self) -> impl Iterator<Item = &Counter> {
         let several = self
             .requests
@@ -186,7 +186,8 @@ impl WorkerCounters {
 pub(crate) struct ServerCounters {
     pub requests: Counter,
     pub replies: ByKind,
-    /// The hits and misses of multigets beyond the one that `replies` counts for each reply.
+    /// The additional hits and misses in this server's multiget replies. The field `replies` counts only one
+    /// hit or miss for each reply, however many keys it covers.
     more_hits: Counter,
     more_misses: Counter,
     pub errors: ByError,
@@ -211,8 +212,8 @@ impl ServerCounters {
             .unwrap_or(ServerState::New)
     }
 
-    /// Counts the keys of a multiget reply that found `found` of `keys` keys, beyond the one that is counted
-    /// with the reply itself.
+    /// Counts the hits and misses of a multiget reply in which `found` of `keys` keys were found. It leaves
+    /// out one key, which was already counted with the reply itself.
     pub(crate) fn count_keys(&self, keys: usize, found: usize) {
         let missing = keys.saturating_sub(found) as u64;
         let found = found as u64;
@@ -232,7 +233,7 @@ impl ServerCounters {
         )
     }
 
-    /// The total of all kinds of replies.
+    /// Returns the total number of replies from this server.
     pub(crate) fn replied(&self) -> u64 {
         Kind::ALL.into_iter().map(|kind| self.replies.get(kind)).sum()
     }

@@ -61,7 +61,7 @@ const DELETES_MAX: usize = 200_000;
 const TABLES_MAX: usize = 1000;
 /// Capacity of the channel to the task that sends the deletes.
 const ORDERS_MAX: usize = 1000;
-/// Maximum number of distinct rule problems that are logged.
+/// Maximum number of distinct problems with invalidation rules, such as a missing column, that are logged.
 const PROBLEMS_MAX: usize = 1000;
 
 /// Why the database options are invalid.

@@ -29,7 +29,8 @@ impl<'c> By<'c> {
         groups.map(|(value, counted)| (*value, sum(counted))).collect()
     }
 
-    /// Writes a metric that has a second label, with a sample for each of `parts`.
+    /// Writes a counter metric with two labels: this grouping's label, such as `server`, and a second label
+    /// that takes each value in `parts`.
     pub(super) fn split<P: Copy>(
         &self,
         page: &mut Exposition,

@@ -1,4 +1,4 @@
-//! Metrics of copies and zones.
+//! Metrics of pools that keep several copies of each key, and of the traffic within and between zones.
 
 use service::exposition::Exposition;
 use service::metrics;

@@ -80,7 +80,8 @@ fn servers(view: &PoolView) -> u64 {
 }
 
 impl Line {
-    /// The line for the router named `router`, which uses `config`.
+    /// Builds the line that the router named `router` writes into the item `hearth.routers`, to describe the
+    /// server lists of `config`.
     pub(crate) fn of(config: &Config, router: &str, version: u64, unix: u64) -> Self {
         let pools = config.pools.iter().take(POOLS_MAX);
         Self {

@@ -110,7 +110,8 @@ impl Checked {
             name: options.cluster.clone(),
             ..Cluster::default()
         });
-        // No worker uses this configuration. The driver builds the first one from it.
+        // No worker uses this configuration directly. The control loop builds the workers' first
+        // configuration from it.
         let mut config = self.config;
         config.epoch = 0;
         let shared = Arc::new(Shared {

@@ -25,7 +25,7 @@ const AT_ONCE: &str = "bug-at-once";
 const WITH_THE_REPLY: &str = "bug-with-the-reply";
 /// A key that makes the faulty route handle panic inside a task, after the server has replied.
 const IN_A_TASK: &str = "bug-in-a-task";
-/// Panics in a detached background request.
+/// A key that makes the faulty route handle panic in a background request.
 const BESIDE: &str = "bug-beside";
 
 struct Faulty(Handle);

@@ -45,7 +45,8 @@ pub(crate) fn start(
     let (tell, told) = mpsc::channel();
     let (ledger, vital) = (Arc::clone(ledger), vital.clone());
     let work = move || {
-        // The runtime is made here, because the caller may be inside a runtime, where none can be dropped.
+        // Create the Tokio runtime on the new thread. The caller may itself run inside a runtime, where
+        // dropping another runtime would panic.
         let runtime = match Builder::new_current_thread()
             .enable_all()
             .build_local(LocalOptions::default())

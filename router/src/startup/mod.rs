@@ -53,7 +53,8 @@ pub(crate) fn start(mut options: Options, signals: Signals) -> Result<Running, S
         hosts: options.admin_host.clone(),
     };
     let sockets = sockets::listen(&options, threads)?;
-    // From here on, clients that the old router no longer accepts wait in our accept queues.
+    // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
+    // the old router drains.
     let patience = leave_of_predecessor(&options, &access)?;
     let ledger = takeover::patiently(patience, || ledger::open(&options, &checked.settings.tls, &disk))?;
     let bind = |addr: &str| takeover::patiently(patience, || sockets::bind_admin(addr));
@@ -118,13 +119,14 @@ fn leave_of_predecessor(options: &Options, access: &Access) -> Result<Duration, 
 /// Starts the background thread. The signal handlers are installed when this returns.
 fn start_background(background: Background, vital: &Vital) -> Result<JoinHandle<()>, StartError> {
     let (hears, heard) = mpsc::channel();
-    // The thread is essential, because it handles signals.
+    // A panic in the background thread stops the router, because that thread handles the signals.
     let runs = vital.clone();
     let thread = std::thread::Builder::new()
         .name("router-side".to_owned())
         .spawn(move || runs.run(|| background.run(hears)))
         .map_err(StartError::Thread)?;
-    // The thread drops the sender when it is ready, or after it has logged a failure.
+    // Wait until the background thread drops the channel's sender, which it does when it is ready or has
+    // logged a failure.
     let _ = heard.recv();
     Ok(thread)
 }

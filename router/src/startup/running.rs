@@ -38,7 +38,7 @@ struct VitalState {
     stop: OnceLock<Stop>,
 }
 
-/// An essential thread has panicked.
+/// The error that the router exits with after one of its essential threads has panicked.
 #[derive(Debug, thiserror::Error)]
 #[error("a thread stopped because of an internal error")]
 pub(crate) struct ThreadPanicked;
@@ -132,7 +132,7 @@ impl Stop {
         self.drain();
         let stop = self.clone();
         let patience = self.drain_timeout;
-        // The thread ends with the process, so it is not joined.
+        // Do not join the thread that enforces the drain timeout. It ends with the process.
         let _ = std::thread::Builder::new()
             .name("router-leave".to_owned())
             .spawn(move || {

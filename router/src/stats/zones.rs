@@ -14,7 +14,8 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// `None` unless the router and some servers of the pool have zones.
+    /// Sums the bytes exchanged with a pool's servers inside and outside the router's zone. Returns `None`
+    /// unless the router and some of those servers have zones.
     pub(crate) fn of(view: &PoolView, config: &Config, registry: &Registry) -> Option<Self> {
         let own = config.zone.as_ref()?;
         view.pool.zones.iter().flatten().next()?;

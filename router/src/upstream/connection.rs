@@ -119,7 +119,8 @@ pub(crate) struct ServerConnection {
     /// Whether a route handle has ever watched for the misses of a request on this connection. If not,
     /// replies are not checked for misses.
     pub(super) has_watchers: bool,
-    /// When the next attempt is late, and when the newest late one was queued: see [`super::late`].
+    /// When the next get with a time limit becomes overdue, and when the newest overdue get was queued. See
+    /// [`super::late`].
     pub(super) next_attempt_late: Option<Micros>,
     pub(super) newest_late: Option<Micros>,
     /// Whether the connection is out of step, so that its replies can no longer be matched to requests.

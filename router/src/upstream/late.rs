@@ -1,5 +1,7 @@
-//! Stops waiting for gets that another server can answer. They stay in the queue, so their replies are still matched
-//! and their timeouts still count for the server's health.
+//! Stops waiting for slow gets that another replica can answer.
+//!
+//! Such a get stays in the connection's queue, so its reply is still matched to it, and a timeout still
+//! counts against the server's health.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, ReplyTo, Watcher};
 
 impl Attempt {
-    /// When a request that was queued at `sent_at` is late. `None` if it has no limit.
+    /// Returns the time at which a get that was queued at `sent_at` becomes overdue, or `None` if it has no
+    /// time limit.
     pub(super) fn late_at(self, sent_at: Micros) -> Option<Micros> {
         let patience = Duration::from_millis(self.patience_ms.into());
         (self.patience_ms > 0).then(|| sent_at.after(patience))
@@ -18,14 +21,15 @@ impl Attempt {
 }
 
 impl ServerConnection {
-    /// Whether a late reply is still outstanding. A new request would have to wait behind it.
+    /// Whether the server still owes the reply to an overdue get. A new request would have to wait behind it.
     #[inline]
     pub(crate) fn is_late(&self) -> bool {
         self.newest_late
             .is_some_and(|late| self.flight.oldest().is_some_and(|oldest| oldest <= late))
     }
 
-    /// Fails the attempts that are late at `now`, and discards their replies.
+    /// Fails the gets whose time limit has passed at `now`, so that another replica is asked. Their replies
+    /// are discarded when they arrive.
     pub(super) fn pass_over(&mut self, now: Micros) {
         if self.next_attempt_late.is_none_or(|late| now < late) {
             return;

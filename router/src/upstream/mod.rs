@@ -34,7 +34,7 @@ pub(crate) struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether a handle must learn which keys the reply lacks.
+    /// Whether a route handle must be told which of this get's keys missed.
     #[inline]
     fn is_watched(&self) -> bool {
         self.watcher != Watcher::NONE || self.attempt.pool != PoolId::NONE

@@ -198,7 +198,8 @@ impl ServerConnection {
         // A single-key hit has no misses to report.
         let may_lack = |asked: &PendingRequest| {
             let is_single = asked.keys == 1 && !matches!(asked.to, ReplyTo::Line { .. });
-            // For an attempt, a hit may still turn out to be a claim.
+            // Keep the key even for a hit if another replica could answer the get. The hit may be only a
+            // claim (placeholder item), which counts as a miss.
             let is_hit = is_single && input.first() == Some(&b'V') && asked.attempt.pool == PoolId::NONE;
             asked.is_watched() && !is_hit
         };
@@ -220,7 +221,8 @@ impl ServerConnection {
         std::mem::take(&mut self.watched_keys)
     }
 
-    /// Returns the buffer from [`ServerConnection::take_watched`] for reuse.
+    /// Gives back the buffer of keys that [`ServerConnection::take_watched`] returned, so that the connection
+    /// can reuse it.
     pub(crate) fn return_watched(&mut self, keys: Vec<u8>) {
         self.watched_keys = keys;
     }

@@ -40,7 +40,7 @@ pub(crate) enum ReplyTo {
     Call(CallId),
     /// The reply is discarded.
     Discard,
-    /// The reply was late, and another server has been asked instead.
+    /// Nobody gets the reply: the get took too long, and another replica has been asked instead.
     Superseded,
     /// The health probe of a TKO server.
     Probe,
@@ -55,7 +55,8 @@ impl Watcher {
     pub(crate) const NONE: Self = Self(0);
 }
 
-/// The id of a pool with copies. It stays the same when the configuration changes.
+/// A worker's id for a pool that stores each key on several servers. It stays the same when the configuration
+/// changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct PoolId(pub u8);
 
@@ -63,12 +64,15 @@ impl PoolId {
     pub(crate) const NONE: Self = Self(0);
 }
 
-/// The terms of a get that another server could answer too.
+/// The options of a get that another replica could answer too: how long to wait for this server, and which
+/// pool handles a miss.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Attempt {
-    /// The pool whose route takes the keys that are not found. `NONE` if a suspended request waits for the reply.
+    /// The pool whose route looks for missed keys on other replicas. `NONE` if a suspended request waits for
+    /// the reply instead.
     pub pool: PoolId,
-    /// After this time the request fails as late. 0 means no limit.
+    /// How many milliseconds the router waits for the get's reply before it fails the get as late. 0 means no
+    /// limit.
     pub patience_ms: u8,
 }
 

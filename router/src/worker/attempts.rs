@@ -1,5 +1,5 @@
-//! Continues [attempts](crate::route::engine::Step::Attempt) that have not found their keys. A hit never gets here,
-//! so it costs no more than in a pool with one copy.
+//! Continues a get on other replicas after the first [attempt](crate::route::engine::Step::Attempt) did not
+//! find its key. Hits never get here, so replicas add no cost to them.
 
 use std::sync::Arc;
 
@@ -15,9 +15,11 @@ use crate::wire::reply::ReplyRef;
 use crate::wire::request::{KeyRequest, Op, RequestRef};
 
 impl Core {
-    /// Hands the keys of a request that are not among `found` back to the route of their pool, with the server's
-    /// `reply`. The caller must then finish a multiget's line, but not answer a single key. Returns false if no
-    /// route takes the keys.
+    /// Passes the keys of a get that are not in `found` back to their pool's route, with the server's
+    /// `reply`, so that it can ask other replicas.
+    ///
+    /// Returns false if no route takes the keys. Otherwise the caller must still finish this server's part of
+    /// a multiget, but must not answer a single-key get.
     pub(super) fn try_elsewhere(
         &mut self,
         (server, asked): (ServerId, PendingRequest),

@@ -396,8 +396,8 @@ impl Core {
         Some((*used, 0))
     }
 
-    /// Handles the reply to an attempt whose route takes the missing keys. Returns false for any other request, and
-    /// for a single key that was found.
+    /// Handles the reply to a get whose missed keys are looked up on other replicas. Returns false for any
+    /// other request, and for a single-key get that hit.
     #[inline]
     fn attempt_replied(
         &mut self,

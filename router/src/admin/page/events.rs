@@ -47,7 +47,8 @@ fn listed(names: &[&str]) -> String {
     }
 }
 
-/// The events between two snapshots.
+/// Compares two snapshots of the router's state, and returns the events to mark on the status page's charts,
+/// such as a new configuration.
 pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Vec<(Tone, String)> {
     let mut events = Vec::new();
     let has_new_servers = servers_changed(before, now, &mut events);

@@ -177,8 +177,8 @@ mod tests {
             forecast["limits_bytes"],
             json!([3 * GIB, 4 * GIB, 5 * GIB, 8 * GIB])
         );
-        // The servers miss 20 and 30 times per second with half their memory, and 10 each with all of it.
-        // With three quarters, that gives 10 + 5 and 10 + 10.
+        // The two test servers miss 20 and 30 times per second with half their memory, and 10 times each with
+        // all of it. With three quarters of their memory, interpolation gives 15 + 20 = 35 misses per second.
         assert_eq!(forecast["misses_per_second"], json!([35.0, 20.0, 17.5, 10.0]));
         assert_eq!(forecast["hit_rates"][1], json!(0.9));
         assert_eq!(forecast["prefixes"][0]["prefix"], "user:1:");

@@ -119,7 +119,8 @@ fn shares(view: &PoolView) -> Option<Vec<f64>> {
     Some(weights.into_iter().map(|weight| weight / sum).collect())
 }
 
-/// The features that a server lacks, by their labels in `router_server_lacks`, each with its consequence.
+/// Lists the features that a server does not support, for the status page. Each entry has the feature's label
+/// in the metric `router_server_lacks` and the consequence.
 fn lacks(server: &str, limited: &[(String, Lack)]) -> Vec<Value> {
     let known = limited.iter().filter(|(name, _)| name == server);
     known

@@ -6,7 +6,7 @@ pub(super) enum OptionMapping {
     As(&'static str),
     /// An old name of the router's own option, with its new name.
     Renamed(&'static str),
-    /// Like `Renamed`, for an option without a value.
+    /// An old name of one of the router's own options that takes no value. Holds the new name.
     RenamedSwitch(&'static str),
     /// The option maps to the router's option of this name. A bare number is in milliseconds.
     Millis(&'static str),
@@ -81,7 +81,8 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("disable-send-to-main-shard-split", MootSwitch(FACEBOOK)),
     ("disable-shard-split-route", No("remove \"shard_splits\" from the configuration")),
     ("disable-spin-wait", MootSwitch("a crash ends the process at once")),
-    // A threshold of `u32::MAX` timeouts is never reached.
+    // To disable TKO, set the number of timeouts that marks a server down to `u32::MAX`, which is never
+    // reached.
     ("disable-tko-tracking", Switch(&["--timeouts-until-tko", "4294967295"])),
     ("dump-preprocessed-config-enabled", MootSwitch("`GET /config` shows the configuration that is in use")),
     ("enable-axonlog", MootSwitch(FACEBOOK)),

@@ -1,5 +1,5 @@
-//! Makes the workers follow the records: builds their configuration, saves what a restart must know, and opens or
-//! closes the gate.
+//! Applies the stored pool records (server lists and change phases): builds the workers' configuration, saves
+//! the state file, and allows or stops requests to servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ const FAILURE_REST: Duration = Duration::from_millis(500);
 /// How long a router that has started or was suspended checks the cache servers for signs of a newer server
 /// list, before it serves without its coordinator.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2500);
-/// How far one change of servers advances a pool's epoch: at least, and at most if all servers were first
-/// marked as possibly holding stale values.
+/// A pool's epoch (version number) grows by at least this much in one change of servers. The next constant is
+/// the most that it can grow in one change.
 const EPOCHS_OF_A_CHANGE: u64 = 4;
 const EPOCHS_OF_ONE_CHANGE_MAX: u64 = 5;
 
@@ -133,7 +133,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Whether the other routers have switched to routes that place keys in another way, while this one was away.
+    /// Whether the cluster's other routers have switched to routes with a different key placement while this
+    /// router was absent.
     fn has_missed_a_switch(&self) -> bool {
         let (view, own) = (&self.view, &self.layout.shape);
         let serving = view
@@ -232,7 +233,8 @@ impl Driver {
                 pool,
                 "the coordinator can be reached again, and the servers have changed meanwhile: deleting values that may be old"
             );
-            // After several changes, any key may have moved and come back.
+            // If this router missed several changes of servers, any key may have moved away and back, so all
+            // keys count as possibly stale.
             let placed = self.builder.find(&self.base(), pool, &Placement::after(was));
             let ring = placed.and_then(|placed| placed.view.ring().cloned());
             let ring = ring.filter(|_| steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady);
@@ -366,8 +368,10 @@ impl Driver {
         self.update_offer(config);
     }
 
-    /// Takes over the old values that a pool's record lists, because the leading router will not delete them any
-    /// more. Every key that a server did not own counts as stale.
+    /// Makes this router delete the stale values on the servers that a pool's record lists as unclean,
+    /// because the leading router no longer will.
+    ///
+    /// Every key that such a server does not own in the record counts as stale.
     fn doubt_unclean(&mut self, config: &Config, pool: &str, record: &PoolRecord) {
         let placed = self
             .builder
@@ -421,8 +425,8 @@ impl Driver {
         self.shared.names.want(&wanted);
     }
 
-    /// The query that tells this router its zone. No configuration waits for it, because a pod is listed only once it
-    /// is ready.
+    /// Returns the Kubernetes query from which this router learns its own zone. Loading a configuration does
+    /// not wait for it, because a pod is listed only once it is ready.
     pub(super) fn zone_query(&self) -> Option<Query> {
         match self.shared.settings.defaults.zone.as_ref()? {
             OwnZone::Of(source) => Some(Query::Members(source.clone())),

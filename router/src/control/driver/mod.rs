@@ -1,4 +1,5 @@
-//! The one task that changes a router. After every event and once a second, it asks the crate `control` what to do.
+//! The control loop: the only task that changes a running router's configuration and servers. After every
+//! event and once a second, it asks the crate `control` what to do.
 
 mod state;
 
@@ -64,7 +65,8 @@ impl Driver {
             reads_all.send_replace(self.seen.offer.is_some());
             tokio::select! {
                 biased;
-                // An error means that the channel's sender was dropped, which also ends the loop.
+                // Stop the control loop when the router has ended, and also if the sender of that signal was
+                // dropped.
                 _ = ended.wait_for(|ended| *ended) => break,
                 Some(report) = reports.recv() => self.learn(report),
                 Some(done) = self.work.join_next() => self.job_ended(done),

@@ -1,4 +1,5 @@
-//! Turns files and operators' requests into wanted lists and offered routes.
+//! Turns configuration reloads and admin commands into requests for new server lists and proposals for new
+//! routes, on which the control loop then acts.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -103,7 +104,8 @@ impl Driver {
                 let edit = earlier.map(|earlier| (edition(earlier), edition(&pool)));
                 let mut pool = pool;
                 if let Some((_, spread)) = self.latest(&name).filter(|_| !self.is_alone()) {
-                    // The number of copies changes when all routers have it.
+                    // In a cluster, keep the pool's current number of copies per key. That number changes
+                    // only once all routers are configured with the new one.
                     pool.spread.copies = spread.copies;
                 }
                 let want = Want {
@@ -120,7 +122,8 @@ impl Driver {
         Ok(())
     }
 
-    /// The servers, copies and zones that a pool has once all requests have taken effect.
+    /// Returns the servers, number of copies and zones that a pool will have once its requested change of
+    /// servers is applied.
     fn latest(&self, pool: &str) -> Option<(Vec<Server>, Spread)> {
         let record = self.seen.followed.get(pool)?;
         Some(match self.open_want(pool).filter(|want| !want.back) {
@@ -129,7 +132,8 @@ impl Driver {
         })
     }
 
-    /// The fingerprint of the discovered servers from which a pool's latest list was made.
+    /// Returns the fingerprint of the service discovery result from which a pool's latest server list was
+    /// made.
     fn found_by_cluster(&self, pool: &str) -> Option<String> {
         match self.open_want(pool) {
             Some(want) => want.found.clone(),
@@ -394,7 +398,8 @@ impl Driver {
     }
 }
 
-/// A fingerprint of a pool's servers as a file lists them. Without zones, it is that of earlier releases.
+/// Returns a fingerprint of a pool's configured servers and their zones. For a pool without zones, it equals
+/// the fingerprint that earlier releases computed.
 fn edition(pool: &Pool) -> String {
     match pool.spread.zones.is_empty() {
         true => fingerprint(&pool.servers),

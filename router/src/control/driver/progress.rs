@@ -71,14 +71,15 @@ impl Driver {
             self.wanted_names.clear();
             self.want_names();
         }
-        // Reply early to a delayed change only without a cluster. In a cluster, the reported delays may belong
-        // to an earlier request.
+        // Tell the operator that a change of servers is delayed only if this router has no cluster. In a
+        // cluster, the reported delays may belong to an earlier admin request.
         let is_delayed = self.is_alone() && !progress.delays.is_empty();
         self.shared.change.progress.send_replace(progress);
         for waiter in std::mem::take(&mut self.waiters) {
             let is_used = self.uses(&waiter);
             if is_used || is_delayed && !self.seen.wants.contains_key(&waiter.pool) {
-                // The operator may have stopped waiting.
+                // Ignore a failure to send the result, because the admin request may have stopped waiting for
+                // it.
                 let _ = waiter.answer.send(Ok(is_used));
             } else if !waiter.answer.is_closed() {
                 self.waiters.push(waiter);
@@ -121,7 +122,7 @@ impl Driver {
         delays
     }
 
-    /// Whether requests go to the servers that an operator has asked for.
+    /// Whether the server list that a waiting admin request asked for is now used for routing.
     fn uses(&self, waiter: &Waiter) -> bool {
         let is_cleaning = self
             .seen

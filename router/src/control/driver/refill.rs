@@ -1,4 +1,5 @@
-//! What the driver knows about copies: the keys that servers have missed, and how full each pool is.
+//! The control loop's view of pools that keep several copies of each key: which keys each server has missed,
+//! and how many complete copies each pool has.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use super::state::Driver;
 use crate::shared::PoolCopies;
 
 impl Driver {
-    /// Takes the keys that servers have missed from the ledger, and reports them to the crate `control`.
+    /// Collects the keys whose writes each replica has missed from the ledger of pending deletes, and reports
+    /// them to the crate `control`.
     pub(super) fn observe_gaps(&mut self) {
         let config = self.shared.config.load();
         let mut taken: BTreeMap<String, Gaps> = BTreeMap::new();
@@ -21,7 +23,8 @@ impl Driver {
         for (pool, server) in config.servers().filter(|(pool, _)| has_copies(pool)) {
             let place = (pool.to_owned(), server.address.to_string());
             let mut known = self.gaps.remove(&place).unwrap_or_default();
-            // A running job has its own list, and empties this one when it ends.
+            // Take no newly missed keys while a job is copying missed keys to this server. The job works on
+            // its own copy of the list, and clears the server's list when it ends.
             let is_mended = |job: &Job| matches!(job, Job::Mend { address, .. } if *address == place.1);
             if !self.running.keys().any(is_mended) {
                 let new = taken.entry(place.1.clone());
@@ -50,7 +53,8 @@ impl Driver {
         });
     }
 
-    /// The copies of each pool that has several and a record. `before` is the last result.
+    /// Counts the wanted and the complete copies of each pool that stores keys on several servers. Logs
+    /// changes since `before`, the previous result.
     pub(super) fn count_copies(&self, before: &BTreeMap<String, PoolCopies>) -> BTreeMap<String, PoolCopies> {
         let pools = self.layout.shape.0.keys().filter_map(|pool| {
             let name = self.layout.record_of(pool)?;

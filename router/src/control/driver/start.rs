@@ -1,4 +1,5 @@
-//! Continues where the saved records stand.
+//! Starts the control loop from the saved state, so that a restarted router resumes its server lists and any
+//! unfinished change of servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,8 @@ impl Driver {
         }
         let config = match driver.first_configuration() {
             Ok(config) => config,
-            // The saved routes or servers are not valid any more, for example without their certificates.
+            // The saved routes or servers are no longer valid, for example because their certificate files
+            // are gone. Start from the router's own configuration instead.
             Err(error) => {
                 warn!(%error, "cannot continue with the saved list of servers");
                 (driver.layout, driver.has_records) = (driver.own.layout.clone(), driver.is_alone());
@@ -166,7 +168,8 @@ impl Driver {
                 continue;
             };
             let (before, after) = (Placement::before(&saved), Placement::after(&saved));
-            // Other programs may have the former addresses of discovered servers by now.
+            // Do not resume with saved servers that discovery no longer returns, because other programs may
+            // use their addresses by now.
             let continues = after == Placement::wanted(own) || !own.is_discovered;
             let mut is_known = |placement| self.builder.find(&base, &pool, placement).is_some();
             // Resume the saved record only if its server lists still apply. Otherwise the configured list is
@@ -181,11 +184,13 @@ impl Driver {
         }
     }
 
-    /// Begins the change from the saved lists to those that were edited while the router was stopped.
+    /// Requests a change from each pool's saved server list to its configured one, which may have been edited
+    /// while the router was stopped.
     fn request_own_lists(&mut self) {
         for (name, pool) in self.own.layout.pools.clone() {
             let mut want = self.want_of(&name, &pool, "start");
-            // No guard holds the removed servers, because a router may have no admin port to confirm the list.
+            // Mark the saved servers as leaving on request, so that the safety check against removing many
+            // servers does not block the change. The router may have no admin port through which to force it.
             let saved = self.seen.followed.get(&name).into_iter();
             want.leaving = saved.flat_map(|record| addresses(&record.new)).collect();
             self.request(&name, want);

@@ -1,4 +1,4 @@
-//! What the driver knows.
+//! The state of the control loop, which applies changes of configuration and servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -43,7 +43,8 @@ pub(super) enum Written {
     Record,
     /// A requested server list for a pool.
     Want(String, Box<Want>),
-    /// The order to refill a server, by pool and address.
+    /// A request to refill a server with items from the other replicas. Holds the pool's name and the
+    /// server's address.
     Refill(String, String),
 }
 
@@ -125,7 +126,8 @@ pub(crate) struct Driver {
 
     pub(super) doubts: Doubts,
     pub(super) watched: BTreeMap<String, Watched>,
-    /// The holds that only the requests of earlier configurations still need, by address.
+    /// Guards that block reads of possibly stale keys, by server address. They are kept only for in-flight
+    /// requests that began under earlier configurations.
     pub(super) former_holds: Vec<(String, Hold)>,
     /// The addresses of servers that may hold stale values because this router served with outdated server
     /// lists.
@@ -139,7 +141,7 @@ pub(crate) struct Driver {
 
     pub(super) work: JoinSet<(Job, Outcome)>,
     pub(super) running: BTreeMap<Job, Running>,
-    /// The progress of each copy in the current phase.
+    /// The progress of each background job that copies items in the current phase of a change of servers.
     pub(super) copies: BTreeMap<Job, Arc<Copying>>,
     /// The keys that servers have missed and that are still to be copied to them, by pool and address.
     pub(super) gaps: BTreeMap<(String, String), Gaps>,

@@ -1,4 +1,5 @@
-//! Starts and stops the jobs that the decisions name, and keeps their outcomes.
+//! Starts and stops the background jobs that the crate `control` asks for, such as probing, cleaning and
+//! copying, and records their outcomes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -48,7 +49,8 @@ impl Driver {
             is_awaited: watched.hold.is_some() || self.astray.contains(address),
         });
         self.seen.doubts = orders.filter(|order| order.is_awaited || !is_changing).collect();
-        // A former server that was emptied for a waiting change has no doubt any more, but is still known.
+        // While a change of servers waits, keep the set of servers that this router has used before. A
+        // returning server must still count as known after its stale keys have been deleted.
         if self.view.wants.is_empty() {
             self.seen.met.clear();
         }
@@ -267,12 +269,14 @@ impl Driver {
         }
     }
 
-    /// The scope and epoch with which a `cache-node` drops the deletes of a cleaning that arrive after a later change.
+    /// Returns the pool identifier and epoch to send with the deletes of a cleanup job. A `cache-node` uses
+    /// them to ignore deletes that arrive after a later change of servers.
     fn epoch_of(&self, cleaning: &Cleaning) -> Option<(String, u64)> {
         if !cleaning.pool.is_empty() {
             return (cleaning.epoch > 0).then(|| (self.epoch_scope(&cleaning.pool), cleaning.epoch));
         }
-        // Clients wait for an awaited cleaning, so no server may refuse it.
+        // Send no epoch with a cleanup that clients are waiting for, so that no server can refuse it as
+        // outdated.
         let mut records = self.seen.followed.iter().filter(|_| !cleaning.is_awaited);
         let (pool, record) =
             records.find(|(_, record)| addresses(&record.new).contains(&cleaning.address))?;

@@ -79,7 +79,7 @@ pub(crate) struct Checker<'v> {
     pub queries: BTreeSet<Query>,
     /// Warnings about ignored settings.
     pub ignored: Vec<String>,
-    /// Suggestions for `--check-config`.
+    /// Suggestions for improving the configuration, which `--check-config` prints.
     pub advice: BTreeSet<String>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct ServerList {
     pub weights: Option<Vec<f64>>,
 }
 
-/// The changes to a pool since the document was loaded.
+/// The changes to a pool's servers, hash and number of copies since the configuration file was loaded.
 #[derive(Debug, Clone, Default)]
 struct PoolState {
     list: Option<ServerList>,

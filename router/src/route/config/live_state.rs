@@ -31,11 +31,11 @@ pub(crate) struct LiveState {
     pub pinned: Pinned,
     /// The pools that have a change of servers in progress.
     pub transitions: Arc<Transitions>,
-    /// The servers that are being refilled.
+    /// The replicas that are being refilled with items from the other servers of their pool.
     pub filling: Filling,
     /// Leases that were granted by a failover child other than the first.
     pub leases: Arc<Leases>,
-    /// The miss limits that are in use.
+    /// The limiters that cap how many cache misses clients may fill from the database at a time.
     pub guards: Arc<Guards>,
     /// The caches of the NearCacheRoutes that are in use.
     pub near_caches: Arc<NearCaches>,

@@ -212,7 +212,8 @@ impl<'v> Checker<'v> {
     }
 }
 
-/// Fails unless each entry of the pool is another server, so that it can hold a copy of its own.
+/// Fails if the pool's list contains a route handle or the same server twice, because each copy of a key
+/// needs its own server.
 fn expect_distinct_servers(pool: &Pool) -> Result<(), ConfigError> {
     if pool.has_routes() {
         let why = "a replicated pool, or one with copies, can only contain servers: remove the route handles from its list";

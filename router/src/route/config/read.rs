@@ -48,7 +48,7 @@ pub(super) trait Context {
 pub(super) struct Reader<'r, 'v, C> {
     pub value: &'v Value,
     pub checker: &'r mut C,
-    /// Keys of the same object that other code reads.
+    /// The keys of this JSON object that other code reads, so that they are not reported as unknown.
     pub elsewhere: &'r [&'static str],
 }
 
@@ -58,7 +58,7 @@ const SAME_OBJECT: &str = "...";
 type Read<T> = Result<T, ConfigError>;
 
 impl<'v, C: Context> Reader<'_, 'v, C> {
-    /// Reports every key that is not in `known`.
+    /// Reports each key of this JSON object that is not in `known` as an unknown setting.
     fn only(&mut self, known: &[&str]) -> Read<()> {
         let mut names = self
             .value
@@ -142,7 +142,8 @@ impl<'v, C: Context> Deserializer<'v> for Reader<'_, 'v, C> {
         visitor.visit_newtype_struct(self)
     }
 
-    /// Builds a route or pool and passes it to the caller outside of serde. See [`made`].
+    /// Builds a route or pool from this JSON value. serde can only return plain data, so the result is put
+    /// aside for [`made`] to pick up.
     fn deserialize_unit_struct<V: Visitor<'v>>(self, name: &'static str, visitor: V) -> Read<V::Value> {
         let part = match name {
             "route" => Part::Route,

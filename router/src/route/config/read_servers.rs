@@ -193,7 +193,8 @@ impl<'v> Checker<'v> {
             Address::Tcp(address) => match address.rsplit_once(':') {
                 Some((host, port)) => {
                     self.want_address(host);
-                    // The port has been validated already.
+                    // The fallback for an unparsable port is never used, because the server's address was
+                    // validated earlier.
                     self.live.names.addresses(host, port.parse().unwrap_or_default())
                 }
                 None => Vec::new(),

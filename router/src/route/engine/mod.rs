@@ -54,7 +54,8 @@ pub(crate) trait Route {
         false
     }
 
-    /// The memo for the step after a first [attempt](Step::Attempt) at `server`, for which no memo was kept.
+    /// Rebuilds this handle's per-request state (`memo`) after its first [attempt](Step::Attempt) at a get
+    /// went to `server`. The fast path does not save that state.
     fn after_attempt(&self, _server: &ServerBacklog) -> u64 {
         0
     }
@@ -75,8 +76,11 @@ pub(crate) trait Route {
         None
     }
 
-    /// The children from which a client could read `key`, if a client's delete does not wait for all of them.
-    /// [Router-issued deletes](own_deletes) go to each. List a child before those it fills.
+    /// Returns the children from which a client could read `key`, if a client's delete does not wait for all
+    /// of them.
+    ///
+    /// [Deletes that the router issues itself](own_deletes) go to each of these children. If items are copied
+    /// from one child to another, list the source first.
     fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
         None
     }

@@ -37,8 +37,8 @@ pub(crate) fn least_done(replies: Vec<Reply>) -> Option<Reply> {
     replies.into_iter().max_by_key(Reply::severity_of_delete)
 }
 
-/// Builds a route that sends client requests to `chosen`, and the router's own deletes to `all`, because other
-/// routers may read those children.
+/// Builds a route that sends client requests only to the child `chosen`. Deletes that the router issues
+/// itself go to `all` children, because other routers may read those.
 pub(crate) fn also_to(all: Vec<Blueprint>, chosen: Blueprint) -> Blueprint {
     Blueprint::new(move |builder| {
         Rc::new(Chosen {

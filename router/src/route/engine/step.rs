@@ -20,9 +20,12 @@ pub(crate) enum Step<'r> {
     /// than with `Forward`. On a miss, the handle gets another step, or a call to
     /// [`Route::missed`](super::Route::missed) if no other handle waits for the reply.
     Watch(&'r Handle, Watcher),
-    /// Like `Try`, for a get that another server could answer too. It fails as late when its patience is over, and at
-    /// once if the server is late already. If the attempt names a pool, a hit may go straight to the client. After
-    /// any other reply, the pool's current route then gets the next step.
+    /// Send a get to this child, with a time limit because another replica could answer it too. As with
+    /// `Try`, this handle is then called again.
+    ///
+    /// The get fails as late when the limit passes, or at once if the server already has an overdue reply. If
+    /// the attempt names a pool, a hit may go straight to the client. After any other reply, the pool's
+    /// current route then gets the next step.
     Attempt(&'r Handle, Attempt),
     /// Send the child this request instead of the original. The reply carries the client's original key.
     Rewrite(Rc<OwnedRequest>, &'r Handle),

@@ -82,9 +82,11 @@ pub(crate) struct WorkerContext {
     watchers: RefCell<Vec<Weak<dyn Route>>>,
     /// The route handle that must be notified if the request that is currently being sent misses.
     pub watcher: Cell<Watcher>,
-    /// The name and the current route of each pool that has had copies, by its id.
+    /// The name and the current route of each pool that stores keys on several servers, or once did, in order
+    /// of `PoolId`.
     pools: RefCell<Vec<(String, Option<Weak<dyn Route>>)>>,
-    /// The terms of the request currently being sent.
+    /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
+    /// answer it too.
     pub attempt: Cell<Attempt>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
@@ -219,7 +221,8 @@ impl WorkerContext {
         self.watchers.borrow().get(place)?.upgrade()
     }
 
-    /// The id of the pool with copies that has this name. `PoolId::NONE` if all ids are taken.
+    /// Returns this worker's id for the pool called `name`, which stores keys on several servers. Assigns a
+    /// new id if needed, or returns `PoolId::NONE` if none is left.
     pub(crate) fn pool_id(&self, name: &str) -> PoolId {
         let mut pools = self.pools.borrow_mut();
         let place = pools
@@ -239,7 +242,7 @@ impl WorkerContext {
         }
     }
 
-    /// The newest route to a pool with copies.
+    /// Returns the current route to the pool with this id, which stores each key on several servers.
     pub(crate) fn pool(&self, PoolId(number): PoolId) -> Option<Handle> {
         let place = usize::from(number).checked_sub(1)?;
         self.pools.borrow().get(place)?.1.as_ref()?.upgrade()
@@ -387,7 +390,7 @@ impl TaskContext {
         (Rc::as_ptr(&now).cast::<()>() != Rc::as_ptr(route).cast::<()>()).then_some(now)
     }
 
-    /// The newest route to a pool with copies.
+    /// Returns the current route to the pool with this id, which stores each key on several servers.
     pub(crate) fn pool(&self, id: PoolId) -> Option<Handle> {
         self.worker.pool(id)
     }

@@ -108,8 +108,8 @@ pub(crate) trait RequestSink {
     /// Closes a client's connection because its request caused a panic and will get no reply.
     fn close_for_bug(&mut self, _to: ReplyTo) {}
 
-    /// Called when an asynchronous request that replies to `to` starts. The next method is called when it
-    /// ends.
+    /// Called when a request that replies to `to` starts to run as an asynchronous task. `task_ended` is
+    /// called when the task ends.
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {}
     fn task_ended(&mut self, _id: TaskId) {}
 }
@@ -433,7 +433,8 @@ fn send_attempt<C: RequestSink>(
     sent
 }
 
-/// Gives a handle the step after its first attempt, which has ended with `reply`.
+/// Continues routing a get after the first replica that was asked gave `reply`. The route handle `here`
+/// decides what to do next, such as asking another replica.
 pub(crate) fn resume_attempt<C: RequestSink>(
     sink: &mut C,
     (here, memo): (&Handle, u64),

@@ -71,7 +71,8 @@ impl KeySplitRoute {
         }
     }
 
-    /// Rewrites the request for copy `number`. Returns `None` if the suffix makes the key too long.
+    /// Rewrites the request to use copy `number` of its key, such as `key::2`. Returns `None` if the suffix
+    /// makes the key too long.
     fn copy(request: &Rc<OwnedRequest>, number: usize) -> Option<Rc<OwnedRequest>> {
         if number == 0 {
             return Some(Rc::clone(request));

@@ -14,8 +14,8 @@ use crate::route::engine::{
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{CopiedItem, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// mcrouter's client flag for the empty L1 item that stands for a large value in L2. Below is the separator
-/// between the key and that item's number in the L2 key.
+/// mcrouter's client flag for the empty marker item in L1 that stands for a large value in L2. The next
+/// constant separates the key from the marker's number in the L2 key.
 const SENTINEL: u32 = 0x20;
 const ALIAS: &[u8] = b"|==|";
 
@@ -119,7 +119,8 @@ impl L1L2SizeSplitRoute {
         }
     }
 
-    /// Handles `mg`. For a large value, all returned metadata except size and flags comes from the sentinel.
+    /// Handles `mg`. For a large value in L2, all returned metadata except size and flags comes from its
+    /// marker item in L1.
     async fn meta_get(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let ask = async |asked: Option<OwnedRequest>| match asked {
             Some(asked) => cx.ask(&self.l1, &Rc::new(asked)).await,

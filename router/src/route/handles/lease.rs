@@ -221,7 +221,8 @@ impl LeaseRoute {
         client.map(|client| self.guard.client(thread, client))
     }
 
-    /// Whether this failure of the target route is returned to the client as a miss.
+    /// Whether the client will see this failure of the target route as a cache miss, and so read the
+    /// database.
     fn looks_like_a_miss(&self, reply: ReplyRef<'_>) -> bool {
         self.is_outermost
             && matches!(

@@ -31,7 +31,8 @@ const MAX_BYTES: u64 = 16 * 1024 * 1024;
 const REPLY_MAX_BYTES: usize = 64 * 1024;
 /// Estimated memory per entry in addition to key and reply.
 const OVERHEAD_BYTES: usize = 200;
-/// The bits of a get's memo that hold its start in milliseconds. They are enough for 49 days.
+/// How many bits of a get's per-request state (`memo`) hold its start time in milliseconds. The time wraps
+/// around after 49 days.
 const MILLIS_BITS: u32 = 32;
 const MILLIS_MASK: u64 = (1 << MILLIS_BITS) - 1;
 
@@ -94,7 +95,8 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
     }))
 }
 
-/// What a get remembers until its reply: the low bits of its key's version, and below them those of the time.
+/// Packs the state that a get keeps until its reply arrives: its key's write version in the high bits, and
+/// its start time in milliseconds in the low bits.
 fn get_memo(stamp: WriteVersion) -> u64 {
     (stamp << MILLIS_BITS) | ((clock::micros() / 1000) & MILLIS_MASK)
 }
@@ -118,7 +120,8 @@ impl NearCacheRoute {
         self.store.least_share == 0.0 || self.worker.hot_keys.share(key) >= self.store.least_share
     }
 
-    /// The time to live counts from the start of the get, because its reply may have been on the way for long.
+    /// Stores a get's reply in the near cache, unless it is too large or the key was written meanwhile. The
+    /// TTL counts from the get's start, because the reply may have been delayed.
     fn keep(&self, key: &[u8], bytes: &[u8], memo: u64) {
         let stamp = self.store.stamps.of(key, &self.flushes);
         let waited_ms = get_memo(stamp).wrapping_sub(memo) & MILLIS_MASK;

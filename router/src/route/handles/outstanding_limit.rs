@@ -29,7 +29,7 @@ pub(crate) struct OutstandingLimit {
     max_outstanding: Outstanding,
 }
 
-/// A value of `max_outstanding`, up to mcrouter's largest.
+/// A valid value of the setting `max_outstanding`: from 0 to one million, which is mcrouter's limit.
 pub(crate) type Outstanding = Count<0, 1_000_000>;
 
 pub(crate) fn build(settings: OutstandingLimit, _: &mut Checker<'_>) -> Built {
@@ -66,7 +66,7 @@ struct Waiter {
 }
 
 impl Semaphore {
-    /// Takes a permit if one is free. Returns whether it did.
+    /// Takes one of the permits for in-flight requests, if one is free. Returns whether it did.
     fn enter(&self) -> bool {
         let free = self.inside.get() < self.most;
         self.inside.set(self.inside.get() + usize::from(free));
@@ -84,7 +84,8 @@ impl Semaphore {
         }
     }
 
-    /// Waits for a permit. Returns false if the queue is full.
+    /// Waits until the limit on in-flight requests allows another one. Returns false if too many requests are
+    /// already waiting.
     async fn wait(&self, cx: &TaskContext) -> bool {
         if self.enter() {
             return true;
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn requests_over_the_limit_wait_for_those_in_flight() {
-        // All three children share one semaphore with a single permit.
+        // All three children are the same `OutstandingLimitRoute`, so only one of the three requests is in
+        // flight at a time.
         let route = r#"{"type": "AllSyncRoute", "children": ["limited", "limited", "limited"]}"#;
         let limited = r#"{"type": "OutstandingLimitRoute", "name": "limited", "target": {"type": "LatencyInjectionRoute",
                           "child": "PoolRoute|A", "after_latency_ms": 5}, "max_outstanding": 1}"#;

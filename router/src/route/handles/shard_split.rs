@@ -21,7 +21,8 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef};
 /// Maximum number of copies: all two-letter suffixes plus the original shard. Larger values are clamped, as
 /// in mcrouter.
 const SPLITS_MAX: usize = 26 * 26 + 1;
-/// Number of groups into which hosts are hashed. When a split changes, the groups switch one after another.
+/// Number of groups into which router hosts are hashed. When a shard's number of copies changes, the groups
+/// switch to the new number one after another.
 const HOST_SHARES: usize = 16_384;
 
 /// Number of copies of a shard, or an object that changes the number over time.
@@ -71,7 +72,7 @@ impl From<WrittenSplit> for Split {
 }
 
 impl Split {
-    /// Returns the number of copies that a host in group `share` uses at Unix time `now`.
+    /// Returns how many copies of this shard a router in host group `share` uses at Unix time `now`.
     fn size(&self, share: usize, now: u64) -> usize {
         if self.before == self.after || now >= self.change.end {
             return self.after;

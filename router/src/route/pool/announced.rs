@@ -8,7 +8,8 @@ use cluster::{HashKind, Weight};
 pub(crate) struct SrvWeights(Vec<u16>);
 
 impl SrvWeights {
-    /// Returns `None` if any server has no weight or all weights are equal.
+    /// Collects the DNS SRV weights of a pool's servers. Returns `None` if any server has no weight or all
+    /// weights are equal.
     pub(crate) fn of(weights: impl IntoIterator<Item = Option<u16>>) -> Option<Self> {
         let weights: Vec<u16> = weights.into_iter().collect::<Option<_>>()?;
         let differ = weights.windows(2).any(|pair| pair[0] != pair[1]);
@@ -33,7 +34,8 @@ impl SrvWeights {
             _ if !hash.uses_weights() => return None,
             // WeightedCh3 expects weights from 0 to 1.
             HashKind::WeightedCh3 => most,
-            // Ring points cost memory, so scale to an average weight of 1.
+            // A server's points on the hash ring grow with its weight and cost memory, so scale the weights
+            // to an average of 1.
             #[expect(clippy::cast_precision_loss, reason = "a thousand servers at most")]
             HashKind::Ring { .. } => sum / self.0.len() as f64,
             _ => 1.0,

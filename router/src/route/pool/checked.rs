@@ -59,7 +59,8 @@ impl Pool {
         }
     }
 
-    /// The pool's servers, for the ledger to treat them as holders of copies.
+    /// Returns the pool's name and servers, so that the ledger of pending deletes treats these servers as
+    /// replicas.
     pub(crate) fn replicated(&self) -> ReplicatedPool {
         ReplicatedPool {
             name: self.name.clone(),

@@ -33,11 +33,13 @@ const TRIES: usize = 4;
 #[derive(Debug)]
 pub(crate) enum Place {
     Item(CopiedItem),
-    /// The key has no item, and we hold its claim. The caller must call [`Claim::end`] or [`Claim::set`].
+    /// The key has no item, and this request has stored a claim (placeholder item) for it. The caller must
+    /// call [`Claim::end`] or [`Claim::set`].
     Ours(Claim),
-    /// Another request holds a claim on the key, with this cas unique.
+    /// Another request has stored a claim (placeholder item) for the key. Holds the claim's cas unique.
     Theirs(u64),
-    /// The key has no item, and the server cannot hold claims, so it gets no copies.
+    /// The key has no item, and the server does not support claims (placeholder items), so nothing is copied
+    /// to it.
     Unclaimable,
     /// The request failed. The key's state is unknown, and a claim may be left on the server.
     Failed(Reply),
@@ -108,28 +110,31 @@ pub(crate) async fn read_key_state(
     }
 }
 
-/// A claim that this request holds.
+/// A claim that this request holds: a placeholder item that reserves a missing key until its value is stored.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claim {
     lease: u64,
-    /// The count of closed server connections just before the claim was requested.
+    /// How many of the worker's server connections had closed before the placeholder item was requested. If
+    /// the count grows, the server may have restarted.
     ended: u64,
 }
 
 impl Claim {
-    /// Treats the item with cas unique `lease` as a claim. `ended` is the count of closed connections from
-    /// before the item was requested.
+    /// Treats the item with cas unique `lease` as this request's claim on the key. `ended` is the worker's
+    /// count of closed server connections from before the item was requested.
     pub(crate) const fn new(lease: u64, ended: u64) -> Self {
         Self { lease, ended }
     }
 
-    /// Sends the request `how` to create a claim. Returns the server's reply if no claim was created.
+    /// Sends the request `how`, which stores a claim (placeholder item) for a key. Returns the server's reply
+    /// as the error if none was stored.
     pub(crate) async fn ask(at: &Handle, how: OwnedRequest, cx: &TaskContext) -> Result<Self, Reply> {
         let ended = cx.connections_ended();
         Self::of(cx.ask(at, &Rc::new(how)).await, ended)
     }
 
-    /// Reads the reply to a request for a claim. `ended` is the count of closed connections from before the request.
+    /// Extracts the cas unique from the reply to a request that stores a claim (placeholder item). `ended` is
+    /// the count of closed server connections from before that request.
     pub(crate) fn of(reply: Reply, ended: u64) -> Result<Self, Reply> {
         match reply.meta_flag(b'c') {
             Some(lease) if reply.kind() == Kind::Stored && lease != 0 => Ok(Self { lease, ended }),
@@ -137,9 +142,9 @@ impl Claim {
         }
     }
 
-    /// Claims the key if it is missing.
+    /// Stores a claim (placeholder item) for the key if the key is missing.
     pub(crate) async fn of_missing(at: &Handle, request: &OwnedRequest, cx: &TaskContext) -> Option<Self> {
-        // Read first: a read is cheaper than a claim, and the key usually exists.
+        // Read the key before storing a placeholder for it. A read is cheaper, and the key usually exists.
         let there = cx.ask(at, &Rc::new(request.peek()?)).await;
         if !there.is_miss() {
             return None;
@@ -282,7 +287,8 @@ impl Route for PastClaims {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
             Op::Get | Op::Gets | Op::Set | Op::Cas => Step::Forward(&self.target),
-            // On a claim, these commands fail without side effects, so try them first.
+            // `add`, `incr` and `decr` fail without side effects if the key holds a claim (placeholder item).
+            // So send them first, and look for a claim only if they fail.
             Op::Add | Op::Incr | Op::Decr => match cx.last {
                 None => Step::Try(&self.target),
                 Some(reply) if matches!(reply.kind(), Kind::NotStored | Kind::ClientError) => Step::Task,

@@ -86,7 +86,7 @@ fn config(route: Value) -> Value {
     })
 }
 
-/// Unusual values to substitute at every position.
+/// Returns the unusual JSON values that the test puts in place of each setting of a configuration.
 fn odd() -> Vec<Value> {
     vec![
         Value::Null,

@@ -9,7 +9,8 @@ use super::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, ReplyFormat};
 
 impl Reply {
-    /// The reply of this kind to a store, delete, `incr` or `touch`, in the request's own protocol.
+    /// Builds a reply without a value, such as `STORED` or `NOT_FOUND`, for a store, delete, `incr` or
+    /// `touch`. A meta request gets the equivalent meta reply.
     pub(crate) fn plain(kind: Kind, request: &OwnedRequest) -> Self {
         let line = match kind {
             Kind::Stored => lines::STORED,

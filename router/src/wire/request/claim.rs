@@ -18,7 +18,8 @@ use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 /// Bytes to reserve for an `ms` in addition to its key and value.
 const AROUND_BYTES: usize = 64;
 
-/// What a key must hold, so that a claim is stored.
+/// The condition under which a claim (placeholder item) is stored: always, if the key is missing, or if its
+/// item has a given cas unique.
 #[derive(Clone, Copy)]
 enum Condition {
     None,
@@ -170,7 +171,8 @@ impl OwnedRequest {
         Some(self.with_meta(op, ReplyFormat::MetaSet, wire))
     }
 
-    /// Whether this command that depends on the item stores one if the key is missing.
+    /// Whether this conditional command creates an item if the key is missing, as `add` and meta commands
+    /// with the flag `N` do.
     pub(crate) fn creates_item(&self) -> bool {
         let creates = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaSet(set) => set.flags.has(b'N') || set.mode == meta::SetMode::Add,
@@ -188,7 +190,7 @@ impl OwnedRequest {
         self.expect == ReplyFormat::MetaDelete && self.read(keeps).unwrap_or(false)
     }
 
-    /// Whether this is a `touch`, `gat` or `mg` that ends the item's life at `now`.
+    /// Whether this is a `touch`, `gat` or `mg` whose new exptime makes the item expire immediately.
     pub(crate) fn expires_at_once(&self, now: UnixSeconds) -> bool {
         let exptime = self.read(|single| match single {
             KeyRequest::Get { touch, .. } | KeyRequest::MetaGet(meta::Get { touch, .. }) => touch,

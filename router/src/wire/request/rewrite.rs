@@ -126,7 +126,8 @@ impl OwnedRequest {
         }))
     }
 
-    /// The value that a server holds after it has stored this request. `None` if that depends on its former item.
+    /// Returns the client flags, exptime and data that the item has after this store succeeds. `None` if they
+    /// depend on the existing item, as with `append`.
     pub(crate) fn whole_value(&self) -> Option<Value> {
         let is_whole = |set: &meta::Set<'_>| {
             !matches!(set.mode, meta::SetMode::Append | meta::SetMode::Prepend) && !set.flags.has(b'I')

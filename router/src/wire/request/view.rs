@@ -109,7 +109,7 @@ impl<'a> RequestRef<'a> {
         self.read(asks).unwrap_or(false)
     }
 
-    /// See [`OwnedRequest::has_condition`].
+    /// Whether the request is conditional on a cas unique, like [`OwnedRequest::has_condition`].
     pub(crate) fn has_condition(&self) -> bool {
         let has_cas = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaDelete(delete) => delete.cas_compare.is_some(),

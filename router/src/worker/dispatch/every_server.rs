@@ -29,8 +29,8 @@ enum Merge {
     /// For `flush_all`: return the worst reply of the servers, and increment the flush count to invalidate
     /// the values cached in the router.
     Flush(Arc<AtomicU64>),
-    /// The same after a second flush. Between the first flushes, an item may have been copied from one server to
-    /// another.
+    /// For `flush_all`: flush all servers a second time, then return the worst reply. During the first round,
+    /// an item may have been copied to a server that was already flushed.
     FlushTwice(Arc<AtomicU64>),
     /// Return the worst of the servers' replies to an admin command.
     Order,

@@ -26,7 +26,8 @@ impl ReadOutcome {
 }
 
 impl Core {
-    /// The counterpart of [`Core::requests`] for new, unauthenticated and binary protocol clients.
+    /// Parses and dispatches the input of a client that is new, has not logged in, or uses the binary
+    /// protocol. [`Core::requests`] handles all other clients.
     pub(super) fn other_requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return ReadOutcome::Closing;

@@ -239,8 +239,8 @@ impl Multiget {
         }
     }
 
-    /// Returns the index and the bytes of each of a part's `keys` that is missing from `values`, and expects one more
-    /// reply for it.
+    /// Returns the index and bytes of each of one server's `keys` that is missing from its `values`. The
+    /// multiget then expects another reply for each, from another replica.
     pub(crate) fn ask_again<'k>(
         &mut self,
         part: u32,

@@ -121,7 +121,8 @@ impl ReplyQueue {
         false
     }
 
-    /// Adds a reply that is available immediately.
+    /// Queues a reply that is already known, behind the client's outstanding replies. If there are none, it
+    /// goes straight to the output.
     pub(crate) fn push(&mut self, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         if self.places.is_empty() {
             write(out);

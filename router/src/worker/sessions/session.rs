@@ -287,7 +287,7 @@ impl TypicalSize {
         .max(64);
     }
 
-    /// How many items of this size fit into `len_bytes`.
+    /// Returns how many values or replies of this estimated size fit into `len_bytes`.
     pub(crate) const fn fitting(self, len_bytes: usize) -> usize {
         len_bytes / self.0
     }

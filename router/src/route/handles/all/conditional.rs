@@ -1,5 +1,7 @@
-//! Commands with a cas unique. It fits one server only, so the children would keep different values. Each child whose
-//! outcome differs from the client's reply must forget the key.
+//! Sends a command with a cas unique to several children. The cas unique matches on only one server, so the
+//! children would end up with different values.
+//!
+//! To prevent that, the key is deleted on each child whose outcome differs from the client's reply.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -14,7 +16,7 @@ fn has_taken(reply: &Reply) -> bool {
     matches!(reply.kind(), Kind::Stored | Kind::Deleted | Kind::Number)
 }
 
-/// Sends the request to all `children`, and returns the reply that `pick` calls for.
+/// Sends a request with a cas unique to all `children`. `pick` selects which child's reply the client gets.
 pub(super) async fn send(
     children: &[Handle],
     pick: Pick,
@@ -49,14 +51,16 @@ pub(super) async fn send(
     replies.retain(Reply::failed);
     let is_enough = match pick {
         Pick::Fastest => true,
-        // A child that fails has usually failed twice.
+        // A child that is down usually adds two failures: the request and the delete after it. Fewer failures
+        // than children therefore means that a majority of the children answered.
         Pick::Majority => replies.len() < children.len(),
         _ => replies.is_empty(),
     };
     worst(replies).filter(|_| !is_enough).unwrap_or(taken)
 }
 
-/// Deletes the key at a child that refuses the request.
+/// A route that sends a request to a child, and deletes the key there if the child does not apply the
+/// request.
 struct TakeOrForget(Handle);
 
 impl Route for TakeOrForget {

@@ -82,7 +82,8 @@ struct WritesRoute {
     past_claims: Handle,
 }
 
-/// Deletes the key's claim at one destination, if there is one. The claim holder's store then fails.
+/// Deletes the key's claim (the placeholder item of a copy in progress) at one destination, if there is one.
+/// The copy then fails to store its value.
 async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
     let Some(look) = request.read_metadata() else {
         return;
@@ -97,7 +98,8 @@ async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
 impl Route for WritesRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
-            // Claims do not affect these commands: they ignore the existing item or match its cas unique.
+            // A claim (the placeholder item of a copy in progress) does not affect `set`, `cas` or `delete`.
+            // They ignore the existing item or match its cas unique.
             Op::Set | Op::Cas | Op::Delete => Step::Forward(&self.target),
             _ if self.target.written_to(cx.request).is_none() => Step::Forward(&self.past_claims),
             _ => Step::Task,

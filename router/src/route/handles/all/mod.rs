@@ -23,7 +23,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// Which child's reply is returned.
+/// Which child's reply the client gets when a request is sent to all children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pick {
     Nobodys,

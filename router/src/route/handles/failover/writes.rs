@@ -29,7 +29,7 @@ use crate::wire::request::{FROM_ROUTER, Op, OwnedRequest};
 /// How long a write to a failover child waits for its key to be recorded on disk.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Whether a child that failed with `reply` has a pending delete of the key already.
+/// Whether the failure `reply` of a write has already queued a pending delete of the key for that child.
 pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
     matches!(reply, Reply::Failed { error, .. } if error.leaves_pending() && op.leaves_old(error.may_have_been_done()))
 }

@@ -34,11 +34,12 @@ const TRIES: usize = 5;
 /// The longest TTL of a claim, in seconds.
 const CLAIM_MAX: i64 = 10;
 
-/// One of a worker's connections to a server, with the dialect detected on it.
+/// One of a worker's connections to a server, with the command set (classic or meta) that the server was
+/// found to support.
 pub(crate) struct Lane {
     pub connection: ServerId,
-    /// The detected dialect, with the worker's count of closed connections at that time. It is valid while
-    /// that count is unchanged.
+    /// The server's detected command set, with the worker's count of closed connections at the time of
+    /// detection. It is valid while that count is unchanged.
     known: Cell<Option<(u64, Dialect)>>,
 }
 
@@ -52,7 +53,8 @@ enum Dialect {
     Any,
 }
 
-/// Whether a server can hold claims, which requires cas uniques.
+/// Whether a server can store claims, the placeholder items for keys that are being filled. That requires cas
+/// uniques.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Claims {
     Untried,
@@ -70,7 +72,8 @@ impl Dialect {
         }
     }
 
-    /// Whether a meta request and its reply can both pass unchanged.
+    /// Whether a meta request can be sent unchanged to a server with this command set, and its reply returned
+    /// unchanged.
     fn takes(self, request: &RequestRef<'_>) -> bool {
         let claims = match self {
             Self::Classic => return false,
@@ -111,7 +114,8 @@ impl Lane {
         (then == ended).then_some(dialect)
     }
 
-    /// Returns the server's dialect, sending `version` if it is unknown. Fails if the server does not reply.
+    /// Returns the command set that the server supports, and sends `version` to find out if it is unknown.
+    /// Fails if the server does not reply.
     async fn learn(
         &self,
         direct: &Handle,
@@ -201,7 +205,8 @@ fn unknown_command() -> Reply {
 /// Emulates a meta request with classic commands.
 async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     if request.expect == ReplyFormat::MetaPeek || RequestRef::from(request).is_claim() {
-        // These requests are the router's own, and their senders have a fallback for `ERROR`.
+        // Do not emulate the meta requests that the router itself sends to inspect or claim a key. The code
+        // that sends them has a fallback for `ERROR`.
         return unknown_command();
     }
     let Some(classic) = request.in_classic().map(Rc::new) else {

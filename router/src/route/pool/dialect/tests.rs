@@ -13,10 +13,12 @@ fn a_meta_request_is_sent_as_it_is_only_where_it_is_understood() {
         ("ms k 1~x~", false, true, true),
         ("mg k v f~", false, true, true),
         ("md k~", false, true, true),
-        // The replies to these requests would not show that an item is a claim.
+        // These requests do not return the client flags, so their replies would not reveal a claim
+        // (placeholder item). They are never sent unchanged.
         ("mg k v~", false, false, false),
         ("me k~", false, false, false),
-        // Support for cas uniques is unknown until the first claim.
+        // The router learns whether a server supports cas uniques only when it stores its first claim
+        // (placeholder item) there.
         ("ms k 0 ME F1213355080 T5 c~~", false, false, true),
     ] {
         let request = std::rc::Rc::new(OwnedRequest::spelled(line));

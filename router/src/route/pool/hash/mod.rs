@@ -15,8 +15,8 @@ use crate::wire::request::RequestRef;
 use placing::Placing;
 use settings::HashSettings;
 
-/// Builds a route to the child that `placing` selects. `children` must be in the placing's order. The
-/// `beside` routes stay connected but get no requests.
+/// Builds a route that hashes each key to one of `children`, which must be in the order that `placing` uses.
+/// The `beside` routes stay connected but get no requests.
 pub(crate) fn blueprint(
     what: String,
     placing: Arc<Placing>,
@@ -50,14 +50,16 @@ impl Route for HashRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let owner = self.placing.owner(cx.request.hashed);
         match &self.servers {
-            // Meta requests skip this fast path, because the server's own route must check its dialect.
+            // Meta requests go through the server's own route instead of straight to its connection, because
+            // that route checks whether the server supports them.
             Some(servers) if !cx.explains && !cx.request.expect.is_meta() => Step::Send(servers[owner]),
             _ => Step::Forward(&self.children[owner]),
         }
     }
 
     fn chosen(&self, key: &[u8]) -> Option<usize> {
-        // The index matches the full server list only while no server is ejected.
+        // Report the chosen child's index only while no server is ejected. Otherwise it would not match the
+        // pool's full server list.
         self.beside.is_empty().then(|| self.placing.owner(key))
     }
 

@@ -5,7 +5,7 @@ use cluster::{HashKind, Placement, PlacementError, Topology, diff, hashed_part};
 
 use super::HashSettings;
 
-/// The mapping from keys to children.
+/// Maps each key to one child of a hash route, according to the hash settings.
 #[derive(Debug, Clone)]
 pub(crate) struct Placing {
     placement: Placement,
@@ -15,7 +15,7 @@ pub(crate) struct Placing {
 }
 
 impl Placing {
-    /// Builds the placing for `topology`, which lists each child once.
+    /// Builds the mapping from keys to children. `topology` must list each child once.
     pub(crate) fn new(settings: &HashSettings, topology: &Topology) -> Result<Self, PlacementError> {
         let placement = if settings.copies > 1 {
             let servers = topology.servers.iter();

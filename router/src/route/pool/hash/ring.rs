@@ -19,14 +19,14 @@ pub(crate) struct KeyRing {
     /// index.
     checksum: (u64, u64),
     kind: HashKind,
-    /// Each server's hashed name, weight and address, in the placing's order.
+    /// Each server's name for hashing, weight and address, in the order of the hash's server indexes.
     servers: Vec<(String, Weight, Address)>,
     copies: Copies,
-    /// The zone of each server, in the same order.
+    /// The zone of each server, in the order of `servers`.
     zones: Vec<Option<String>>,
-    /// The choice of all owners. `None` with one copy.
+    /// Chooses the servers that hold the copies of a key. `None` if the pool keeps only one copy.
     owners: Option<Owners>,
-    /// The positions of all servers, for a replicated pool.
+    /// The indexes of all servers if the pool is replicated. Otherwise it is empty.
     places: Vec<usize>,
 }
 
@@ -36,13 +36,15 @@ pub(crate) struct KeyRing {
 pub(crate) enum Copies {
     #[default]
     One,
-    /// The pool's hash chooses the leader, and rendezvous hashing the other owners.
+    /// This many servers hold each key. The pool's hash chooses the first, and rendezvous hashing chooses the
+    /// others.
     Several(usize),
-    /// A replicated pool. Rendezvous hashing of the whole key orders the servers.
+    /// Every server holds every key. Rendezvous hashing of the whole key gives the servers' order of
+    /// preference.
     All,
 }
 
-/// A ring in the state folder.
+/// A hash ring in the form in which it is saved in the state folder.
 #[derive(Serialize, Deserialize)]
 struct SavedRing {
     topology: Topology,
@@ -120,7 +122,7 @@ impl KeyRing {
         })
     }
 
-    /// Gives each key this many owners. `zones` has the zone of each server.
+    /// Sets how many servers of this hash ring hold each key. `zones` has the zone of each server.
     pub(crate) fn with_copies(mut self, copies: Copies, zones: Vec<Option<String>>) -> Self {
         let servers = self.servers.iter();
         let servers = servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight));
@@ -156,7 +158,8 @@ impl KeyRing {
         }
     }
 
-    /// The position of the key's first owner. `hashed` is the part of the key that routes want hashed.
+    /// Returns the index of the first server that holds the key. `hashed` is the part of the key that is
+    /// hashed.
     #[inline]
     pub(crate) fn leader(&self, key: &[u8], hashed: &[u8]) -> usize {
         let owners = self.owners.as_ref().filter(|_| self.is_replicated());
@@ -164,7 +167,7 @@ impl KeyRing {
         best.unwrap_or_else(|| self.placing.owner(hashed))
     }
 
-    /// The positions of all owners of the key, the leader first.
+    /// Returns the indexes of all servers that hold a copy of the key, starting with its first owner.
     pub(crate) fn owners(&self, key: &[u8], hashed: &[u8]) -> Vec<usize> {
         match &self.owners {
             None => vec![self.placing.owner(hashed)],
@@ -173,7 +176,7 @@ impl KeyRing {
         }
     }
 
-    /// The positions of the servers in `zone`.
+    /// Returns the indexes of this hash ring's servers that are in `zone`.
     pub(crate) fn in_zone(&self, zone: &str) -> Vec<usize> {
         let places = 0..self.zones.len().min(self.servers.len());
         places
@@ -181,7 +184,8 @@ impl KeyRing {
             .collect()
     }
 
-    /// The first owner of the key among `zone`, which are the servers of one zone.
+    /// Returns the index of the first server in one zone that holds a copy of the key. `zone` lists the
+    /// indexes of that zone's servers.
     #[inline]
     pub(crate) fn owner_among(&self, key: &[u8], hashed: &[u8], zone: &[usize]) -> Option<usize> {
         let owners = self.owners.as_ref().filter(|_| !zone.is_empty())?;
@@ -235,7 +239,8 @@ impl KeyRing {
         ring
     }
 
-    /// Looks up the ring's servers in `servers` by address and returns them in the placing's order.
+    /// Looks up each server of this hash ring in `servers` by its address, and returns them in the ring's
+    /// order.
     pub(crate) fn servers_of(&self, servers: &[Arc<Server>]) -> Option<Vec<Arc<Server>>> {
         let by_address: HashMap<_, _> = servers.iter().map(|server| (&server.address, server)).collect();
         let at = |address| by_address.get(address).copied().cloned();

@@ -92,7 +92,8 @@ struct TransitionRoute {
     /// Whether pending deletes can outlive this process.
     saves: bool,
     new: Handle,
-    /// Sends the request that ends a claim to `new`, and records the result.
+    /// The route that replaces or removes a claim (the placeholder item of a copy) on the key's new server,
+    /// and records the result.
     ends_claim: Handle,
     after: Arc<KeyRing>,
     moving: Arc<Moving>,
@@ -145,7 +146,8 @@ impl TransitionRoute {
         fetch(old, request, cx).await.ok()
     }
 
-    /// Reads the key at its new owner. In the pull phase, a missing key is claimed.
+    /// Reads the key on its new server. While items are being copied (the pull phase), it also stores a claim
+    /// (placeholder item) there if the key is missing.
     async fn look(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Place {
         let place = match self.phase {
             Phase::Pull => claim(&self.new, request, LEASE, cx).await,
@@ -155,7 +157,8 @@ impl TransitionRoute {
             },
         };
         if self.phase == Phase::Pull && matches!(place, Place::Failed(_)) {
-            // The server may still execute the failed claim request.
+            // The server may still execute the failed request, and so leave a claim (placeholder item) that
+            // nobody removes.
             self.moving.expect_claims();
         }
         place
@@ -224,8 +227,9 @@ impl TransitionRoute {
             let gone = cx.ask(&self.new, &Rc::new(delete)).await;
             return match gone.failed() {
                 true => gone,
-                // Report "stored" as if the item were evicted immediately. In this phase, neither owner can
-                // safely keep it.
+                // Reply "stored" although the key was only deleted, as if the item were evicted immediately.
+                // In the first phase of a change of servers, neither the old nor the new server can safely
+                // keep it.
                 false => Reply::said(Kind::Stored, protocol::encode::response::STORED),
             };
         }
@@ -245,7 +249,8 @@ impl TransitionRoute {
             match self.look(&request, &cx).await {
                 // It is unknown whether the item exists, so the command must fail.
                 Place::Failed(failed) => return failed,
-                // The request's cas condition may refer to this claim, so do not wait for the claim to end.
+                // The request's cas unique may be that of the placeholder item on the new server, so send the
+                // request without waiting for the placeholder to go away.
                 Place::Theirs(_) if request.has_condition() => {
                     return self.ask_new(&old, &request, &cx).await;
                 }
@@ -286,7 +291,8 @@ impl TransitionRoute {
                         }
                         return failed;
                     }
-                    // Neither owner has the item, and our claim guards against concurrent writes.
+                    // Neither the old nor the new server has the item. This request's claim (placeholder
+                    // item) on the new server guards against concurrent writes.
                     if let Some(add) = claim.add(&request) {
                         let added = cx.ask(&self.ends_claim, &Rc::new(add)).await;
                         if matches!(added.kind(), Kind::Exists | Kind::NotFound) {
@@ -317,7 +323,8 @@ impl TransitionRoute {
         cx.ask(&self.new, request).await
     }
 
-    /// Holds a request until the next phase starts, then routes it again.
+    /// Delays a request until the change of servers enters its next phase, then routes it again. Returns an
+    /// error if that takes too long.
     async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PATIENCE);
         while cx.now() < deadline {

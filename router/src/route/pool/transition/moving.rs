@@ -71,7 +71,8 @@ impl Moving {
         (self.servers[place].address != *after.owner(key)).then_some(place)
     }
 
-    /// Records a failed copy, whose claim may remain until it expires.
+    /// Records that copying an item failed. Its claim (placeholder item) may stay on the new server until it
+    /// expires.
     pub(crate) fn lose_claim(&self) {
         self.expect_claims();
         self.counters.failed.fetch_add(1, Relaxed);
@@ -83,7 +84,8 @@ impl Moving {
         *self.claim_lost.lock() = Some(clock::now());
     }
 
-    /// Whether all abandoned claims have expired.
+    /// Whether all claims (placeholder items) that unfinished copies may have left on the servers have
+    /// expired.
     pub(crate) fn claims_are_over(&self) -> bool {
         self.claim_lost
             .lock()

@@ -221,7 +221,8 @@ fn in_pull_a_key_stays_with_its_old_owner_if_the_new_one_can_hold_no_claims() {
 #[test]
 fn in_pull_a_claim_that_its_owner_has_forgotten_does_not_stay_in_the_way() {
     let tree = tree(Phase::Pull);
-    // The request polls every 4 ms for 100 ms.
+    // The request finds another request's placeholder item, and reads the key again every 4 ms for 100 ms.
+    // That takes 26 scripted replies.
     let mut says = vec![THEIRS; 26];
     says.extend(["HD~", "EN~", OURS, "STORED~"]);
     let told = tree.play("add k 0 0 1~x~", &[("a", &["EN~"]), ("b", &says)]);

@@ -35,7 +35,8 @@ struct Sent {
     to: ReplyTo,
     expect: ReplyFormat,
     op: crate::wire::request::Op,
-    /// For an attempt: the pool that goes on after a miss, the server and the request.
+    /// Set for a get that another replica could answer too: the pool whose route continues after a miss, the
+    /// server that was asked, and the request.
     attempt: Option<(PoolId, ServerId, Rc<OwnedRequest>)>,
 }
 
