@@ -8,7 +8,7 @@ use service::admin::{Token, client};
 use crate::exit::Exit;
 use crate::program;
 
-/// Everything `ask` was asked for.
+/// The arguments of `loadtest ask`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct AskArgs {
     /// Admin address and path. Example: 127.0.0.1:9111/readyz
@@ -26,7 +26,7 @@ pub fn ask(args: &AskArgs) -> Exit {
     print(client::request("GET", address, path, "", None))
 }
 
-/// Everything `leave` was asked for.
+/// The arguments of `loadtest leave`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LeaveArgs {
     /// Name of the server [default: the name of this machine]

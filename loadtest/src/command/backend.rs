@@ -25,7 +25,7 @@ use crate::workload::seed::stream;
 const VALUE_LEN_MAX: usize = 1 << 20;
 const VERSION: &[u8] = b"loadtest-backend";
 
-/// Everything `backend` was asked for.
+/// The arguments of `loadtest backend`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct BackendArgs {
     /// Where to listen.

@@ -12,7 +12,7 @@ use crate::program;
 use crate::report::table::wrapped;
 use crate::scenario::{Length, Loop, Mode, Overrides, Scenario, builtin, check_only, load};
 
-/// Everything `check` was asked for.
+/// The arguments of `loadtest check`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CheckArgs {
     /// A scenario file, or `builtin:NAME`

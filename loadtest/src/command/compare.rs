@@ -8,7 +8,7 @@ use crate::report::compare::{Comparison, Group, broken};
 use crate::report::table::wrapped;
 use crate::report::{page, read, write};
 
-/// Everything `compare` was asked for.
+/// The arguments of `loadtest compare`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
     /// Folders of two or more runs, the baseline first. Join repeated runs with commas

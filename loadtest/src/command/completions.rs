@@ -6,7 +6,7 @@ use clap_complete::Shell;
 use crate::exit::Exit;
 use crate::program;
 
-/// Everything `completions` was asked for.
+/// The arguments of `loadtest completions`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompletionsArgs {
     /// Your shell. Example: loadtest completions bash > /etc/bash_completion.d/loadtest

@@ -7,7 +7,7 @@ use crate::exit::Exit;
 use crate::former;
 use crate::measure::metrics::METRICS;
 
-/// Everything `explain` was asked for.
+/// The arguments of `loadtest explain`.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ExplainArgs {
     /// Metric, reason for misses or exit code, such as `hit_rate.min`, `remapped` or `99` [default: all metrics]

@@ -15,7 +15,7 @@ use crate::number::{count, percent, whole};
 use crate::program;
 use crate::record::{Recording, trace};
 
-/// Everything `record` was asked for.
+/// The arguments of `loadtest record`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RecordArgs {
     /// Servers to record. Example: --nodes 10.0.0.1:11211,10.0.0.2:11211

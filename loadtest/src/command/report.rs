@@ -6,7 +6,7 @@ use super::refuse;
 use crate::exit::Exit;
 use crate::report::{end_card, page, read, write};
 
-/// Everything `report` was asked for.
+/// The arguments of `loadtest report`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ReportArgs {
     /// Folder of the run, or its run.json

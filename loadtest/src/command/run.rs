@@ -23,7 +23,7 @@ use crate::{former, program};
 /// Limit on `--vary` combinations. More is probably a mistake, because each run takes a minute or two.
 const COMBINATIONS_MAX: usize = 64;
 
-/// Everything `run` was asked for.
+/// The arguments of `loadtest run`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunArgs {
     /// A scenario file, or `builtin:NAME` (see `loadtest list`)

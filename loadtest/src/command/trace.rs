@@ -13,7 +13,7 @@ const SIZES: [f64; 6] = [0.01, 0.05, 0.1, 0.25, 0.5, 1.0];
 /// Keys with fewer requests than this are too noisy for the skew estimate.
 const SKEW_GETS_MIN: u32 = 10;
 
-/// Everything `trace` was asked for.
+/// The arguments of `loadtest trace`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TraceArgs {
     #[command(subcommand)]

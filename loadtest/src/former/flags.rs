@@ -6,13 +6,13 @@ use std::path::PathBuf;
 /// Flags of every command that takes a scenario. Each is short for a `--set`.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ScenarioFlags {
-    /// `load.rate`
+    /// Short for `--set load.rate=N`
     #[arg(long, value_name = "REQ/S", hide = true)]
     pub rate: Option<f64>,
     /// The length of every timed measuring phase
     #[arg(long, value_name = "TIME", hide = true)]
     pub duration: Option<String>,
-    /// `cluster.mode=embedded`
+    /// Short for `--set cluster.mode=embedded`
     #[arg(long, hide = true)]
     pub embedded: bool,
 }

@@ -6,7 +6,7 @@ use super::super::settings::heading;
 use super::super::{ConfigError, unsupported};
 use super::extended;
 
-/// Under memcached's names.
+/// Options that have the same names as in memcached.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = heading::IGNORED)]
 pub(super) struct MemcachedNames {

@@ -27,7 +27,7 @@ const KEYS_MAX: u64 = 100_000_000;
 /// Minimum number of rounds when servers are compared without `--rounds`.
 const ROUNDS_MIN: usize = 13;
 
-/// Everything `bench` was asked for.
+/// The arguments of `loadtest bench`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct BenchArgs {
     /// Server to measure, with the ids of its processes. Repeat it to compare others with the first. Example: --target

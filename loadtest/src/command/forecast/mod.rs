@@ -20,7 +20,7 @@ use super::refuse;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
 
-/// Everything `forecast` was asked for.
+/// The arguments of `loadtest forecast`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("change"))]
 pub struct ForecastArgs {

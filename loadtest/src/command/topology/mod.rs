@@ -18,7 +18,7 @@ use crate::program;
 use judge::{Finding, Shape};
 use probe::{NodeSeen, Seen};
 
-/// Everything `topology` was asked for.
+/// The arguments of `loadtest topology`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TopologyArgs {
     /// Address of the router for clients. Example: --router 127.0.0.1:11211
