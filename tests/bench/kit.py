@@ -11,7 +11,9 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 # What is released, where `ops/release` leaves it.
@@ -29,14 +31,14 @@ MODES = {
 }
 
 
-def ours(name):
+def ours(name: str) -> str:
     path = BIN / name
     if not path.is_file():
         sys.exit(f"no {path}: ops/release --only binary makes it (20 minutes); or name another build's folder by HEARTH_BIN_DIR")
     return str(path)
 
 
-def peers(*wanted):
+def peers(*wanted: tuple[str, str | None, str | None]) -> list[tuple[str, str]]:
     """Programs to stand beside ours: (label, path) of those that are here. MEMCACHED=path names a build of your own."""
     found = []
     for label, variable, name in wanted:
@@ -51,7 +53,7 @@ def peers(*wanted):
     return found
 
 
-def free_port():
+def free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return probe.getsockname()[1]
@@ -65,8 +67,8 @@ for stop in (signal.SIGTERM, signal.SIGHUP):
 class Server:
     """One process under measurement. Core 0 is the servers', core 1 the client's and the backends'."""
 
-    def __init__(self, name, argv, port, core=0, wrap=()):
-        self.name, self.port = name, port
+    def __init__(self, name: str, argv: Sequence[str], port: int, core: int = 0, wrap: Sequence[str] = ()) -> None:
+        self.name, self.argv, self.port = name, argv, port
         cores = os.sched_getaffinity(0)
         # Where there is only one core, everything shares it.
         self.core = {core} if core in cores and len(cores) > 1 else cores
@@ -122,7 +124,7 @@ class Server:
                 self.process.wait()
 
 
-def cache_node(name="cache-node", memory=1024, core=0, wrap=(), args=()):
+def cache_node(name: str = "cache-node", memory: int = 1024, core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
     port = free_port()
     argv = [ours("cache-node"), "-l", "127.0.0.1", "-p", str(port), *threads(args), "-m", str(memory), "-c", "20000", *args]
     return Server(name, argv, port, core, wrap)
@@ -239,7 +241,13 @@ def memory_of_connections(server, count, request, end):
     return idle, each
 
 
-def bench(servers, flags, shape=SHAPE, lag_allowed=False, cores=frozenset({1})):
+def bench(
+    servers: Sequence[Server],
+    flags: Sequence[str],
+    shape: Sequence[str] = SHAPE,
+    lag_allowed: bool = False,
+    cores: frozenset[int] = frozenset({1}),
+) -> dict[str, Any]:
     """Drives `servers` in alternating slices from `cores`; the figures as loadtest writes them.
 
     With `lag_allowed` an open loop whose schedule was not kept (exit 3) is no failure: its latencies tell of it.
@@ -289,7 +297,7 @@ def compare_all(title, ours, peers, modes, rounds):
     table(title, header, rows)
 
 
-def table(title, header, rows):
+def table(title: str, header: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     print(f"\n{title}")
     widths = [max(len(str(row[column])) for row in [header, *rows]) for column in range(len(header))]
     for row in [header, *rows]:

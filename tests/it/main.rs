@@ -14,6 +14,7 @@ mod clients;
 mod cold_cache;
 mod concurrent_replica_writes;
 mod connections_per_server;
+mod copies;
 mod dashboards;
 mod database_failover;
 mod database_log;

@@ -2,6 +2,7 @@
 //! following the API documentation.
 
 use std::{
+    collections::BTreeMap,
     io::{BufRead, BufReader, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     sync::{Arc, Condvar, Mutex},
@@ -22,7 +23,10 @@ pub struct Pod {
 #[derive(Debug, Default)]
 struct State {
     version: u64,
-    pods: Vec<Pod>,
+    /// The pods of each service in the namespace `shop`.
+    services: BTreeMap<&'static str, Vec<Pod>>,
+    /// The zone of each pod that has one.
+    zones: BTreeMap<String, String>,
 }
 
 /// A fake Kubernetes API on loopback without TLS, as `kubectl proxy` offers it.
@@ -57,12 +61,28 @@ impl Api {
         format!("http://{}", self.address)
     }
 
-    /// Replaces the service's pods and notifies watchers.
+    /// Replaces the pods of the service `cache`.
     pub fn tell(&self, pods: &[Pod]) {
+        self.change(|state| drop(state.services.insert("cache", pods.to_vec())));
+    }
+
+    /// Replaces the pods of the service `router`.
+    pub fn tell_routers(&self, pods: &[Pod]) {
+        self.change(|state| drop(state.services.insert("router", pods.to_vec())));
+    }
+
+    /// Puts pods into zones. Each entry has the name of a pod and its zone.
+    pub fn set_zones(&self, zones: &[(&str, &str)]) {
+        let zones = zones.iter().map(|&(pod, zone)| (pod.to_owned(), zone.to_owned()));
+        self.change(|state| state.zones.extend(zones));
+    }
+
+    /// Changes the state and notifies watchers.
+    fn change(&self, change: impl FnOnce(&mut State)) {
         let (state, changed) = &*self.state;
         let mut state = state.lock().expect("no holder panics");
         state.version += 1;
-        state.pods = pods.to_vec();
+        change(&mut state);
         changed.notify_all();
     }
 }
@@ -70,7 +90,7 @@ impl Api {
 impl State {
     /// Builds one `EndpointSlice` per pod, because a slice has a single port and each test pod listens on a
     /// different one.
-    fn slices(&self) -> Vec<Value> {
+    fn slices(&self, service: &str) -> Vec<Value> {
         let slice = |pod: &Pod| {
             json!({
                 "metadata": {"name": format!("cache-{}", pod.name), "resourceVersion": self.version.to_string()},
@@ -83,12 +103,13 @@ impl State {
                         "terminating": pod.is_terminating,
                     },
                     "hostname": pod.name,
+                    "zone": self.zones.get(&pod.name),
                     "targetRef": {"kind": "Pod", "namespace": "shop", "name": pod.name},
                 }],
                 "ports": [{"name": "memcached", "protocol": "TCP", "port": pod.address.port()}],
             })
         };
-        self.pods.iter().map(slice).collect()
+        self.services[service].iter().map(slice).collect()
     }
 }
 
@@ -105,10 +126,12 @@ fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
             .find_map(|(known, value)| (known == name).then_some(value.to_owned()))
     };
     let path = "/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices?";
-    let is_cache =
-        parameter("labelSelector").is_some_and(|labels| labels == "kubernetes.io%2Fservice-name%3Dcache");
+    let labels = parameter("labelSelector").unwrap_or_default();
+    let service = labels
+        .strip_prefix("kubernetes.io%2Fservice-name%3D")
+        .unwrap_or_default();
     let mut state = state.lock().expect("no holder panics");
-    let body = if !request.starts_with(&format!("GET {path}")) || !is_cache {
+    let body = if !request.starts_with(&format!("GET {path}")) || !state.services.contains_key(service) {
         let _ = client.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
         return;
     } else if parameter("watch").is_some() {
@@ -119,14 +142,14 @@ fn serve(mut client: TcpStream, (state, changed): &(Mutex<State>, Condvar)) {
         let waited = changed.wait_timeout_while(state, patience, |state| state.version <= seen);
         state = waited.expect("no holder panics").0;
         let event = |slice| json!({"type": "MODIFIED", "object": slice}).to_string() + "\n";
-        state.slices().into_iter().map(event).collect()
+        state.slices(service).into_iter().map(event).collect()
     } else {
         let metadata = json!({"resourceVersion": state.version.to_string()});
         json!({
             "kind": "EndpointSliceList",
             "apiVersion": "discovery.k8s.io/v1",
             "metadata": metadata,
-            "items": state.slices(),
+            "items": state.slices(service),
         })
         .to_string()
     };

@@ -1,0 +1,182 @@
+//! Gets stay in the router's zone while it can answer them. A lost zone costs no write and no key.
+
+use rustix::process::Signal;
+use tests::{client::Client, eventually, fault::Fault, process::Program};
+
+use super::{
+    keys::{Keys, text},
+    pool::{PATIENCE, Plan, Pool},
+    with_memcached,
+};
+
+/// One value is larger than all other traffic during a few gets.
+const VALUE_BYTES: usize = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Read {
+    Get,
+    Multiget,
+    MetaGet,
+}
+
+impl Read {
+    const ALL: [Self; 3] = [Self::Get, Self::Multiget, Self::MetaGet];
+
+    #[track_caller]
+    fn assert_hits(self, client: &mut Client, keys: &Keys) {
+        for name in &keys.names {
+            let value = match self {
+                Self::Multiget => return keys.assert_hits(client, "in a multiget"),
+                Self::Get => client.get(name),
+                Self::MetaGet => client.try_meta_get(name).expect("a reply").expect("no error"),
+            };
+            assert!(value.map(text) == Some(keys.value(name)), "{self:?} {name}");
+        }
+    }
+}
+
+fn large_keys(prefix: &str) -> Keys {
+    Keys::new(prefix, 12).with_suffix(&"x".repeat(VALUE_BYTES))
+}
+
+/// Runs `action`, and returns how many values' worth of bytes the router exchanged in its zone, and with others.
+fn values_moved(pool: &Pool, router: usize, action: impl FnOnce()) -> [f64; 2] {
+    let names = [
+        "router_pool_same_zone_bytes_total",
+        "router_pool_cross_zone_bytes_total",
+    ];
+    let before = names.map(|name| pool.metric(router, name));
+    action();
+    [0, 1].map(|place| (pool.metric(router, names[place]) - before[place]) / VALUE_BYTES as f64)
+}
+
+fn reads_stay_in_the_zone(pool: &Pool) {
+    let keys = large_keys("near");
+    keys.store(&mut pool.client(0));
+    for router in 0..pool.routers.len() {
+        let near = pool.near(router).into_iter();
+        let held: usize = near
+            .map(|place| keys.count(&mut pool.servers[place].client()))
+            .sum();
+        assert_eq!(held, keys.names.len(), "each zone has one copy");
+        let mut client = pool.client(router);
+        for read in Read::ALL {
+            // On a busy machine, some gets are late and go to another zone as well.
+            eventually(PATIENCE, "no value crosses zones", || {
+                match values_moved(pool, router, || read.assert_hits(&mut client, &keys)) {
+                    [same, cross] if same >= held as f64 && cross < 1.0 => Ok(()),
+                    moved => Err(format!("{read:?} at router {router}: {moved:?}")),
+                }
+            });
+        }
+    }
+}
+
+fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
+    for (router, read) in Read::ALL.into_iter().enumerate() {
+        let (keys, mut client) = (large_keys(&format!("evicted{router}")), pool.client(router));
+        keys.store(&mut client);
+        for place in pool.near(router) {
+            let mut server = pool.servers[place].client();
+            keys.names
+                .iter()
+                .for_each(|name| drop(server.ask(&format!("delete {name}"))));
+        }
+        let [_, cross] = values_moved(pool, router, || read.assert_hits(&mut client, &keys));
+        assert!(cross >= keys.names.len() as f64, "{read:?}: {cross}");
+        // A get whose miss comes late repairs nothing, so the client keeps reading.
+        eventually(PATIENCE, "the zone has its copy again", || {
+            read.assert_hits(&mut client, &keys);
+            keys.have_copies(pool, 3)
+                .map_err(|error| format!("{read:?}: {error:.200}"))
+        });
+    }
+}
+
+/// The router would wait longer for the frozen servers than the test's client waits for a reply.
+fn a_frozen_zone_is_passed_over(pool: &Pool) {
+    let keys = Keys::new("frozen", 12);
+    keys.store(&mut pool.client(0));
+    let near = Vec::from_iter(pool.near(0).into_iter().map(|place| &pool.servers[place].process));
+    near.iter().for_each(|server| server.freeze());
+    for router in 0..pool.routers.len() {
+        Read::ALL
+            .iter()
+            .for_each(|read| read.assert_hits(&mut pool.client(router), &keys));
+    }
+    near.iter().for_each(|server| server.signal(Signal::CONT));
+}
+
+fn check_reads(program: Program) {
+    let plan = Plan {
+        server_timeout: "60s",
+        ..Plan::three_zones(program)
+    };
+    let pool = plan.start();
+    reads_stay_in_the_zone(&pool);
+    a_local_miss_is_answered_and_repaired(&pool);
+    a_frozen_zone_is_passed_over(&pool);
+}
+
+#[test]
+fn gets_leave_their_zone_only_if_its_nodes_miss_or_are_frozen() {
+    check_reads(Program::CacheNode);
+}
+
+#[test]
+fn gets_leave_their_zone_only_if_its_memcached_miss_or_are_frozen() {
+    with_memcached(check_reads);
+}
+
+/// Cuts off the servers of the second router's zone. One of them keeps its items, and the other restarts.
+fn lose_a_zone(program: Program) {
+    let plan = Plan {
+        routers: 2,
+        has_links: true,
+        ..Plan::three_zones(program)
+    };
+    let mut pool = plan.start();
+    let [idle, changed, deleted, added] =
+        ["idle", "changed", "deleted", "added"].map(|name| Keys::new(name, 100));
+    let mut clients = [pool.client(0), pool.client(1)];
+    for keys in [&idle, &changed, &deleted] {
+        keys.store(&mut clients[0]);
+    }
+    let lost = pool.near(1);
+    lost.iter()
+        .for_each(|place| pool.servers[*place].fault(Fault::Cut));
+    let changed = changed.with_suffix("/new");
+    changed.store(&mut clients[0]);
+    added.store(&mut clients[1]);
+    for name in &deleted.names {
+        assert_eq!(clients[0].ask(&format!("delete {name}")), "DELETED");
+    }
+    let mut check = |when: &str| {
+        for client in &mut clients {
+            changed.assert_hits(client, when);
+            deleted.assert_misses(client, when);
+        }
+    };
+    check("without the zone");
+    pool.await_loss();
+    pool.servers[lost[0]].restart();
+    lost.iter()
+        .for_each(|place| pool.servers[*place].fault(Fault::None));
+    check("as the zone returns");
+    for keys in [&idle, &added, &changed] {
+        keys.await_copies(&pool, 3);
+    }
+    pool.await_steady(3);
+    assert_eq!(deleted.have_copies(&pool, 0), Ok(()));
+    check("with the zone");
+}
+
+#[test]
+fn writes_succeed_without_a_zone_and_its_nodes_catch_up() {
+    lose_a_zone(Program::CacheNode);
+}
+
+#[test]
+fn writes_succeed_without_a_zone_and_its_memcached_catch_up() {
+    with_memcached(lose_a_zone);
+}
