@@ -34,6 +34,7 @@ fn servers_and_router_take_their_zones_from_kubernetes() {
         ["--zone", "k8s+shop/router:memcached"],
         ["--kubernetes-api", &api.url()],
         ["--server-timeout", "8s"],
+        ["--replica-read-lease", "0ms"],
         ["-t", "1"],
     ];
     let router = Process::start(Program::Router, args.as_flattened());

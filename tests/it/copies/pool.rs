@@ -15,6 +15,8 @@ use tests::{
 };
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(90);
+/// The routers' state lies here, because writes fail if a busy disk saves their pending deletes too late.
+const IN_MEMORY: &str = "/dev/shm";
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const SERVER_ARGS: [&str; 4] = ["-m", "64", "-t", "1"];
 
@@ -73,7 +75,9 @@ impl Plan {
             plan: self,
             routers: Vec::new(),
             servers: Vec::new(),
-            folder: TempDir::new().expect("a scratch folder"),
+            folder: TempDir::new_in(IN_MEMORY)
+                .or_else(|_| TempDir::new())
+                .expect("a scratch folder"),
         };
         for place in 0..self.servers {
             pool.servers.push(pool.new_server(place, format!("n{place}")));
@@ -82,6 +86,15 @@ impl Plan {
             pool.routers.push(pool.new_router(router));
         }
         pool.await_steady(pool.copies());
+        for router in 0..self.routers {
+            let mut client = pool.client(router);
+            eventually(PATIENCE, "the router serves", || {
+                match client.ask("incr absent 1") {
+                    reply if reply == "NOT_FOUND" => Ok(()),
+                    reply => Err(reply),
+                }
+            });
+        }
         pool
     }
 }
@@ -174,9 +187,11 @@ impl Pool {
             0 => "own".to_owned(),
             _ => format!("http://{}", self.routers[0].admin()),
         };
-        if self.plan.routers > 1 {
-            args.extend(["--coordinator", &coordinator]);
-        }
+        args.extend(match self.plan.routers {
+            // With a lease, a router stops reading when a busy machine has paused it for that long.
+            1 => ["--replica-read-lease", "0ms"],
+            _ => ["--coordinator", &coordinator],
+        });
         args.extend(self.plan.router_args);
         Process::start(Program::Router, &args)
     }
