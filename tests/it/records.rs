@@ -240,7 +240,7 @@ fn stored_copies_and_zones_outlive_a_restart() {
     let state = folder.path().display().to_string();
     let servers = "a=127.0.0.1:26001@x,b=127.0.0.1:26002@y";
     let router = router(&["--sharded", servers, "--coordinator", "own", "--state", &state]);
-    says(&router, r#""wanted": 2"#);
+    says(&router, r#""wanted":2"#);
     let change = crate::operator_mistakes::change(&router);
     assert_eq!(change["copies"]["main"]["wanted"], 2, "{change}");
 }

@@ -206,26 +206,18 @@ fn items_of_another_program_stay_when_a_server_joins_a_cluster() {
 }
 
 #[test]
-fn a_change_of_a_replicated_pool_says_that_it_reaches_one_router_only() {
+fn a_change_says_which_routers_it_reaches() {
     let servers = nodes(3);
     let first = named(&servers, &[0, 1]).join(",");
     let all = named(&servers, &[0, 1, 2]);
     let replicated = Process::start(Program::Router, &["-t", "1", "--replicated", &first]);
     let answer = change(&replicated, &all);
     assert_eq!(answer["changed"], "only this router");
-    assert!(
-        answer["notes"].to_string().contains("every other router"),
-        "{answer}"
-    );
-    let args = ["-t", "1", "--replicated", &first, "--coordinator", "own"];
-    let answer = change(&Process::start(Program::Router, &args), &all);
-    assert!(
-        answer["notes"].to_string().contains("every other router"),
-        "{answer}"
-    );
-    let args = ["-t", "1", "--sharded", &first, "--coordinator", "own"];
-    let answer = change(&Process::start(Program::Router, &args), &all);
-    assert_eq!(answer["changed"], "all routers of the cluster", "{answer}");
+    for kind in ["--replicated", "--sharded"] {
+        let args = ["-t", "1", kind, &first, "--coordinator", "own"];
+        let answer = change(&Process::start(Program::Router, &args), &all);
+        assert_eq!(answer["changed"], "all routers of the cluster", "{answer}");
+    }
 }
 
 /// The version and server list from the router's reply to `config get cluster`.

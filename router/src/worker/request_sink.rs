@@ -13,7 +13,7 @@ use super::acks::Waiter;
 use super::core::Core;
 use super::panics::Panicked;
 use crate::route::engine::step::Tried;
-use crate::route::engine::task::PendingWrite;
+use crate::route::engine::task::{PendingWrite, unix};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
@@ -169,7 +169,8 @@ impl RequestSink for Core {
         // Make the client's later requests for this key wait for this one, unless it is a classic get. Meta
         // reads count too: one may wait for the server's `version` reply, and the client's later delete must
         // not overtake it.
-        if request.op.is_get() && request.expect == ReplyFormat::Retrieval {
+        let is_classic_get = request.op.is_get() && request.expect == ReplyFormat::Retrieval;
+        if is_classic_get && (matches!(request.op, Op::Get | Op::Gets) || !request.expires_at_once(unix())) {
             return;
         }
         let client = self.client(to);

@@ -73,6 +73,7 @@ impl Reply {
         for flag in asked {
             match flag.first() {
                 Some(b'f') => encode::flag_number(&mut out, b'f', flags.into()),
+                Some(b'c') if data.is_none() && original.expect == ReplyFormat::MetaArith => {}
                 Some(b'c') => encode::flag_number(&mut out, b'c', cas),
                 Some(b's') => encode::flag_number(&mut out, b's', size() as u64),
                 Some(b'O') => encode::flag_bytes(&mut out, b'O', &flag[1..]),

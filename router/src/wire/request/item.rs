@@ -68,7 +68,7 @@ impl OwnedRequest {
 
     /// Like `read_metadata`, and also reads the TTL.
     pub(crate) fn describe(&self) -> Option<Self> {
-        self.meta_get(b"cfst")
+        self.meta_get(b"cfstu")
     }
 
     /// Builds an `me` for the key. Unlike `mg`, it does not take away a client's right to recache a stale

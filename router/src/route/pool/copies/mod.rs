@@ -185,6 +185,9 @@ impl Route for CopiesRoute {
         }
         // Each kind has a future of its own, so that a set does not allocate the room for all of them.
         match request.op {
+            Op::Get if read::lacks_flags(&RequestRef::from(&request)) => {
+                Box::pin(async move { read::with_flags(self, &request, &cx).await })
+            }
             Op::Get | Op::Gets => {
                 Box::pin(async move { read::at_leader(&self.owners, tried.last, &request, &cx).await })
             }

@@ -14,7 +14,7 @@ use super::member::{Member, Missed};
 use super::owners::Owners;
 use super::restore::{Repairs, find, is_held_by};
 use crate::counters::hot_keys;
-use crate::route::engine::{RouteContext, Step, TaskContext};
+use crate::route::engine::{Handle, RouteContext, Step, TaskContext};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, PoolId};
 use crate::wire::reply::{Reply, ReplyRef};
@@ -116,6 +116,24 @@ pub(super) fn may_go_anywhere(request: &RequestRef<'_>) -> bool {
         && (request.expect == ReplyFormat::Retrieval || request.read(is_plain) == Some(true))
 }
 
+/// Whether this is an `mg` for any owner whose reply would not tell a claim from an empty item.
+pub(super) fn lacks_flags(request: &RequestRef<'_>) -> bool {
+    request.expect == ReplyFormat::MetaGet && !request.asks_for_flags() && may_go_anywhere(request)
+}
+
+/// Reads through `route` with the client flags, and removes them from the reply. The route to a server would do the
+/// same, but it waits for a slow server.
+pub(super) async fn with_flags(route: Handle, request: &OwnedRequest, cx: &TaskContext) -> Reply {
+    let Some((look, added)) = request.asking_for_flags() else {
+        return Reply::server_error("the request has too many flags");
+    };
+    let look = OwnedRequest {
+        expect: ReplyFormat::MetaGet,
+        ..look
+    };
+    cx.ask(&route, &Rc::new(look)).await.without_flags(added)
+}
+
 pub(super) struct Reads {
     reading: Reading,
     pool: PoolId,
@@ -142,14 +160,16 @@ impl Reads {
         if let Some(reply) = cx.last {
             return self.after(owners, repairs, reply, cx);
         }
+        // A lease would create an item at the leader, although another owner may have one.
+        if cx.request.expect == ReplyFormat::MetaGet
+            && (cx.request.asks_for_lease() || lacks_flags(cx.request))
+        {
+            return Step::Task;
+        }
         let (first, patience_ms) = match may_go_anywhere(cx.request) {
             true => (self.first(owners, cx), self.patience_ms(cx.worker.now.get())),
             false => (owners.leader(cx.request), 0),
         };
-        if patience_ms == 0 && cx.request.asks_for_lease() && (first.is_filling() || owners.is_changing()) {
-            // The request would create an item at the leader, although another owner may have one.
-            return Step::Task;
-        }
         let search = Search::from(first.place);
         if !first.may_read(cx.request.key) {
             return self.next(owners, search, cx);
@@ -183,10 +203,10 @@ impl Reads {
             _ if !may_go_anywhere(cx.request) => return Step::Task,
             _ if search.passed == 0 => (search.has_first_missed, search.has_missed) = (true, true),
             _ => {
-                // One more miss is final, unless that server may lack items too.
+                // One more miss is final, unless that server may lack items too, or a late one may have it.
                 let asked = others(owners, search, cx.request).nth(usize::from(search.passed) - 1);
                 let is_full = asked.is_some_and(|asked| !asked.is_filling()) && !owners.is_changing();
-                if std::mem::replace(&mut search.has_missed, true) && is_full {
+                if std::mem::replace(&mut search.has_missed, true) && is_full && !search.was_late {
                     return Step::Accept;
                 }
             }

@@ -27,7 +27,7 @@ fn play(line: &str, [l, f, g]: [&[&str]; 3]) -> String {
     let words = [
         ("ms k 0 F1213355080 T5 c~~", "claim"),
         ("ms k 0 ME F1213355080 T5 c~~", "claim if missing"),
-        ("mg k c f s t~", "look"),
+        ("mg k c f s t u~", "look"),
         ("mg k t f v~", "fetch"),
         ("\n", " | "),
     ];

@@ -26,6 +26,8 @@ use crate::wire::request::{Op, OwnedRequest, Value};
 
 /// How often a command is tried at the leader while other requests keep changing the item.
 const TRIES: usize = 4;
+/// A larger `add` always goes to the server, which checks the size before it looks for the item.
+const SURELY_FITS: usize = 1_000_000;
 
 pub(super) async fn write(
     owners: &Owners,
@@ -83,7 +85,7 @@ pub(super) async fn write(
     missed.record(request, cx).await;
     let value = match value {
         Some(value) if is_done(&answer) => Some(value),
-        _ if answer.failed() || others.is_empty() || request.op == Op::Delete => None,
+        _ if matches!(answer, Reply::Failed { .. }) || others.is_empty() || request.op == Op::Delete => None,
         _ => Box::pin(value_at(leader, &answer, request, cx)).await,
     };
     let value_for = |member: &Member| value.as_ref().filter(|_| is_holder(member));
@@ -168,7 +170,7 @@ fn is_refused(request: &OwnedRequest, found: Found) -> bool {
     match found {
         Found::Unknown => false,
         Found::Nothing | Found::Claim(_) => !request.creates_item(),
-        Found::Item { .. } if request.op == Op::Add => true,
+        Found::Item { .. } if request.op == Op::Add => request.wire.len() < SURELY_FITS,
         Found::Item { cas, .. } => {
             request.cas_compared().is_some_and(|compared| compared != cas) && !request.may_store_stale()
         }
