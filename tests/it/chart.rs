@@ -72,7 +72,14 @@ impl Chart {
                 .replace("--listen=::", "--listen=127.0.0.1")
                 .replace("--listen=*", "--listen=127.0.0.1")
                 .replace("try-coordinator:9311", &at)
-                .replace("//try-router-admin:9311", &format!("//{at}"))
+                .replace(
+                    "try-router-admin:9311",
+                    if word.starts_with("--zone") {
+                        "try-router-admin:9311"
+                    } else {
+                        &at
+                    },
+                )
                 .replace("/etc/hearth-router/router.json", &self.file("router.json"))
                 .replace("/etc/hearth/token", &self.file("token"))
                 .replace("/var/lib/hearth", &self.file(state))

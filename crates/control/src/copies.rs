@@ -94,6 +94,7 @@ pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) 
         let job = Job::Watch {
             pool: pool.to_owned(),
             address: address.clone(),
+            epoch: (record.phase == Phase::Pull).then_some(record.epoch),
         };
         let now = match round.need(job, |_| Some(Duration::ZERO)) {
             Some(Outcome::Runs(run)) => {

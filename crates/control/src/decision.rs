@@ -72,6 +72,8 @@ pub enum Job {
     Watch {
         pool: String,
         address: String,
+        /// Set while a change copies items. The job thus starts anew, and sees a restart from just before.
+        epoch: Option<u64>,
     },
     /// Refill the servers in `filling`: copy to them the items on the server `source` that they should also
     /// hold.

@@ -257,7 +257,7 @@ impl Driver {
                     jobs::clean(&shared, &server, doubt, jobs::sweep_order(is_awaited, epoch)).await
                 }))
             }
-            Job::Watch { pool, address } => {
+            Job::Watch { pool, address, .. } => {
                 let server = self.server(pool, address)?;
                 let last = self.seen.outcomes.get(job).map(|(outcome, _)| outcome.clone());
                 Ok(Box::pin(async move { jobs::watch(&shared, &server, last).await }))
