@@ -410,7 +410,11 @@ impl Source {
         let claimed: Vec<(OwnedRequest, u64)> = claimed.collect();
         // Check for pending deletes only after claiming the keys. A write that missed the old server before the
         // claim has a pending delete by now, and a later write removes the claim.
-        let may_read = |key: &[u8]| self.shared.invalidations.may_read(&self.server, key);
+        let ledger = &self.shared.invalidations;
+        // Routers without a coordinator flag a whole replica instead, which only the second check sees.
+        let replica = ledger.replica(&self.server);
+        let may_read =
+            |key: &[u8]| ledger.may_read(&self.server, key) && ledger.may_read_replica(&replica, key);
         let reads = claimed
             .iter()
             .map(|(key, _)| key.read_with_cas().filter(|_| may_read(&key.key)));
