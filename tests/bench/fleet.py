@@ -1,5 +1,6 @@
 """Small servers on loopback, and a look-aside client for them. The trials of forecasts share these."""
 
+import json
 import os
 import signal
 import socket
@@ -78,6 +79,9 @@ class Router(Server):
     def use(self, servers: Sequence[Server]) -> None:
         names = ", ".join(f'"{server.address}"' for server in servers)
         HTTP.open(f"http://{self.admin}/topology", f'{{"force": true, "servers": [{names}]}}'.encode(), 60).read()
+
+    def is_steady(self) -> bool:
+        return bool(json.load(HTTP.open(f"http://{self.admin}/change", timeout=60))["phase"] == "steady")
 
     def metric(self, name: str) -> float:
         lines = HTTP.open(f"http://{self.admin}/metrics", timeout=60).read().decode().splitlines()

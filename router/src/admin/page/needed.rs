@@ -2,6 +2,9 @@
 //!
 //! The margin is measured from twice the pool's memory, not from today's misses. Otherwise each step of an
 //! autoscaler would add another margin, and the pool would never grow.
+//!
+//! A single estimate is noisy, describes the last minute, and is useless after a change of servers. So the figure is
+//! the median of the last estimates, each scaled to the present traffic.
 
 use std::collections::VecDeque;
 
@@ -16,9 +19,40 @@ const NEGLIGIBLE: f64 = 0.001;
 const SETTLE_SECONDS: u64 = 90;
 /// The figure is withdrawn when the servers have given no estimate for this many seconds.
 const SILENCE_MAX_SECONDS: u64 = 300;
+/// The number of estimates whose median counts.
+const ESTIMATES: usize = 9;
+/// A pool with this multiple of the reference's misses is clearly too small. Earlier estimates then do not count.
+const SHORTAGE: f64 = 2.0;
+/// Halvings of the range in the search for the fewest servers.
+const SEARCH_STEPS: u32 = 16;
+/// A need that exceeds a whole number of servers by less than this is rounded down.
+const ROUNDING: f64 = 0.01;
+
+/// The result of one round of estimates.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Need {
+    /// The fewest servers within the margin, with a fraction.
+    servers: f64,
+    is_shortage: bool,
+}
+
+/// A pool's gets and misses per second, as its servers count them.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Traffic {
+    pub(super) gets: f64,
+    pub(super) misses: f64,
+}
+
+impl Traffic {
+    /// The factor by which the need has changed since `then`. More gets count only as far as the misses have risen
+    /// too, because more gets of the same keys need no memory.
+    fn since(self, then: Self) -> f64 {
+        (self.gets / then.gets).min((self.misses / then.misses).max(1.0))
+    }
+}
 
 /// The fewest servers within the margin, from the last minute. `None` if most servers have no estimate.
-pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<u32> {
+pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<Need> {
     let known = servers.iter().filter_map(|(_, answer)| match answer {
         Answer::Estimate(estimate) => Some(estimate).filter(|known| !known.recent_misses.0.is_empty()),
         Answer::NotYet | Answer::Unknown => None,
@@ -27,27 +61,34 @@ pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<u32> {
     if known.is_empty() || 2 * known.len() < servers.len() {
         return None;
     }
-    let today = u32::try_from(servers.len()).ok()?;
-    let misses = |count: u32| -> f64 {
-        let memory = f64::from(count) / f64::from(today);
-        known.iter().map(|server| server.recent_misses.at(memory)).sum()
-    };
+    let misses = |memory: f64| -> f64 { known.iter().map(|server| server.recent_misses.at(memory)).sum() };
     let gets: f64 = known.iter().map(|server| server.recent_gets_per_second).sum();
-    let least = misses(REFERENCE * today);
+    let least = misses(f64::from(REFERENCE));
     let allowed = (MARGIN * least).max(least + NEGLIGIBLE * gets);
     // The servers say nothing about less memory than their curves begin with.
-    let smallest = known
-        .iter()
-        .map(|server| server.recent_misses.0[0].0)
-        .fold(0.0, f64::max);
-    (1..=REFERENCE * today)
-        .filter(|count| f64::from(*count) >= smallest * f64::from(today))
-        .find(|count| misses(*count) <= allowed)
+    let smallest = known.iter().map(|server| server.recent_misses.0[0].0);
+    let (mut too_small, mut enough) = (smallest.fold(0.0, f64::max), f64::from(REFERENCE));
+    for _ in 0..SEARCH_STEPS {
+        let middle = f64::midpoint(too_small, enough);
+        if misses(middle) <= allowed {
+            enough = middle;
+        } else {
+            too_small = middle;
+        }
+    }
+    Some(Need {
+        servers: too_small * f64::from(u32::try_from(servers.len()).ok()?),
+        is_shortage: misses(1.0) > (SHORTAGE * least).max(allowed),
+    })
 }
 
 /// The published figure of one pool: the highest need of the last minutes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Needed {
+    /// The last estimates in servers, each with the traffic at its time.
+    estimates: VecDeque<(f64, Traffic)>,
+    /// When the servers last had an estimate.
+    heard_at: u64,
     /// Needs and their times. Each is higher than the later ones, so there is at most one for each number of
     /// servers.
     peaks: VecDeque<(u64, u32)>,
@@ -58,27 +99,70 @@ pub(super) struct Needed {
 impl Needed {
     /// Takes the newest result of [`fewest`]. A need counts for `hold` seconds. So do the pool's `servers` at
     /// the start, because their earlier need is not known.
-    pub(super) fn update(&mut self, fewest: Option<u32>, servers: u32, now: u64, hold: u64) {
+    pub(super) fn update(
+        &mut self,
+        fewest: Option<Need>,
+        traffic: Traffic,
+        servers: u32,
+        now: u64,
+        hold: u64,
+    ) {
         let (known, settled_at) = self.servers.get_or_insert((servers, now));
         if *known != servers {
             (*known, *settled_at) = (servers, now + SETTLE_SECONDS);
         }
-        if now < *settled_at {
-            return;
-        }
-        let Some(fewest) = fewest else {
-            let is_old = |(at, _): &(u64, u32)| now > at + SILENCE_MAX_SECONDS;
-            if self.peaks.back().is_some_and(is_old) {
+        let is_settled = now >= *settled_at;
+        let Some(fewest) = fewest.filter(|_| traffic.gets > 0.0) else {
+            if now > self.heard_at + SILENCE_MAX_SECONDS {
+                self.estimates.clear();
                 self.peaks.clear();
             }
+            return;
+        };
+        self.heard_at = now;
+        if is_settled {
+            self.note(fewest, traffic);
+        }
+        let Some(need) = self.with(traffic, servers) else {
             return;
         };
         if self.peaks.is_empty() {
             self.peaks.push_back((now, servers));
         }
         self.peaks
-            .retain(|(at, need)| *need > fewest && now < at.saturating_add(hold));
-        self.peaks.push_back((now, fewest));
+            .retain(|(at, peak)| *peak > need && now < at.saturating_add(hold));
+        self.peaks.push_back((now, need));
+    }
+
+    fn note(&mut self, fewest: Need, traffic: Traffic) {
+        if fewest.is_shortage {
+            self.estimates.clear();
+        }
+        if self.estimates.len() == ESTIMATES {
+            self.estimates.pop_front();
+        }
+        self.estimates.push_back((fewest.servers, traffic));
+    }
+
+    /// The median of the estimates for this traffic, in whole servers.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "saturates, and is then limited"
+    )]
+    fn with(&self, traffic: Traffic, servers: u32) -> Option<u32> {
+        let needs = self
+            .estimates
+            .iter()
+            .map(|(need, then)| need * traffic.since(*then));
+        let mut needs: Vec<f64> = needs.collect();
+        needs.sort_unstable_by(f64::total_cmp);
+        let median = needs[needs.len().checked_sub(1)? / 2];
+        Some(
+            ((median - ROUNDING).ceil() as u32)
+                .min(REFERENCE * servers)
+                .max(1),
+        )
     }
 
     pub(super) fn servers(&self) -> Option<u32> {
@@ -88,7 +172,12 @@ impl Needed {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Needed, fewest};
+    use super::{Answer, Need, Needed, Traffic, fewest};
+
+    const USUAL: Traffic = Traffic {
+        gets: 1_000.0,
+        misses: 100.0,
+    };
 
     /// A server with 1,000 gets a second, and these misses with a quarter to twice its memory.
     fn server(misses: [u32; 4]) -> (u64, Answer) {
@@ -99,51 +188,93 @@ mod tests {
         (1 << 30, Answer::read(&stats.collect()))
     }
 
+    fn need(servers: f64) -> Need {
+        Need {
+            servers,
+            is_shortage: false,
+        }
+    }
+
+    /// A pool of four servers that has needed 3.5 up to the second 300.
+    fn steady() -> Needed {
+        let mut needed = Needed::default();
+        for now in (0..=300).step_by(30) {
+            needed.update(Some(need(3.5)), USUAL, 4, now, 600);
+        }
+        needed
+    }
+
     #[test]
     fn a_pool_needs_the_fewest_servers_that_twice_its_memory_does_not_beat_by_the_margin() {
-        for (misses, needed) in [
-            ([300, 104, 100, 100], 4),
-            ([300, 200, 100, 100], 8),
-            ([400, 300, 200, 100], 16),
-            ([1, 0, 0, 0], 2),
+        for (misses, needed, is_shortage) in [
+            ([300, 104, 100, 100], 4.0, false),
+            ([300, 200, 100, 100], 7.8, false),
+            ([500, 400, 300, 100], 15.8, true),
+            ([1, 0, 0, 0], 2.0, false),
         ] {
-            assert_eq!(fewest(&vec![server(misses); 8]), Some(needed), "{misses:?}");
+            let found = fewest(&vec![server(misses); 8]).unwrap();
+            assert!((found.servers - needed).abs() < 0.02, "{misses:?}: {found:?}");
+            assert_eq!(found.is_shortage, is_shortage, "{misses:?}");
         }
     }
 
     #[test]
     fn there_is_no_figure_unless_half_of_the_servers_have_an_estimate() {
         let (known, new) = (server([300, 200, 100, 100]), (0, Answer::NotYet));
-        assert_eq!(fewest(&[known.clone(), new.clone()]), Some(2));
+        assert!(fewest(&[known.clone(), new.clone()]).is_some());
         assert_eq!(fewest(&[known, new, (0, Answer::Unknown)]), None);
         assert_eq!(fewest(&[]), None);
     }
 
     #[test]
     fn the_misses_of_a_change_do_not_cause_the_next_change() {
-        let mut needed = Needed::default();
-        for (now, fewest, servers, published) in [(0, 5, 4, 5), (30, 9, 5, 5), (90, 9, 5, 5), (120, 6, 5, 6)]
-        {
-            needed.update(Some(fewest), servers, now, 600);
+        let mut needed = steady();
+        let shortage = Need {
+            servers: 9.0,
+            is_shortage: true,
+        };
+        for (now, published) in [(330, 4), (390, 4), (420, 9)] {
+            needed.update(Some(shortage), USUAL, 5, now, 600);
             assert_eq!(needed.servers(), Some(published), "at {now}");
         }
     }
 
     #[test]
-    fn the_figure_rises_at_once_and_falls_after_the_hold_time() {
+    fn the_figure_rises_with_the_traffic_also_right_after_a_change() {
+        for (what, gets, misses, published) in [
+            ("more clients", 1_600.0, 170.0, 6),
+            ("a hot key", 5_000.0, 100.0, 4),
+            ("a flush", 1_000.0, 900.0, 4),
+            ("far more clients", 50_000.0, 5_000.0, 10),
+        ] {
+            let mut needed = steady();
+            needed.update(Some(need(3.5)), Traffic { gets, misses }, 5, 330, 600);
+            assert_eq!(needed.servers(), Some(published), "{what}");
+        }
+    }
+
+    #[test]
+    fn a_small_excess_of_misses_counts_only_if_it_lasts() {
+        let mut needed = steady();
+        let published = [330, 360, 390, 420, 450].map(|now| {
+            needed.update(Some(need(4.5)), USUAL, 4, now, 600);
+            needed.servers().unwrap()
+        });
+        assert_eq!(published, [4, 4, 4, 4, 5]);
+    }
+
+    #[test]
+    fn the_figure_falls_after_the_hold_time_and_ends_with_the_estimates() {
         let mut needed = Needed::default();
         for (now, fewest, published) in [
             (0, None, None),
-            (30, Some(2), Some(4)),
-            (630, Some(2), Some(2)),
-            (660, Some(7), Some(7)),
-            (690, Some(5), Some(7)),
-            (1_260, Some(3), Some(5)),
-            (1_290, Some(3), Some(3)),
-            (1_320, None, Some(3)),
-            (1_600, None, None),
+            (30, Some(2.0), Some(4)),
+            (600, Some(2.0), Some(4)),
+            (630, Some(2.0), Some(2)),
+            (660, None, Some(2)),
+            (960, None, None),
         ] {
-            needed.update(fewest, 4, now, 600);
+            needed.update(fewest.map(need), USUAL, 4, now, 600);
             assert_eq!(needed.servers(), published, "at {now}");
         }
     }

@@ -21,7 +21,7 @@ use tracing::warn;
 
 use super::events::{ServerSnapshot, Snapshot, between};
 use super::forecast;
-use super::needed::{self, Needed};
+use super::needed::{self, Needed, Traffic};
 use crate::counters::ConnectionCounters;
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -50,6 +50,10 @@ pub(super) struct ServerMemory {
     pub(super) items: u64,
     evictions: u64,
     pub(super) evictions_per_second: f64,
+    /// The server's gets and misses since its start, and their rates since the poll before.
+    gets: u64,
+    misses: u64,
+    traffic: Traffic,
     started: u64,
 }
 
@@ -143,7 +147,16 @@ impl Recorder {
             let mut pool = before.remove(&view.pool.name).unwrap_or_default();
             let servers = u32::try_from(estimates.len()).unwrap_or(u32::MAX);
             let hold = shared.settings.scale_down_after.as_secs();
-            pool.update(needed::fewest(&estimates), servers, now, hold);
+            let polled = view
+                .pool
+                .servers
+                .iter()
+                .filter_map(|server| self.memory(&server.name));
+            let traffic = polled.fold(Traffic::default(), |sum, server| Traffic {
+                gets: sum.gets + server.traffic.gets,
+                misses: sum.misses + server.traffic.misses,
+            });
+            pool.update(needed::fewest(&estimates), traffic, servers, now, hold);
             (view.pool.name.clone(), pool)
         });
         let sized = sized.collect();
@@ -444,6 +457,9 @@ async fn ask(server: &Server, shared: &Shared) -> Answer {
                 items: number("curr_items").unwrap_or_default(),
                 evictions: number("evictions").unwrap_or_default(),
                 evictions_per_second: 0.0,
+                gets: number("cmd_get").unwrap_or_default(),
+                misses: number("get_misses").unwrap_or_default(),
+                traffic: Traffic::default(),
                 started: at.saturating_sub(number("uptime").unwrap_or_default()),
             };
             let estimate = connection.stats_of(b"forecast").await;
@@ -461,9 +477,14 @@ impl Recorder {
         let mut known = self.memory.lock();
         if let Some(old) = known.get(&name) {
             #[expect(clippy::cast_precision_loss, reason = "a rate")]
-            let rate = new.evictions.saturating_sub(old.evictions) as f64
-                / new.at.saturating_sub(old.at).max(1) as f64;
-            new.evictions_per_second = rate;
+            let rate = |now: u64, before: u64| {
+                now.saturating_sub(before) as f64 / new.at.saturating_sub(old.at).max(1) as f64
+            };
+            new.evictions_per_second = rate(new.evictions, old.evictions);
+            new.traffic = Traffic {
+                gets: rate(new.gets, old.gets),
+                misses: rate(new.misses, old.misses),
+            };
         }
         known.insert(name, new);
     }
