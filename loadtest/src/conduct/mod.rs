@@ -121,8 +121,10 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     run.started_unix_seconds = clock::unix_now()
         .saturating_sub(Duration::from_nanos(run.world.now()))
         .as_secs();
+    let mut predicted = Vec::new();
     let unpredictable = match simulated {
-        Ok((outcome, curves, _)) => {
+        Ok((outcome, curves, stretches)) => {
+            predicted = stretches;
             run.predict(Arc::new(curves), outcome.measured);
             None
         }
@@ -133,8 +135,9 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     let returns: Vec<Nanos> = run.world.core().returns().collect();
     if run.predicted.is_some()
         && !returns.is_empty()
-        && let Ok((outcome, curves, _)) = simulate_in_background(scenario, &prepared, returns).await?
+        && let Ok((outcome, curves, stretches)) = simulate_in_background(scenario, &prepared, returns).await?
     {
+        predicted = stretches;
         run.predict(Arc::new(curves), outcome.measured);
     }
     let mut outcome = run.outcome();
@@ -148,7 +151,7 @@ pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError
     run.world.end(outcome.interrupted).await;
     let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
     let examined = tokio::task::spawn_blocking(move || {
-        what_if::examine(&own_scenario, &own_prepared, &stretches, &mut outcome);
+        what_if::examine(&own_scenario, &own_prepared, &stretches, &predicted, &mut outcome);
         outcome
     });
     let mut outcome = examined.await.map_err(|_panicked| RunError::Helper)?;
@@ -180,7 +183,7 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
     let began = clock::now();
     simulated(scenario, prepared, Vec::new()).map(|(mut outcome, _, stretches)| {
         outcome.simulated = true;
-        what_if::examine(scenario, prepared, &stretches, &mut outcome);
+        what_if::examine(scenario, prepared, &stretches, &[], &mut outcome);
         if outcome.measured.metastable {
             outcome.protected = protected(scenario.clone(), prepared);
         }

@@ -4,7 +4,6 @@
 //! simulated.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ahash::{AHashMap, AHashSet};
@@ -30,8 +29,6 @@ use crate::workload::seed::{Random, mix, stream};
 
 /// Virtual time per closed-loop request. Without it, time would not advance in a closed loop.
 const CLOSED_LOOP_REQUEST: Nanos = 20_000;
-/// Number of past pool changes for which a miss still checks the key's previous owner.
-const REMEMBERED_CHANGES: usize = 4;
 const NEVER: u32 = u32::MAX;
 
 pub(super) struct Simulated {
@@ -49,9 +46,8 @@ struct Servers {
     caches: Vec<Cache>,
     up: Vec<bool>,
     owners: Arc<[u16]>,
-    /// The node that owned each key before each recent pool change that copied items. A miss at the new owner
-    /// falls back to these nodes.
-    before: VecDeque<Arc<[u16]>>,
+    /// While a warm-up route is on: the node that owned each key before. A miss at the new owner falls back to it.
+    before: Option<Arc<[u16]>>,
     /// Whether items are copied when their key moves to another server.
     warm: bool,
     routed: bool,
@@ -110,7 +106,7 @@ impl Simulated {
             caches: fleet.nodes.iter().map(|_| Cache::empty(capacity)).collect(),
             up: vec![true; fleet.nodes.len()],
             owners: Arc::clone(&core.map().owners),
-            before: VecDeque::new(),
+            before: None,
             warm: matches!(&spec.router, Some(RouterSpec::Started(routers)) if routers.warm),
             routed: spec.router.is_some(),
             replicas: fleet.replicated.then(|| fleet.members()),
@@ -228,7 +224,7 @@ impl Servers {
         self.up[owner].then_some(owner)
     }
 
-    /// Whether a get hits. An item found at a previous owner moves to the current owner.
+    /// Whether a get hits. Behind a warm-up route, an item of the earlier owner is copied.
     fn find(&mut self, key: u32, name: &[u8], now: Nanos) -> bool {
         let at = seconds(now);
         if let Some(replicas) = &self.replicas {
@@ -245,27 +241,31 @@ impl Servers {
         if self.caches[owner].get(name, at) {
             return true;
         }
-        let earlier: Vec<usize> = self
-            .before
-            .iter()
+        self.earlier_owner(key)
+            .is_some_and(|old| self.copy(key, name, old, owner, at))
+    }
+
+    fn earlier_owner(&self, key: u32) -> Option<usize> {
+        self.before
+            .as_ref()
             .map(|owners| usize::from(owners[key as usize]))
-            .collect();
-        for old in earlier.into_iter().filter(|old| *old != owner) {
-            if self.caches[old].get(name, at) {
-                let expires = self.expires[key as usize];
-                #[expect(
-                    clippy::cast_possible_truncation,
-                    clippy::cast_sign_loss,
-                    reason = "seconds of a run"
-                )]
-                let left = (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1));
-                let size = self.size(key, name);
-                self.caches[old].delete(name, at);
-                self.caches[owner].set(name, size, left, at);
-                return true;
-            }
+    }
+
+    /// Copies an item with the rest of its TTL. Returns whether the node `from` has it.
+    fn copy(&mut self, key: u32, name: &[u8], from: usize, to: usize, at: f64) -> bool {
+        if !(self.up[from] && self.caches[from].get(name, at)) {
+            return false;
         }
-        false
+        let expires = self.expires[key as usize];
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "seconds of a run"
+        )]
+        let left = (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1));
+        let size = self.size(key, name);
+        self.caches[to].set(name, size, left, at);
+        true
     }
 
     fn size(&self, key: u32, name: &[u8]) -> u32 {
@@ -318,13 +318,23 @@ impl Servers {
         }
     }
 
-    /// Assigns the keys to new nodes. With `takes_along`, a miss at a key's new node falls back to its old
-    /// node.
-    fn assign(&mut self, owners: &Arc<[u16]>, takes_along: bool) {
-        let old = std::mem::replace(&mut self.owners, Arc::clone(owners));
-        if takes_along && old != *owners {
-            self.before.push_front(old);
-            self.before.truncate(REMEMBERED_CHANGES);
+    /// Assigns the keys to new nodes. A router that copies moves all their items at once.
+    fn assign(&mut self, owners: Arc<[u16]>, now: Nanos) {
+        let old = std::mem::replace(&mut self.owners, owners);
+        if !self.warm {
+            return;
+        }
+        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let moved = (0..keys.len()).filter(|key| old[*key as usize] != self.owners[*key as usize]);
+        let mut moved: Vec<u32> = moved.collect();
+        // A server lists its keys in no particular order, while key numbers follow the popularity.
+        moved.sort_unstable_by_key(|key| mix(u64::from(*key)));
+        for key in moved {
+            let name = keys.text(key, &mut scratch);
+            let [from, to] = [&old, &self.owners].map(|owners| usize::from(owners[key as usize]));
+            self.caches[to].delete(name, at);
+            self.copy(key, name, from, to, at);
+            self.caches[from].delete(name, at);
         }
     }
 }
@@ -396,12 +406,7 @@ impl Lines<Ticket> for Servers {
         }
         let nodes = self.nodes_of(ticket.key());
         self.reached(ticket.key(), &nodes);
-        let earlier: Vec<usize> = self
-            .before
-            .iter()
-            .map(|owners| usize::from(owners[ticket.key() as usize]))
-            .collect();
-        for node in nodes.into_iter().chain(earlier) {
+        for node in nodes.into_iter().chain(self.earlier_owner(ticket.key())) {
             self.caches[node].delete(key, seconds(now));
         }
         self.answers.push((ticket, Answer::Done(ReplyKind::Deleted)));
@@ -540,17 +545,15 @@ impl World for Simulated {
 
     async fn set_pool(&mut self, fleet: &Fleet) -> Result<(), RunError> {
         let owners = self.owners(fleet).await?;
-        self.servers.assign(&owners, self.servers.warm);
+        self.servers.assign(owners, self.now.get());
         self.servers.replicas = fleet.replicated.then(|| fleet.members());
         Ok(())
     }
 
     async fn reload(&mut self, fleet: &Fleet) -> Result<(), RunError> {
         let owners = self.owners(fleet).await?;
-        self.servers.assign(&owners, !fleet.behind.is_empty());
-        if fleet.behind.is_empty() {
-            self.servers.before.clear();
-        }
+        let old = std::mem::replace(&mut self.servers.owners, owners);
+        self.servers.before = (!fleet.behind.is_empty()).then_some(old);
         Ok(())
     }
 

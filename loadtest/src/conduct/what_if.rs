@@ -17,11 +17,13 @@ const HELPS: (f64, f64) = (0.25, 0.05);
 /// The jitter that is tried for keys that expire together.
 const JITTER: f64 = 0.3;
 
-/// Adds the effects of the changes and the remedies to the outcome. `stretches` are those of its run.
+/// Adds the effects of the changes and the remedies to the outcome. `stretches` are those of its run, and
+/// `predicted` those of its prediction.
 pub(super) fn examine(
     scenario: &Scenario,
     prepared: &Prepared,
     stretches: &[Stretch],
+    predicted: &[Stretch],
     outcome: &mut Outcome,
 ) {
     let has_failed = outcome.measured.events.iter().any(|event| event.error.is_some());
@@ -30,6 +32,9 @@ pub(super) fn examine(
     }
     if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
         judge(&mut outcome.measured, stretches, &without);
+        if let Some(figures) = &mut outcome.predicted {
+            judge(figures, predicted, &without);
+        }
     }
     if !outcome.measured.metastable {
         outcome.remedies = Some(remedies(scenario, prepared, outcome));

@@ -42,7 +42,8 @@ impl Point {
 /// `felt_after_seconds`, because the hit rate may not have fallen yet.
 #[must_use]
 pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -> After {
-    let level = is_steady(&points[points.len() - points.len() / 3..]);
+    let end = &points[points.len() - points.len() / 3..];
+    let level = is_steady(end);
     let Some(baseline) = baseline.filter(|_| !points.is_empty()) else {
         return After {
             level,
@@ -65,13 +66,20 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
             gets: points[at].gets,
         })
     };
-    let first = holds_from(&back);
+    // The noise of a single window can hide a lasting loss that many windows show together.
+    let whole_end = Point {
+        hits: end.iter().map(|point| point.hits).sum(),
+        misses: end.iter().map(|point| point.misses).sum(),
+        ..Point::default()
+    };
+    let stays_lower = level.is_some() && !back(&whole_end);
+    let first = holds_from(&back).filter(|_| !stays_lower);
     let until = &points[..first.map_or(points.len(), |at| at + 1)];
     let excess = until
         .iter()
         .map(|point| point.misses as f64 - point.expected(baseline));
     // If no window exceeds the noise allowance, the hit rate did not fall and the excess is noise.
-    let fell = until.iter().any(|point| !back(point));
+    let fell = stays_lower || until.iter().any(|point| !back(point));
     let excess = excess.sum::<f64>().max(0.0);
     After {
         minimum: until.iter().filter_map(Point::hit_rate).reduce(f64::min),
@@ -242,5 +250,18 @@ mod tests {
         assert!(is_steady(&points(&[200, 230, 190, 215, 180, 210])).is_some());
         assert_eq!(is_steady(&points(&[400, 350, 300, 250, 200, 150])), None);
         assert_eq!(is_steady(&points(&[200, 200])), None);
+    }
+
+    #[test]
+    fn a_hit_rate_that_settles_lower_is_not_back() {
+        let window = |second: u64| Point {
+            hits: 2_480,
+            misses: 1_520,
+            gets: second * 4_000,
+            seconds: second as f64,
+        };
+        let points: Vec<Point> = (1..=24).map(window).collect();
+        assert_eq!(after(&points, Some(0.665), 0.0).recovery, Recovery::Never);
+        assert_ne!(after(&points, Some(0.63), 0.0).recovery, Recovery::Never);
     }
 }

@@ -327,10 +327,16 @@ fn extra_reads(outcome: &Outcome) -> String {
             None => fewer,
         };
     }
-    let (all, most, when) = (whole(all), whole(extra(event).min(all)), happened(event));
+    let saved = extra(event) - all;
+    let (all, most, when) = (whole(all), whole(extra(event)), happened(event));
     let requests = if all == "1" { "request" } else { "requests" };
     let many = if all == most {
         format!("The database got {all} extra {requests}.")
+    } else if saved > 0.0 {
+        let saved = whole(saved);
+        format!(
+            "The database got {all} extra {requests}: {most} when {when}, and {saved} fewer from the other changes."
+        )
     } else {
         format!("The database got {all} extra {requests}, {most} of them when {when}.")
     };
@@ -338,18 +344,20 @@ fn extra_reads(outcome: &Outcome) -> String {
         Recovery::Unknown => event.after.recovery,
         known => known,
     };
+    let them = if all == most {
+        "them".to_owned()
+    } else {
+        format!("the {most}")
+    };
     let duration = match long(outcome, within) {
-        Some(long) => format!(
-            "90 % of {} came within {long}.",
-            if all == most { "them" } else { "those" }
-        ),
+        Some(long) => format!("90 % of {them} came within {long}."),
         None => match event
             .after
             .effect
             .filter(|effect| effect.passing >= 1.0 && effect.lasting.is_some())
         {
             Some(effect) => format!(
-                "{} of them were a passing cost. The others do not stop.",
+                "{} of {them} were a passing cost. The others do not stop.",
                 whole(effect.passing)
             ),
             None => "They had not stopped when the run ended.".to_owned(),
@@ -517,7 +525,7 @@ fn by_reasons(outcome: &Outcome) -> Option<String> {
 mod tests {
     use super::{answers, headline};
     use crate::measure::outcome::{
-        After, EventSummary, Outcome, Probe, Recovery, Span, ThresholdEnd, ThresholdResult, Totals,
+        After, Effect, EventSummary, Outcome, Probe, Recovery, Span, ThresholdEnd, ThresholdResult, Totals,
     };
 
     fn joined(minimum: f64, extra: f64, recovery: Recovery) -> Outcome {
@@ -571,6 +579,29 @@ mod tests {
             endless[0].contains("did not come back") && endless[1].contains("had not stopped"),
             "{endless:?}"
         );
+    }
+
+    #[test]
+    fn a_change_that_gains_hits_is_named_when_it_hides_the_cost_of_another() {
+        let event = |lost: f64, passing| {
+            let mut event = joined(0.89, lost.max(0.0), Recovery::Never)
+                .measured
+                .events
+                .remove(0);
+            let lasting = Some([0.88, 0.9]);
+            event.after.effect = Some(Effect {
+                lost,
+                passing,
+                lasting,
+            });
+            event
+        };
+        let mut outcome = Outcome::default();
+        outcome.measured.events = vec![event(-2_000.0, 0.0), event(5_000.0, 133.0)];
+        let database = &texts(&outcome)[1];
+        for fact in ["3,000 extra", "2,000 fewer", "133 of the 5,000"] {
+            assert!(database.contains(fact), "{database}");
+        }
     }
 
     #[test]
