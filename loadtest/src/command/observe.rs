@@ -105,6 +105,10 @@ impl Stats {
             evictions,
             hidden_deletes: grown("delete_hits") + grown("delete_misses"),
             lost: grown("log_worker_dropped") + grown("log_watcher_skipped"),
+            earlier_gets: before
+                .number("get_hits")
+                .zip(before.number("get_misses"))
+                .map(|(hits, misses)| hits + misses),
         }
     }
 

@@ -161,7 +161,7 @@ impl Cache {
 
 /// Returns the bytes that an item occupies in stock memcached: key, value and 59 bytes of its own, rounded up
 /// to the next chunk size (`slabs_init`, with the growth factor 1.25).
-fn chunk(size: u32) -> u32 {
+pub(super) fn chunk(size: u32) -> u32 {
     const LARGEST: u32 = 512 << 10;
     let needed = size.saturating_add(59);
     let mut chunk = 96_u32;

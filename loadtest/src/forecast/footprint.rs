@@ -37,6 +37,11 @@ impl Footprint {
         self.all.time_of_area(items * self.recorded)
     }
 
+    /// The number of different keys that clients use in `time`.
+    pub(super) fn items(&self, time: f64) -> f64 {
+        self.all.area_until(time) / self.recorded
+    }
+
     /// The time after which no key comes back any more.
     pub(super) fn last_return(&self) -> f64 {
         let never = self.all.at(f64::INFINITY);

@@ -15,6 +15,8 @@ const BENDS: (f64, f64) = (-1.0, 1.0);
 const SLOPE_MIN: f64 = 0.02;
 /// The tail slope is estimated from two segments of the curve, each spanning this factor in time.
 const STRETCH: f64 = 4.0;
+/// A peak has this share of all gaps more than the ranges before and after it together.
+const PEAK_MIN: f64 = 0.02;
 
 /// Returns the lower edges of the gap histogram's bins, measured in accesses.
 fn edges(end: f64) -> impl Iterator<Item = f64> {
@@ -147,6 +149,26 @@ impl Survival {
         let next = self.0.partition_point(|point| point.1 >= share).checked_sub(1)?;
         let ((from, before), &(to, after)) = (self.0[next], self.0.get(next + 1)?);
         Some(from + (to - from) * (before - share) / (before - after))
+    }
+
+    /// The lengths at which many gaps end, each with its share of all gaps. A peak is two bins wide, because
+    /// it may lie on an edge.
+    pub(super) fn peaks(&self) -> impl Iterator<Item = (f64, f64)> {
+        self.0.windows(7).filter_map(|points| {
+            let ended = |from: usize| points[from].1 - points[from + 2].1;
+            let mean = |bin: usize| {
+                f64::midpoint(points[bin].0, points[bin + 1].0) * (points[bin].1 - points[bin + 1].1)
+            };
+            (ended(2) > ended(0) + ended(4) + PEAK_MIN).then(|| ((mean(2) + mean(3)) / ended(2), ended(2)))
+        })
+    }
+
+    /// The area under the curve up to `time`.
+    pub(super) fn area_until(&self, time: f64) -> f64 {
+        let slices = self.0.windows(2).take_while(|pair| pair[0].0 < time);
+        slices
+            .map(|pair| (pair[1].0.min(time) - pair[0].0) * f64::midpoint(pair[0].1, pair[1].1))
+            .sum()
     }
 
     /// The time at which the area under the curve reaches `area`, or else the horizon.

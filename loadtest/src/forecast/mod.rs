@@ -43,6 +43,9 @@ const MEASURED_MIN: f64 = 50_000.0;
 const MET: f64 = 0.003;
 const ATTEMPTS: u32 = 6;
 const STEP: f64 = 0.5;
+/// Each unit of steepness must bring the hit rate this much closer. Otherwise the fit would answer a small error of
+/// the simulation with a wrong curve.
+const STEEPNESS_PRICE: f64 = 0.02;
 /// The range of the steepness for servers that do not evict. Their memory may hold keys that no client uses
 /// any more, so a flatter curve is not believed.
 const STEEPNESS: (f64, f64) = (-0.5, 6.0);
@@ -50,8 +53,16 @@ const STEEPNESS: (f64, f64) = (-0.5, 6.0);
 const NEARLY: f64 = 1.25;
 /// A figure is a guess if this share of the requests has gaps that are not known.
 const UNKNOWN_MAX: f64 = 0.015;
+/// A loop is tight if its keys need between these multiples of the memory.
+const TIGHT: std::ops::Range<f64> = 0.85..4.0;
 /// Warm-up length, as a multiple of the fleet's retention time.
 const SETTLED: f64 = 3.0;
+/// Servers that evict have run for at least this multiple of the retention time.
+const FILLED: f64 = 1.5;
+/// Full servers still learn which items are popular. That takes this multiple of the retention time. At most
+/// `LEARNING_REQUESTS_MAX` simulated requests are spent on it.
+const LEARNED: f64 = 15.0;
+const LEARNING_REQUESTS_MAX: f64 = 400_000.0;
 /// A store may evict a new item after this share of its retention time.
 const EARLIEST_EVICTION: f64 = 1.0 / 16.0;
 /// End points of the reported windows after a change, in multiples of a unit.
@@ -70,6 +81,8 @@ pub struct Fleet {
     pub hit_rate: f64,
     /// The share of the memory that is in use, if the servers do not evict.
     pub filled: Option<f64>,
+    /// The gets that the servers had answered before the recording, if that is known.
+    pub earlier_gets: Option<f64>,
 }
 
 /// The change to forecast.
@@ -101,6 +114,17 @@ pub struct Forecast {
 pub struct Guess {
     /// About how long an item stays without being used.
     pub retention_seconds: f64,
+}
+
+/// Keys that clients use again and again in the same order.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Loop {
+    /// The loop's share of the requests.
+    pub share: f64,
+    /// The time of one round.
+    pub seconds: f64,
+    /// The memory for all keys that clients use in one round, as a multiple of the fleet's memory.
+    pub memory: f64,
 }
 
 /// A simulation model of a running fleet, fitted to its recorded traffic and measured hit rate.
@@ -182,6 +206,7 @@ impl<'a> Model<'a> {
             return with(0.0, reach);
         }
         // A steeper curve raises the hit rate.
+        let cost = |(steepness, missing): (f64, f64)| missing.abs() + STEEPNESS_PRICE * steepness.abs();
         let (mut best, mut step) = ((0.0, with(0.0, 1.0)?.missing), STEP);
         for _ in 0..ATTEMPTS {
             if best.1.abs() < MET {
@@ -190,7 +215,7 @@ impl<'a> Model<'a> {
             let steepness = best.0 + step.copysign(best.1);
             let next = (steepness, with(steepness, 1.0)?.missing);
             step *= if next.1 * best.1 > 0.0 { 1.5 } else { 0.4 };
-            if next.1.abs() < best.1.abs() {
+            if cost(next) < cost(best) {
                 best = next;
             }
         }
@@ -215,9 +240,14 @@ impl<'a> Model<'a> {
             }
         };
         let sample = Sample::of(kept / fleet.traffic.share.keys);
-        let rounds = model.warm_up(model.reach, sample) + model.measured(sample);
+        let rounds = model.learning(model.reach, sample) + model.measured(sample);
         model.stream = model.stream_of(sample, rounds);
-        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members)?;
+        // Young servers have not learned yet, so they are compared with a simulation of the same age.
+        let age = fleet
+            .earlier_gets
+            .map_or(f64::INFINITY, |gets| gets / model.gets_per_round());
+        let age = age.clamp(model.youngest(sample), model.learning(1.0, sample));
+        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members, age)?;
         Ok(model)
     }
 
@@ -247,7 +277,7 @@ impl<'a> Model<'a> {
         (self.fleet.filled).map(|_| rest.max(NEARLY * self.fleet.traffic.length()))
     }
 
-    /// The rounds after which `memory` times the fleet's memory has its steady hit rate.
+    /// The rounds after which `memory` times the fleet's memory is warm.
     fn warm_up(&self, memory: f64, sample: Sample) -> f64 {
         let last_return = self
             .longest_rest()
@@ -261,6 +291,28 @@ impl<'a> Model<'a> {
         let length = self.fleet.traffic.length();
         let most = (REQUESTS_MAX / (length * sample.multiple())).min(ROUNDS_MAX);
         (time / length).min(most).ceil().max(1.0)
+    }
+
+    /// The rounds after which `memory` times the fleet's memory has its steady hit rate.
+    fn learning(&self, memory: f64, sample: Sample) -> f64 {
+        let (warm, length) = (self.warm_up(memory, sample), self.fleet.traffic.length());
+        let most = LEARNING_REQUESTS_MAX / (length * sample.multiple());
+        match self.fleet.filled {
+            Some(filled) if memory >= filled => warm,
+            _ => (LEARNED * self.retention(memory) / length)
+                .min(most)
+                .ceil()
+                .max(warm),
+        }
+    }
+
+    /// The fewest rounds that the fleet can have run. Its items may be older than its counters.
+    fn youngest(&self, sample: Sample) -> f64 {
+        let warm = self.warm_up(1.0, sample);
+        match self.fleet.filled {
+            Some(_) => warm,
+            None => warm.min(FILLED * self.retention(1.0) / self.fleet.traffic.length()),
+        }
     }
 
     /// The rounds over which a steady hit rate is measured.
@@ -289,7 +341,8 @@ impl<'a> Model<'a> {
         self.fleet.traffic.gets_per_second() * self.fleet.traffic.seconds
     }
 
-    fn simulated_level(&self, members: &[Member]) -> Result<f64, PlacementError> {
+    /// The hit rate of servers that started empty `age` rounds before.
+    fn simulated_level(&self, members: &[Member], age: f64) -> Result<f64, PlacementError> {
         let (fleet, stream) = (self.fleet, &self.stream);
         // Servers that would be too small are simulated as one.
         let is_small = |member: &Member| {
@@ -314,8 +367,7 @@ impl<'a> Model<'a> {
         let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated)?;
         // All simulations measure the same rounds, so that their difference has little noise.
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
-        let memory = (total(members) / total(&fleet.members)).min(self.reach);
-        simulation.skip_to(end - measured - self.warm_up(memory, stream.sample));
+        simulation.skip_to((end - measured - age).max(0.0));
         simulation.run_until(end - measured);
         Ok(1.0 - simulation.run_until(end) / (measured * self.gets_per_round()))
     }
@@ -325,7 +377,9 @@ impl<'a> Model<'a> {
         if members == self.fleet.members {
             return Ok(self.fleet.hit_rate);
         }
-        Ok((self.simulated_level(members)? + self.missing).clamp(0.0, 1.0))
+        let memory = (total(members) / total(&self.fleet.members)).min(self.reach);
+        let age = self.learning(memory, self.stream.sample);
+        Ok((self.simulated_level(members, age)? + self.missing).clamp(0.0, 1.0))
     }
 
     /// Whether the hit rate with `memory` times the fleet's memory depends on gaps that were not recorded.
@@ -342,6 +396,21 @@ impl<'a> Model<'a> {
         (then > NEARLY * traffic.observed && unknown > UNKNOWN_MAX).then(|| Guess {
             retention_seconds: then / traffic.length() * traffic.seconds,
         })
+    }
+
+    /// A loop that barely fits into `memory` times the fleet's memory, or does not quite fit. A server keeps the part
+    /// of such a loop that it happens to hold, so a simulation cannot tell its hit rate.
+    #[must_use]
+    pub fn tight_loop(&self, memory: f64) -> Option<Loop> {
+        let traffic = &self.fleet.traffic;
+        let loops = self.footprint.all.peaks().map(|(gap, share)| Loop {
+            share,
+            seconds: gap / traffic.length() * traffic.seconds,
+            memory: self.footprint.items(gap) / self.fleet.items_in(1.0),
+        });
+        loops
+            .filter(|found| memory != 1.0 && TIGHT.contains(&(found.memory / memory)))
+            .max_by(|one, other| one.share.total_cmp(&other.share))
     }
 
     /// Predicts the hit rate right after a change and in the long run.

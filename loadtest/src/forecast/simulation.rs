@@ -135,14 +135,16 @@ impl<'a> Simulation<'a> {
         self.caches[number] = Cache::empty(self.members[number].capacity.times(self.stream.kept));
     }
 
-    /// Leaves out the rounds before this one.
+    /// Leaves out the requests before `start`, in rounds.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "saturating"
     )]
-    pub(super) fn skip_to(&mut self, round: f64) {
-        self.next = (round as usize, 0);
+    pub(super) fn skip_to(&mut self, start: f64) {
+        let (round, row) = (start as usize, start.fract() * self.traffic.length());
+        let steps = self.stream.rounds.get(round).map_or(&[][..], Vec::as_slice);
+        self.next = (round, steps.partition_point(|step| f64::from(step.row) < row));
     }
 
     /// Runs until `end`, in rounds since the start. Returns the misses that the whole fleet would have had.

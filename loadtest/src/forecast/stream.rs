@@ -3,7 +3,7 @@
 //! Each round repeats the recorded requests, so bursts, loops, sizes and TTLs stay as they were. Only one
 //! thing is not recorded: when a key was last used before its first request. So in each round, each recorded
 //! key draws such a gap, and takes the identity of a key that has rested that long. If the gap is endless,
-//! it becomes a new key.
+//! it becomes a new key. Popular keys take the identities that were popular, because servers keep such items.
 //!
 //! ```text
 //! recording   a b a c d b
@@ -11,6 +11,7 @@
 //! round 2     2 1 2 5 3 1      a takes over 2, b takes over 1, c is new, d takes over 3
 //! ```
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use rand::RngExt as _;
@@ -25,6 +26,8 @@ use crate::workload::trace::Op;
 const MOMENTS: f64 = 64.0;
 /// Of a key's gets that follow each other closely, this many are simulated. The others hit in any case.
 const CLOSE_GETS_MAX: u8 = 4;
+/// A key that the server had at its first request is this much more likely to have rested only briefly.
+const WAS_THERE_ODDS: f64 = 3.0;
 
 /// How long keys rest, for each kind of the traffic.
 #[derive(Debug, Clone)]
@@ -114,14 +117,14 @@ struct Part {
 /// How often an identity was used since its first round.
 #[derive(Debug, Clone, Copy)]
 struct Use {
-    requests: f32,
+    requests: u32,
     born: usize,
 }
 
 /// The identities that no recorded key has at the moment.
 struct Resting {
     /// For each kind and moment: identities with their turn, the next one last.
-    kinds: Vec<BTreeMap<i64, Vec<(f32, u32)>>>,
+    kinds: Vec<BTreeMap<i64, Vec<(f64, u32)>>>,
     uses: Vec<Use>,
 }
 
@@ -144,7 +147,7 @@ impl Resting {
     }
 
     fn create(&mut self, born: usize) -> u32 {
-        self.uses.push(Use { requests: 0.0, born });
+        self.uses.push(Use { requests: 0, born });
         u32::try_from(self.uses.len() - 1).expect("a stream has a limited length")
     }
 }
@@ -236,7 +239,7 @@ impl Round<'_> {
 
     /// Gives each place an identity.
     fn begin(&self, rests: &Rests, resting: &mut Resting, identities: &mut [u32], random: &mut Random) {
-        // Among keys that begin together, the popular ones tend to have rested for the shorter time.
+        // Among keys that begin together, those that are likely to have had more requests rested more briefly.
         let mut together: BTreeMap<_, (Vec<_>, Vec<f64>)> = BTreeMap::new();
         for &place in self.places {
             let key = self.key(place);
@@ -244,35 +247,42 @@ impl Round<'_> {
             let (places, gaps) = together
                 .entry((self.moment(f64::from(key.first)), key.kind, known))
                 .or_default();
-            places.push((
-                random.sample::<f64, _>(Exp1) / (f64::from(key.requests) - 0.5),
-                place,
-            ));
+            let mut odds = self.traffic.kinds[key.kind].odds_of_more(key.requests);
+            if key.was_there == Some(true) {
+                odds *= WAS_THERE_ODDS;
+            }
+            places.push((random.sample::<f64, _>(Exp1).sqrt() / odds, place));
             gaps.push(rests.draw(key, random).unwrap_or(f64::INFINITY));
         }
+        let mut rested = Vec::with_capacity(self.places.len());
         for (mut places, mut gaps) in together.into_values() {
             places.sort_unstable_by(|one, other| f64::total_cmp(&one.0, &other.0));
             gaps.sort_unstable_by(f64::total_cmp);
-            for ((_, place), gap) in places.into_iter().zip(gaps) {
-                let key = self.key(place);
-                let last_use = self.moment(f64::from(key.first) - gap);
-                let earlier = (last_use >= 0).then(|| resting.take(key.kind, last_use));
-                identities[place] = earlier.flatten().unwrap_or_else(|| resting.create(self.number));
-            }
+            rested.extend(places.into_iter().map(|(_, place)| place).zip(gaps));
+        }
+        rested.sort_by_cached_key(|(place, _)| Reverse(self.key(*place).requests));
+        for (place, gap) in rested {
+            let key = self.key(place);
+            let last_use = self.moment(f64::from(key.first) - gap);
+            let earlier = (last_use >= 0).then(|| resting.take(key.kind, last_use));
+            identities[place] = earlier.flatten().unwrap_or_else(|| resting.create(self.number));
         }
     }
 
-    /// Lets the identities of this round rest. Those with many requests tend to be taken first.
+    /// Lets the identities of this round rest. Those that are likely to get more requests tend to be taken first.
     fn end(&self, resting: &mut Resting, identities: &[u32], random: &mut Random) {
         for &place in self.places {
             let (key, identity) = (self.key(place), identities[place]);
             let used = &mut resting.uses[identity as usize];
-            used.requests += key.requests as f32;
-            let rate = (used.requests - 0.5) / ((self.number - used.born) as f32 + 1.0).sqrt();
+            used.requests = used.requests.saturating_add(key.requests);
+            let odds = self.traffic.kinds[key.kind].odds_of_more(used.requests);
+            let rate = odds / ((self.number - used.born) as f64 + 1.0).sqrt();
+            // The more requests an identity had, the less its rate is a matter of chance.
+            let chance = random
+                .sample::<f64, _>(Exp1)
+                .powf(f64::from(used.requests).sqrt().recip());
             let waiting = resting.kinds[key.kind].entry(self.moment(f64::from(key.last)));
-            waiting
-                .or_default()
-                .push((rate / random.sample::<f32, _>(Exp1), identity));
+            waiting.or_default().push((rate / chance, identity));
         }
         let first = self.moment(0.0);
         for moments in &mut resting.kinds {

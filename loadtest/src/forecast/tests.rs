@@ -85,6 +85,7 @@ impl<'a> Real<'a> {
             hash: HashKind::Rendezvous,
             items: stored.min(room),
             hit_rate,
+            earlier_gets: Some(warm_up as f64),
             filled: (stored < room).then_some(stored / room),
         }
     }
@@ -140,4 +141,42 @@ fn a_figure_that_depends_on_longer_gaps_than_were_recorded_is_a_guess() {
     let fleet = Real::new(1_000.0, &mut keys).recorded(30_000, 10_000, 4);
     let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
     assert!(model.guess(0.25).is_none() && model.guess(4.0).is_some());
+}
+
+#[test]
+fn a_loop_that_does_not_quite_fit_is_noticed() {
+    let mut popular = zipf(1_000, 0.9);
+    let mut keys = |get: u64| match get % 4 {
+        0 => 1_000_000 + get / 4 % 2_500,
+        _ => popular(get),
+    };
+    let fleet = Real::new(1_000.0, &mut keys).recorded(20_000, 40_000, 4);
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let found = model.tight_loop(0.75).expect("3,400 keys for 3,000 places");
+    assert!(
+        (found.share - 0.25).abs() < 0.03 && (found.memory - 0.85).abs() < 0.1,
+        "{found:?}"
+    );
+    assert_eq!(model.tight_loop(2.0), None);
+
+    let mut random = stream(3, "real", 0);
+    let mut even = |_| random.random_range(0..3_600);
+    let fleet = Real::new(1_000.0, &mut even).recorded(20_000, 40_000, 4);
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    assert_eq!(model.tight_loop(0.75), None);
+}
+
+#[test]
+fn keys_that_are_used_exactly_twice_stay_so_in_later_rounds() {
+    // Every second get is of a new key, and the others are of the key that was new 3,001 gets before.
+    let mut keys = |get: u64| (get + 10_000 - get % 2 * 3_001) / 2;
+    let fleet = Real::new(1_000.0, &mut keys).recorded(20_000, 20_000, 4);
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let stream = model.stream_of(model.stream.sample, 4.0);
+    let mut uses = vec![0; stream.identities as usize];
+    for step in stream.rounds.iter().flatten() {
+        uses[step.identity as usize] += 1;
+    }
+    let more = uses.iter().filter(|uses| **uses > 2).count();
+    assert!(more < uses.len() / 200, "{more} of {}", uses.len());
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::cache::chunk;
 use super::gaps::Gaps;
 use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
@@ -11,6 +12,8 @@ use crate::workload::trace::{Op, Row, Trace};
 const NAME_LEN: u32 = 16;
 /// Keys of one prefix and size are a kind of their own if they have this many requests.
 const KIND_ROWS_MIN: usize = 5_000;
+/// Above this number of requests, a key's odds of one more grow in proportion.
+const COUNTS: usize = 4;
 /// Clients of a kind do not store after a miss if they did so for less than this share of its keys.
 const FILLED_MIN: f64 = 0.05;
 
@@ -52,6 +55,25 @@ pub(super) struct Kind {
     pub(super) gaps: Gaps,
     /// The kind's share of the requests.
     pub(super) share: f64,
+    /// For keys with 1, 2, 3, … requests: the odds of one more.
+    odds: [f64; COUNTS],
+}
+
+impl Kind {
+    /// The odds that a key with this many requests gets one more. They grow with the requests if some keys are more
+    /// popular than others. They fall if each key is used a fixed number of times.
+    pub(super) fn odds_of_more(&self, requests: u32) -> f64 {
+        let known = (requests as usize).clamp(1, COUNTS);
+        self.odds[known - 1] * f64::from(requests) / known as f64
+    }
+}
+
+/// The odds of [`Kind`], from the number of requests of each key.
+fn odds(requests: impl Iterator<Item = u32>) -> [f64; COUNTS] {
+    let mut keys = [0.0; COUNTS + 1];
+    requests.for_each(|requests| keys[(requests as usize).clamp(1, COUNTS + 1) - 1] += 1.0);
+    // A few made-up keys keep the odds finite.
+    std::array::from_fn(|at| (keys[at + 1..].iter().sum::<f64>() + at as f64 + 1.0) / (keys[at] + 1.0))
 }
 
 /// The requests that a fleet receives.
@@ -125,6 +147,15 @@ impl Traffic {
         self.rate * (1.0 - self.sets - self.deletes)
     }
 
+    /// Whether clients store items of memcached's smallest chunk size.
+    #[must_use]
+    pub fn has_tiny_items(&self) -> bool {
+        let is_stored =
+            |request: &&Request| request.op != Op::Delete && self.keys[request.key as usize].is_filled;
+        let mut stored = self.requests.iter().filter(is_stored);
+        stored.any(|request| chunk(request.size) == chunk(0))
+    }
+
     /// The number of recorded requests. The model counts time in these.
     pub(super) fn length(&self) -> f64 {
         self.requests.len() as f64
@@ -196,11 +227,16 @@ fn kinds(keys: &mut [Key], facts: &[Facts], rows: &[Row], all: &Gaps) -> Vec<Kin
     for (at, row) in rows.iter().enumerate() {
         touches[keys[row.key as usize].kind].push((at, row.key));
     }
-    let kind = |touches: Vec<(usize, u32)>| Kind {
+    let kind = |(number, touches): (usize, Vec<(usize, u32)>)| Kind {
+        odds: odds(
+            keys.iter()
+                .filter(|key| key.kind == number)
+                .map(|key| key.requests),
+        ),
         share: touches.len() as f64 / rows.len() as f64,
         gaps: Gaps::of(touches.into_iter(), rows.len()).unwrap_or_else(|| all.clone()),
     };
-    touches.into_iter().map(kind).collect()
+    touches.into_iter().enumerate().map(kind).collect()
 }
 
 /// A key that was never stored during the recording takes the TTL of another key of its kind. That TTL is

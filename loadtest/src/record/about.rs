@@ -35,6 +35,8 @@ pub struct Server {
     pub hidden_deletes: f64,
     /// Events that the server dropped from its log.
     pub lost: f64,
+    /// The gets that the server had answered since its start, when the observation began.
+    pub earlier_gets: Option<f64>,
 }
 
 /// The fleet of a recording.
@@ -73,22 +75,29 @@ impl Server {
         let mut copy = self.clone();
         let numbers = copy.numbers().map(|(name, number)| format!(" {name}={number}"));
         let (recorded, numbers) = (self.is_recorded, numbers.concat());
-        format!("# server name={name} program={program} recorded={recorded}{numbers}\n")
+        let earlier = self
+            .earlier_gets
+            .map_or_else(String::new, |gets| format!(" earlier_gets={gets}"));
+        format!("# server name={name} program={program} recorded={recorded}{earlier}{numbers}\n")
     }
 
     fn read(fields: &HashMap<&str, String>) -> Option<Self> {
+        let read = |name: &str| {
+            fields
+                .get(name)?
+                .parse()
+                .ok()
+                .filter(|number| (0.0..1e16).contains(number))
+        };
         let mut server = Self {
             name: fields.get("name")?.clone(),
             is_cache_node: fields.get("program")? == "cache-node",
             is_recorded: fields.get("recorded")?.parse().ok()?,
+            earlier_gets: read("earlier_gets"),
             ..Self::default()
         };
         for (name, number) in server.numbers() {
-            *number = fields
-                .get(name)?
-                .parse()
-                .ok()
-                .filter(|number| (0.0..1e16).contains(number))?;
+            *number = read(name)?;
         }
         (server.memory > 0.0 && server.hits <= server.gets).then_some(server)
     }
@@ -169,6 +178,7 @@ mod tests {
             is_recorded,
             memory: 64.0,
             gets: 10.0,
+            earlier_gets: is_recorded.then_some(500.0),
             ..Server::default()
         };
         let about = About {

@@ -6,7 +6,7 @@ use super::ForecastArgs;
 use super::evidence::Evidence;
 use super::words::{self, bar, for_each, its_reads, paragraph, reads, resized};
 use crate::command::progress;
-use crate::forecast::{Change, Fleet, Forecast, Member, Model, Window};
+use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model};
 use crate::number::{bytes, percent, seconds, whole};
 use crate::table;
 
@@ -14,6 +14,8 @@ use crate::table;
 const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double")];
 /// Width of the longest bar, in characters.
 const BAR: u32 = 16;
+/// The unit in which memcached gives memory to an item size.
+const PAGE_BYTES: f64 = (1 << 20) as f64;
 
 /// The change requested on the command line.
 pub(super) enum Planned {
@@ -52,7 +54,18 @@ impl Planned {
             Self::Remove(number) => drop(members.remove(*number)),
             Self::Add(name) => members.push(typical(fleet, name)),
             Self::Restart(_) => {}
-            Self::Memory(factor) => return resized(fleet, *factor),
+            Self::Memory(factor) => return resized(&members, *factor),
+        }
+        members
+    }
+
+    /// A fleet of `count` servers. It is the planned one if that has as many, so that the table agrees with the
+    /// headline.
+    fn with_count(&self, fleet: &Fleet, count: usize) -> Vec<Member> {
+        let mut members = self.members(fleet);
+        if !self.moves_keys() || members.len() != count {
+            members.clone_from(&fleet.members);
+            members.resize(count, typical(fleet, "one more"));
         }
         members
     }
@@ -110,7 +123,7 @@ pub(super) fn answer(
     let forecast = model.forecast(&planned.change(fleet))?;
     let copied = planned
         .moves_keys()
-        .then(|| model.windows(&Change::Copied(members)));
+        .then(|| behind_router(fleet, &model, &members, &forecast));
     let copied = copied.transpose()?;
     progress.set_position(10);
     let mut out = summary(evidence, fleet, planned, &forecast, growth);
@@ -123,21 +136,47 @@ pub(super) fn answer(
             &format!(
                 "That is for clients and proxies that copy nothing.{hash} Hearth's router copies the items that \
                  move. Behind it, the database gets {} at first.",
-                its_reads(fleet, copied[0].hit_rate)
+                its_reads(fleet, copied.windows[0].hit_rate)
             ),
             "",
         );
     }
-    out += &curve(fleet, &forecast, copied.as_deref());
-    out += &other_fleets(fleet, &model)?;
+    out += &curve(fleet, &forecast, copied.as_ref());
+    out += &other_fleets(fleet, &model, planned)?;
     let mut warnings = evidence.warnings.clone();
     warnings.extend(words::unexplained(&model));
     warnings.extend(words::guessed(fleet, &model, [growth], "The lasting hit rate is"));
+    warnings.extend(words::looped(&model, [growth]));
     if planned.moves_keys() && evidence.about.hash.is_none() {
         warnings.push(unknown_hash(fleet, planned)?);
     }
     progress.finish_and_clear();
     Ok(out + &words::warnings(warnings))
+}
+
+/// The forecast with Hearth's router, which copies the items. `plain` is the forecast without it.
+fn behind_router(
+    fleet: &Fleet,
+    model: &Model<'_>,
+    members: &[Member],
+    plain: &Forecast,
+) -> Result<Forecast, PlacementError> {
+    // The router checks each server with a tiny item. A memcached with free pages gives one to that size for good.
+    let takes_page = fleet.filled.is_some() && !fleet.traffic.has_tiny_items();
+    let mut left = members.to_vec();
+    for member in left.iter_mut().filter(|_| takes_page) {
+        if let Capacity::Slabs(bytes) = &mut member.capacity {
+            *bytes = (*bytes - PAGE_BYTES).max(PAGE_BYTES);
+        }
+    }
+    Ok(Forecast {
+        for_good: if left == members {
+            plain.for_good
+        } else {
+            model.level(&left)?
+        },
+        windows: model.windows(&Change::Copied(left))?,
+    })
 }
 
 fn summary(
@@ -197,7 +236,7 @@ fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementErr
     ))
 }
 
-fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&[Window]>) -> String {
+fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> String {
     let rates = forecast.windows.iter().map(|window| window.hit_rate);
     let worst = rates.fold(forecast.for_good, f64::min);
     let row = |when: [String; 2], hit_rate: f64, with_copies: Option<f64>| {
@@ -221,20 +260,20 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&[Window]>) -> Strin
         rows.push(row(
             when,
             window.hit_rate,
-            copied.map(|copied| copied[number].hit_rate),
+            copied.map(|copied| copied.windows[number].hit_rate),
         ));
     }
     let for_good = forecast.for_good;
     rows.push(row(
         ["for good".to_owned(), String::new()],
         for_good,
-        copied.map(|_| for_good),
+        copied.map(|copied| copied.for_good),
     ));
     format!("\n{}", table::lines(&rows))
 }
 
 /// The table of fleets with a server more or less, and with other memory. `~` marks a guess.
-fn other_fleets(fleet: &Fleet, model: &Model<'_>) -> Result<String, PlacementError> {
+fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<String, PlacementError> {
     let today = fleet.members.len();
     let counts: Vec<usize> = (today.saturating_sub(1).max(1)..=today + 1).collect();
     let mut rows = vec![vec!["memory".to_owned()]];
@@ -242,10 +281,7 @@ fn other_fleets(fleet: &Fleet, model: &Model<'_>) -> Result<String, PlacementErr
     rows[0].extend(counts.iter().map(servers));
     for (factor, name) in MEMORY {
         let cells = for_each(&counts, |count| {
-            let mut members = resized(fleet, factor);
-            let mut more = typical(fleet, "one more");
-            more.capacity = more.capacity.times(factor);
-            members.resize(*count, more);
+            let members = resized(&planned.with_count(fleet, *count), factor);
             let hit_rate = model.level(&members)?;
             let mark = model
                 .guess(memory(&members) / memory(&fleet.members))

@@ -229,6 +229,7 @@ impl Evidence {
             traffic,
             items,
             hit_rate: about.sum(|server| server.hits) / gets,
+            earlier_gets: about.servers.iter().map(|server| server.earlier_gets).sum(),
             filled: (2 * evicting < about.servers.len()).then_some(filled.min(1.0)),
         };
         let has_flash = about.servers.iter().any(|server| server.flash > 0.0);

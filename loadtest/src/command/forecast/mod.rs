@@ -116,3 +116,6 @@ fn answer(args: &ForecastArgs) -> Result<String, Exit> {
     };
     answer.map_err(|error| failed(error.to_string()))
 }
+
+#[cfg(test)]
+mod tests;

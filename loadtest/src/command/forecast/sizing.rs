@@ -93,6 +93,7 @@ pub(super) fn answer(
         memories,
         "Figures with ~ are",
     ));
+    warnings.extend(words::looped(&sizing.model, MEMORIES));
     Ok(out + &words::warnings(warnings))
 }
 
@@ -105,7 +106,7 @@ fn indented(rows: &[Vec<String>]) -> String {
 
 impl Sizing<'_> {
     fn hit_rate(&self, memory: f64) -> Result<f64, PlacementError> {
-        self.model.level(&resized(self.fleet, memory))
+        self.model.level(&resized(&self.fleet.members, memory))
     }
 
     fn mark(&self, memory: f64) -> &'static str {
@@ -343,8 +344,12 @@ impl Sizing<'_> {
                     capacity: Capacity::Bytes(member.capacity.amount()),
                     ..member
                 };
-                self.model
-                    .level(&resized(fleet, *memory).into_iter().map(node).collect::<Vec<_>>())
+                self.model.level(
+                    &resized(&fleet.members, *memory)
+                        .into_iter()
+                        .map(node)
+                        .collect::<Vec<_>>(),
+                )
             })?;
             // It fits more items into the memory, so it is a guess where a little more memory is.
             let (mark, rate) = (self.mark(1.1), percent(Some(rates[0])));

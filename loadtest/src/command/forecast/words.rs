@@ -43,13 +43,13 @@ pub(super) fn bar(share: f64, width: u32) -> String {
     "█".repeat(cells.count())
 }
 
-/// The fleet's servers with `memory` times their memory.
-pub(super) fn resized(fleet: &Fleet, memory: f64) -> Vec<Member> {
+/// The same servers with `memory` times their memory.
+pub(super) fn resized(members: &[Member], memory: f64) -> Vec<Member> {
     let resized = |member: &Member| Member {
         name: member.name.clone(),
         capacity: member.capacity.times(memory),
     };
-    fleet.members.iter().map(resized).collect()
+    members.iter().map(resized).collect()
 }
 
 /// Warns if the model does not reproduce today's hit rate.
@@ -76,6 +76,18 @@ pub(super) fn guessed(
          an item for about {} or more. To be sure, watch that long with --for and --requests.",
         seconds(fleet.traffic.seconds),
         seconds(shortest)
+    ))
+}
+
+/// Warns if clients loop over about as many keys as one of these multiples of the memory holds, or a few times more.
+pub(super) fn looped(model: &Model<'_>, memories: impl IntoIterator<Item = f64>) -> Option<String> {
+    let found = memories.into_iter().find_map(|memory| model.tight_loop(memory))?;
+    Some(format!(
+        "{:.0} % of the requests form a loop that repeats every {}. Its keys need about {} today's memory. With less, \
+         their hits depend on what the servers hold at the change, and the forecast can be far off.",
+        found.share * 100.0,
+        seconds(found.seconds),
+        factor(Some(found.memory))
     ))
 }
 

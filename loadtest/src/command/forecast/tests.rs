@@ -1,0 +1,90 @@
+//! Checks the answers for a made-up fleet.
+
+use cluster::HashKind;
+
+use super::change::{self, Planned};
+use super::evidence::Evidence;
+use super::sizing;
+use crate::command::observe::Contents;
+use crate::record::about::{About, Server};
+use crate::record::{Found, Seen};
+use crate::workload::seed::mix;
+use crate::workload::trace::{self, Op, Trace};
+
+/// Two memcacheds of different sizes that evict nothing. Clients read 2,000 keys of `user:`, and every tenth get is of
+/// a new key of `page:`.
+fn evidence() -> Evidence {
+    let (mut text, mut seen) = (trace::HEADER.to_owned(), Vec::new());
+    for get in 0..10_000 {
+        let (key, found, group) = match get % 10 {
+            0 => (10_000 + get, Found::Filled, 2),
+            _ => (mix(get) % 2_000, Found::Hit, 1),
+        };
+        trace::write_row(&mut text, get, &format!("{key:016x}"), 1_000, Op::Get, None);
+        seen.push(Seen { found, group });
+    }
+    let server = |name: &str, memory| Server {
+        name: name.to_owned(),
+        is_recorded: true,
+        memory,
+        used: 1.8e6,
+        items: 1_500.0,
+        gets: 5_000.0,
+        hits: 4_500.0,
+        ..Server::default()
+    };
+    Evidence {
+        about: About {
+            servers: vec![server("large", 6e6), server("small", 2e6)],
+            hash: Some(HashKind::Rendezvous),
+            keep: 1.0,
+        },
+        trace: Trace::of("recording", text.as_bytes()).unwrap(),
+        seen,
+        prefixes: vec!["user:".to_owned(), "page:".to_owned()],
+        warnings: Vec::new(),
+    }
+}
+
+/// The percentages in the first line that begins with `start`.
+fn percentages<'a>(answer: &'a str, start: &str) -> Vec<&'a str> {
+    let line = answer.lines().find(|line| line.trim_start().starts_with(start));
+    let words: Vec<&str> = line.expect(answer).split_whitespace().collect();
+    let before_sign = words.windows(2).filter(|pair| pair[1].starts_with('%'));
+    before_sign.map(|pair| pair[0].trim_start_matches('~')).collect()
+}
+
+fn fits_a_terminal(answer: &str) -> bool {
+    answer.lines().all(|line| line.chars().count() <= 80)
+}
+
+#[test]
+fn the_table_removes_the_same_server_as_the_headline() {
+    let mut evidence = evidence();
+    let fleet = evidence.fleet().unwrap();
+    let answer = change::answer(&evidence, &fleet, &Planned::Remove(0)).unwrap();
+    let [headline, table] = ["Without", "as now"].map(|start| percentages(&answer, start)[0]);
+    assert!(headline == table && fits_a_terminal(&answer), "{answer}");
+}
+
+#[test]
+fn each_prefix_has_its_share_of_the_memory_and_of_the_hits() {
+    let mut evidence = evidence();
+    let fleet = evidence.fleet().unwrap();
+    let contents = Contents {
+        prefixes: [
+            ("user:".to_owned(), (600.0, 600.0)),
+            ("page:".to_owned(), (400.0, 0.0)),
+        ]
+        .into(),
+        is_whole: true,
+    };
+    let answer = sizing::answer(&evidence, &fleet, &Ok(contents)).unwrap();
+    assert_eq!(
+        percentages(&answer, "user:"),
+        ["60.0", "100.0", "100.0"],
+        "{answer}"
+    );
+    assert_eq!(percentages(&answer, "page:"), ["40.0", "0.0", "0.0"], "{answer}");
+    assert!(fits_a_terminal(&answer), "{answer}");
+}
