@@ -1,4 +1,5 @@
-//! A router serves only what its record says, and a restart continues where the record stands.
+//! Tests that a router follows its saved record of a server change, and continues from that record after a
+//! restart.
 
 use std::{fs, path::Path};
 
@@ -11,6 +12,7 @@ use tests::{
     etcd::Etcd,
     eventually,
     fault::{FaultProxy, Side},
+    files,
     process::{Process, Program},
     scrape,
 };
@@ -18,7 +20,7 @@ use tests::{
 use crate::operator_mistakes::{PATIENCE, nodes, post, router, says, uses};
 use crate::rejoining_servers::{KEYS, list, read, write};
 
-/// The keys that [`write`] leaves with a value.
+/// The number of keys that still have a value after [`write`].
 const STORED: usize = KEYS - KEYS / 3;
 const AT_REST: &str = r#""phase":"steady""#;
 
@@ -52,13 +54,31 @@ fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
 }
 
 #[test]
+fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
+    let (servers, folder) = (nodes(4), TempDir::new().expect("a scratch folder"));
+    let state = state(&folder, "router");
+    let start = |count| router(&["--sharded", &server_list(&servers[..count]), "--state", &state]);
+    write(&mut Client::connect(start(3).addr()), "kept");
+    for names in [&["n0", "n1", "n2", "n3"][..], &["n0"], &["n0", "n1"]] {
+        let router = start(names.len());
+        uses(&router, names);
+        says(&router, AT_REST);
+        let hits = read(&mut Client::connect(router.addr()), "kept", "after the start");
+        assert_eq!(hits, STORED, "{names:?}");
+        // The last list brings a server back, whose items this router has stored itself.
+        says(&router, r#""notes":[]"#);
+    }
+}
+
+#[test]
 fn a_broken_connection_to_either_server_does_not_end_the_copying() {
     for broken in [0, 1] {
         let mut servers = nodes(2);
         let links = [0, 1].map(|at| FaultProxy::start(servers[at].addr()));
         let router = router(&["--sharded", &format!("old={}", links[0].addr())]);
         write(&mut Client::connect(router.addr()), "kept");
-        // More than any probe gets, and less than the replies of a copy.
+        // Cut the link after 4,000 bytes of replies. No health probe gets that many, so the cut happens while
+        // keys are being copied.
         links[broken].cut_after(Side::Server, 4000);
         post(&router, &format!(r#""new={}""#, links[1].addr()), "");
         uses(&router, &["new"]);
@@ -152,10 +172,8 @@ fn servers_that_all_return_at_new_addresses_need_no_confirmation() {
 
 fn give(file: &Path, servers: &[Process], route: &Value) {
     let servers: Vec<String> = server_list(servers).split(',').map(str::to_owned).collect();
-    let fresh = file.with_extension("new");
     let config = json!({"pools": {"main": {"servers": servers}}, "route": route});
-    fs::write(&fresh, config.to_string()).expect("the file is written");
-    fs::rename(fresh, file).expect("the file is put in place");
+    files::replace(file, config.to_string());
 }
 
 #[test]
@@ -201,7 +219,7 @@ fn routes_that_move_keys_wait_until_all_routers_have_them() {
     }
 }
 
-/// A copy of a state folder that `tests/stored/router/README.md` describes.
+/// Copies one of the saved state folders that `tests/stored/router/README.md` describes.
 fn stored(name: &str) -> TempDir {
     let folder = TempDir::new().expect("a scratch folder");
     let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -240,7 +258,7 @@ fn changes_that_earlier_processes_have_stored_continue() {
     ] {
         let folder = stored(name);
         let router = router(&[args, &["--state", &folder.path().display().to_string()]].concat());
-        // The servers do not run, so the copies do not end.
+        // The servers in the saved state are not running, so the router stays in the phase that copies keys.
         says(&router, r#""copied""#);
         let change = crate::operator_mistakes::change(&router);
         for pool in pools {

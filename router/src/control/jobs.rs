@@ -1,4 +1,4 @@
-//! Probes and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
+//! Probes, watches and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
 
 use std::io;
 use std::sync::Arc;
@@ -6,12 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use control::Outcome;
+use coordination::contents::Run;
 use invalidation::{Pace, Rings, SweepOrder, Swept};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
-use servers::proxy::{self, ServerKind};
+use servers::plain::connection;
 use servers::server::Server;
 use servers::tls::Tls;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::doubts::Doubt;
@@ -20,28 +21,98 @@ use crate::shared::Shared;
 
 /// Minimum timeout for probing a server, in addition to the connect timeout.
 const PROBE_MIN: Duration = Duration::from_secs(1);
+/// How often a server with copies is asked whether it has restarted or was flushed.
+const WATCH_TICK: Duration = Duration::from_millis(500);
+/// How long a server that did not answer, or a proxy, is left alone.
+const SILENT_TICK: Duration = Duration::from_secs(1);
+const PROXY_TICK: Duration = Duration::from_secs(60);
+/// A server with at most this many items may have only those that routers store for themselves.
+const ROUTERS_ITEMS_MAX: u64 = 4;
 
-pub(super) async fn probe(server: &Server, tls: &Tls) -> Outcome {
+pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
     let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
-    let probed = timeout(patience, count_items(server, tls)).await;
+    let probed = timeout(patience, count_items(shared, server)).await;
     probed
         .map_err(io::Error::from)
         .flatten()
         .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
 }
 
-async fn count_items(server: &Server, tls: &Tls) -> io::Result<Outcome> {
-    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
+    let tls = &shared.settings.tls;
+    if shared.invalidations.is_proxy(server).await? {
         return Ok(Outcome::Proxy);
     }
     let stats = open(server, tls).await?.stats().await?;
     let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
     let mut count = number("curr_items").unwrap_or(0);
+    if (1..=ROUTERS_ITEMS_MAX).contains(&count) {
+        match has_items_of_clients(server, tls).await {
+            Ok(false) => count = 0,
+            Err(InspectError::Unreachable(error)) => return Err(error),
+            Ok(true) | Err(InspectError::Refused(_)) => {}
+        }
+    }
     if count > 0 {
         count -= u64::from(other_routers::has_record(server, tls).await?);
     }
     let are_saved = number("contents_restored") == Some(1);
     Ok(Outcome::Items { count, are_saved })
+}
+
+/// Whether the server has other items than those in which routers keep their own state.
+async fn has_items_of_clients(server: &Server, tls: &Tls) -> Result<bool, InspectError> {
+    let mut list = KeyList::begin(open(server, tls).await?).await?;
+    while let Some(line) = list.next().await? {
+        if listed_key(&line).is_some_and(|key| !invalidation::is_routers_item(&key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Polls a server until the outcome differs from the `last` one.
+pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome>) -> Outcome {
+    match &last {
+        Some(Outcome::Proxy) => sleep(PROXY_TICK).await,
+        Some(Outcome::Failed(_)) => sleep(SILENT_TICK).await,
+        _ => {}
+    }
+    let patience = server.server_timeout.max(PROBE_MIN);
+    let poll = async {
+        if timeout(
+            server.connect_timeout + patience,
+            shared.invalidations.is_proxy(server),
+        )
+        .await??
+        {
+            return Ok(Outcome::Proxy);
+        }
+        let mut connection = connection(server, &shared.settings.tls, patience).await?;
+        loop {
+            let stats = connection.stats().await?;
+            let text = |name: &str| stats.get(name).map_or("", String::as_str);
+            let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
+            let run = match text("contents_id") {
+                "" => Run {
+                    id: text("pid").to_owned(),
+                    started: number("time").saturating_sub(number("uptime")),
+                    flushes: number("cmd_flush"),
+                },
+                id => Run {
+                    id: format!("{id}/{}", text("contents_generation")),
+                    started: 0,
+                    flushes: number("cmd_flush"),
+                },
+            };
+            if !matches!(&last, Some(Outcome::Runs(known)) if known.is_same(&run)) {
+                return io::Result::Ok(Outcome::Runs(run));
+            }
+            sleep(WATCH_TICK).await;
+        }
+    };
+    poll.await
+        .unwrap_or_else(|error| Outcome::Failed(error.to_string()))
 }
 
 /// Deletes the possibly stale keys that `doubt` describes from the server.
@@ -102,7 +173,7 @@ pub(super) async fn expect_its_own(shared: &Shared, server: &Server, doubt: &Dou
 /// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
 async fn survey(shared: &Shared, server: &Server, doubt: &Doubt) -> Result<(u64, u64), InspectError> {
     let tls = &shared.settings.tls;
-    if proxy::kind(server, tls).await? == ServerKind::Proxy {
+    if shared.invalidations.is_proxy(server).await? {
         return Ok((0, 0));
     }
     let mut list = KeyList::begin(open(server, tls).await?).await?;

@@ -6,8 +6,11 @@
 mod history;
 mod plan;
 
+mod copies;
+
 mod cache_server;
 mod coordinator;
+mod scenes;
 
 mod router;
 mod rules;

@@ -29,6 +29,15 @@ impl ServerConnection {
     /// The next time at which [`ServerConnection::on_time`] must be called.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
+        let timeout = self.next_timeout();
+        match self.next_attempt_late {
+            Some(late) if !self.flight.is_empty() => Some(timeout.map_or(late, |timeout| timeout.min(late))),
+            _ => timeout,
+        }
+    }
+
+    #[inline]
+    fn next_timeout(&self) -> Option<Micros> {
         match &self.link {
             ConnectionState::Connecting(_, by) | ConnectionState::Greeting(_, by) => {
                 Some(self.next_late().map_or(*by, |late| late.min(*by)))
@@ -44,6 +53,7 @@ impl ServerConnection {
 
     /// Handles the timeouts that are due at `now`.
     pub(crate) fn on_time(&mut self, now: Micros) {
+        self.pass_over(now);
         match &self.link {
             ConnectionState::Idle => {}
             ConnectionState::Connecting(_, by) => {
@@ -51,8 +61,8 @@ impl ServerConnection {
                     debug!(server = %self.destination.name, "connect timed out");
                     self.connect_failed(now);
                 } else {
-                    // Expire queued requests without counting a failure, because the connect has its own
-                    // timeout.
+                    // Fail the queued requests that have timed out, but do not count that against the
+                    // server's health. The connect has its own timeout.
                     self.expire(now);
                 }
             }

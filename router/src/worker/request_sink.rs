@@ -18,11 +18,11 @@ use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
 use crate::shared::Shared;
 use crate::upstream::{Entry, PendingRequest, Received, ServerConnection};
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, MultigetId, ReplyTo, ServerId, TaskId};
+use crate::wire::ids::{Attempt, ClientId, MultigetId, PoolId, ReplyTo, ServerId, TaskId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
-/// Maximum reads from one server per turn, for fairness.
+/// Maximum reads from one server in one event loop iteration, so that other connections are not starved.
 const READS_PER_TURN: usize = 16;
 
 impl RequestSink for Core {
@@ -59,6 +59,10 @@ impl RequestSink for Core {
             self.write_failed(server, (request.op, to), refusal.0);
             return Err(refusal);
         }
+        let attempt = self.calls.worker.attempt.get();
+        if attempt.patience_ms > 0 && upstream.is_late() {
+            return Err((UpstreamError::Late, upstream.destination.get_errors));
+        }
         if let Some(batch) = self.batch
             && request.shares_a_line()
         {
@@ -87,12 +91,13 @@ impl RequestSink for Core {
             expect: request.expect,
             quiet,
             watcher: self.calls.worker.watcher.get(),
+            attempt,
             keys: 1,
         };
         upstream.commit(asked, self.now);
         self.writing = None;
         self.crowding
-            .queued(upstream.out().len(), matches!(to, ReplyTo::Nobody));
+            .queued(upstream.out().len(), matches!(to, ReplyTo::Discard));
         if !upstream.dirty {
             upstream.dirty = true;
             self.dirty_servers.push(server);
@@ -105,8 +110,12 @@ impl RequestSink for Core {
             ReplyTo::Client { id, seq } => self.sessions.answer_client((id, seq), target, reply),
             ReplyTo::Frame(id) => self.sessions.answer_frame(id, target, reply),
             ReplyTo::Key { id, key } => self.sessions.answer_key(id, key, reply),
-            ReplyTo::Nobody => self.sessions.count_discarded_reply(target, reply),
-            ReplyTo::Line { .. } | ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => {}
+            ReplyTo::Discard => self.sessions.count_discarded_reply(target, reply),
+            ReplyTo::Line { .. }
+            | ReplyTo::Task { .. }
+            | ReplyTo::Call(_)
+            | ReplyTo::Superseded
+            | ReplyTo::Probe => {}
         }
     }
 
@@ -127,8 +136,8 @@ impl RequestSink for Core {
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => {
                 self.sessions.multigets.get(id).map(|retrieval| retrieval.client)
             }
-            ReplyTo::Nobody => self.serving,
-            ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Probe => None,
+            ReplyTo::Discard => self.serving,
+            ReplyTo::Task { .. } | ReplyTo::Call(_) | ReplyTo::Superseded | ReplyTo::Probe => None,
         }
     }
 
@@ -148,13 +157,18 @@ impl RequestSink for Core {
                 }
             }
             ReplyTo::Key { id, .. } | ReplyTo::Line { id, .. } => self.abandon_retrieval(id),
-            ReplyTo::Call(_) | ReplyTo::Task { .. } | ReplyTo::Nobody | ReplyTo::Probe => {}
+            ReplyTo::Call(_)
+            | ReplyTo::Task { .. }
+            | ReplyTo::Discard
+            | ReplyTo::Superseded
+            | ReplyTo::Probe => {}
         }
     }
 
     fn task_began(&mut self, id: TaskId, to: ReplyTo, request: &Rc<OwnedRequest>) {
-        // Track every request except classic gets. A meta read may wait for the server's `version` reply, and
-        // the client's later delete must not overtake it.
+        // Make the client's later requests for this key wait for this one, unless it is a classic get. Meta
+        // reads count too: one may wait for the server's `version` reply, and the client's later delete must
+        // not overtake it.
         if request.op.is_get() && request.expect == ReplyFormat::Retrieval {
             return;
         }
@@ -232,7 +246,7 @@ impl Core {
             _ if op.may_land_late() && error.may_have_been_done() => Entries::LateWrites,
             _ => return,
         };
-        if !matches!(self.calls.origin(to), ReplyTo::Nobody) {
+        if !matches!(self.calls.origin(to), ReplyTo::Discard) {
             self.withhold(self.client(to), server, entries);
         }
     }
@@ -289,7 +303,7 @@ impl Core {
     /// Delivers the replies in `input`. Returns the bytes consumed and the bytes still needed for the next
     /// reply, or `None` if the connection was closed. A panic affects only the recipient of that reply.
     fn deliver_replies(&mut self, id: ServerId, input: &[u8]) -> Option<(usize, usize)> {
-        let (mut used, mut to) = (0, ReplyTo::Nobody);
+        let (mut used, mut to) = (0, ReplyTo::Discard);
         loop {
             let before = used;
             match self.contain(|core| core.deal_out_from(id, input, (&mut used, &mut to))) {
@@ -327,11 +341,12 @@ impl Core {
                         is_missed =
                             entry.tag.op == Op::Delete && self.shared.invalidations.stand_for_deletes();
                         if !is_missed {
-                            // Queue a pending delete too, but return the server's own error to the client.
+                            // The server refused the write, so queue a pending delete of its key. The client
+                            // still gets the server's own error.
                             self.shared.invalidations.miss(&upstream.destination, key);
                         }
                     }
-                    if matches!(to, ReplyTo::Nobody) && !given_up && !is_missed {
+                    if matches!(to, ReplyTo::Discard) && !given_up && !is_missed {
                         self.crowding.silent_ended();
                     }
                     let gets = upstream.destination.get_errors;
@@ -340,9 +355,11 @@ impl Core {
                         upstream.one_reply_done().1
                     } else if upstream.has_watched_keys() {
                         let (values, keys) = (upstream.take_values(), upstream.take_watched());
-                        if !given_up {
+                        if !given_up && !self.attempt_replied((id, entry.tag), (kind, body), (&keys, &values))
+                        {
                             let is_line = matches!(entry.tag.to, ReplyTo::Line { .. });
-                            let shown = upstream.shown(entry.tag.expect, body).filter(|_| !is_line);
+                            let upstream = self.servers.get(id).filter(|_| !is_line);
+                            let shown = upstream.and_then(|upstream| upstream.shown(entry.tag.expect, body));
                             let reply = shown.as_ref().map_or((kind, body), |(kind, body)| (*kind, body));
                             self.watched_replied(&entry, reply, &values, (&keys, gets));
                         }
@@ -379,20 +396,50 @@ impl Core {
         Some((*used, 0))
     }
 
+    /// Handles the reply to an attempt whose route takes the missing keys. Returns false for any other request, and
+    /// for a single key that was found.
+    #[inline]
+    fn attempt_replied(
+        &mut self,
+        (server, asked): (ServerId, PendingRequest),
+        (kind, body): (Kind, &[u8]),
+        (keys, values): (&[u8], &[ValueAt]),
+    ) -> bool {
+        if asked.attempt.pool == PoolId::NONE {
+            return false;
+        }
+        let is_answer = matches!(kind, Kind::Hit | Kind::Miss);
+        let (kind, bytes) = match is_answer {
+            true => (Kind::Miss, protocol::encode::response::END),
+            false => (kind, body),
+        };
+        let is_whole = values.len() == usize::from(asked.keys);
+        let is_taken = !is_whole
+            && self.try_elsewhere((server, asked), (keys, values), ReplyRef::Encoded { kind, bytes });
+        match asked.to {
+            ReplyTo::Line { id, part } if is_answer || is_taken => {
+                self.line_replied((id, part), (Kind::Hit, body), values, (&[], FailureReply::Miss));
+                true
+            }
+            _ => is_taken,
+        }
+    }
+
     /// Delivers one reply. `hits` is the number of values in it.
     #[inline]
     fn replied(&mut self, entry: &Entry, (kind, body): (Kind, &[u8]), hits: usize) {
-        if hits > 1 {
-            // This is a multiget whose keys all went to one server.
+        if hits > 1 && !matches!(entry.tag.to, ReplyTo::Superseded) {
+            // Several hits in one reply mean a multiget whose keys all went to one server. Count the hits
+            // after the first here.
             self.sessions.counters.get_hits.add(hits as u64 - 1);
             self.sessions.usual_value.learn(body.len() / hits);
         }
-        let reply = ReplyRef::Said { kind, bytes: body };
+        let reply = ReplyRef::Encoded { kind, bytes: body };
         walk::deliver(self, &target(entry, &[]), reply);
     }
 
-    /// Delivers a reply for watched keys. The watching handle is notified of the misses and may make the
-    /// client wait.
+    /// Delivers the reply to a get whose misses a route handle watches. That handle is notified of the
+    /// misses, and may make the client wait.
     fn watched_replied(
         &mut self,
         entry: &Entry,
@@ -416,8 +463,8 @@ impl Core {
         self.replied(entry, (kind, body), values.len());
     }
 
-    /// Notifies the watching handle of the missing keys. Returns true if the client must wait. `to` then gets
-    /// its reply later, from a task for the first missing key.
+    /// Reports the missing keys to the route handle that watches for misses. Returns true if the handle makes
+    /// the client wait. The recipient `to` then gets its reply later, from a task for the first missing key.
     fn is_held_back(&mut self, missing: &[&[u8]], asked: PendingRequest, to: ReplyTo) -> bool {
         let (Some(handle), Some(first)) = (self.calls.worker.watching(asked.watcher), missing.first()) else {
             return false;
@@ -436,8 +483,8 @@ impl Core {
         true
     }
 
-    /// Notifies the watching handle of a multiget's misses once all keys have replies. The client may then
-    /// have to wait.
+    /// Reports a multiget's misses to the route handle that watches for them, once all keys have replies. The
+    /// handle may then make the client wait.
     fn end_gather(&mut self, id: MultigetId) {
         let retrieval = self.sessions.multigets.get_mut(id);
         let Some((missing, retrieval)) =
@@ -446,15 +493,17 @@ impl Core {
             return;
         };
         let asked = PendingRequest {
-            to: ReplyTo::Nobody,
+            to: ReplyTo::Discard,
             op: retrieval.op,
             expect: ReplyFormat::Retrieval,
             quiet: false,
             watcher: retrieval.watcher,
+            attempt: Attempt::NONE,
             keys: 0,
         };
         let Some(key) = missing.first() else { return };
-        // Do this before starting the task, which may reply immediately.
+        // Make the multiget expect one more reply before the task for the missing key starts, because that
+        // task may reply immediately.
         retrieval.wait_again();
         let keys: Vec<&[u8]> = missing.keys().collect();
         if !self.is_held_back(&keys, asked, ReplyTo::Key { id, key })
@@ -501,17 +550,17 @@ impl Core {
         let mut whole = Vec::new();
         for (place, call) in calls {
             let reply = if !is_answer {
-                ReplyRef::Said { kind, bytes: body }
+                ReplyRef::Encoded { kind, bytes: body }
             } else if let Some(value) = values.iter().find(|value| value.key == place) {
                 whole.clear();
                 whole.extend_from_slice(&body[value.range()]);
                 whole.extend_from_slice(protocol::encode::response::END);
-                ReplyRef::Said {
+                ReplyRef::Encoded {
                     kind: Kind::Hit,
                     bytes: &whole,
                 }
             } else {
-                ReplyRef::Said {
+                ReplyRef::Encoded {
                     kind: Kind::Miss,
                     bytes: protocol::encode::response::END,
                 }
@@ -545,19 +594,26 @@ impl Core {
         let server = Arc::clone(&upstream.destination);
         let gets = server.get_errors;
         let mut failures = failures.iter();
-        let at_hand = Cell::new(ReplyTo::Nobody);
+        let at_hand = Cell::new(ReplyTo::Discard);
         let mut notify = |core: &mut Self| {
             for (entry, error, note) in failures.by_ref() {
                 let to = entry.tag.to;
                 at_hand.set(to);
-                if let ReplyTo::Nobody = to {
+                if let ReplyTo::Discard = to {
                     core.crowding.silent_ended();
                 }
                 if entry.tag.op.leaves_old(error.may_have_been_done()) {
                     core.shared.invalidations.miss(&server, note);
                     core.write_failed(id, (entry.tag.op, to), error);
                 }
-                if let ReplyTo::Line { id, part } = to {
+                let failure = ReplyRef::Failed { error, gets };
+                if entry.tag.attempt.pool != PoolId::NONE
+                    && core.try_elsewhere((id, entry.tag), (note, &[]), failure)
+                {
+                    if let ReplyTo::Line { id, part } = to {
+                        core.line_replied((id, part), (Kind::Miss, &[]), &[], (&[], gets));
+                    }
+                } else if let ReplyTo::Line { id, part } = to {
                     core.line_failed((id, part), (error, gets));
                 } else {
                     let gets = match entry.tag.op {
@@ -573,8 +629,8 @@ impl Core {
         }
     }
 
-    /// Handles a failed line of a multiget. Keys with waiting handles go back to those handles. The others
-    /// become misses or fail the multiget.
+    /// Handles the failure of one server's part of a multiget. If a route handle waits for a key's reply, it
+    /// gets the failure. The other keys become misses or fail the multiget.
     fn line_failed(&mut self, (id, part): (MultigetId, u32), (error, gets): (UpstreamError, FailureReply)) {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
@@ -633,7 +689,7 @@ impl Core {
                         (true, ReplyFormat::MetaSet) => (Kind::NotStored, [b"NS", echo, b"\r\n"].concat()),
                         (true, _) => (Kind::NotStored, protocol::encode::response::NOT_STORED.to_vec()),
                     };
-                    self.answer(&target, ReplyRef::Said { kind, bytes: &line });
+                    self.answer(&target, ReplyRef::Encoded { kind, bytes: &line });
                 }
                 Waiter::Client { to, quiet } => {
                     let target = ReplyTarget {
@@ -647,7 +703,7 @@ impl Core {
                         true => (Kind::NotFound, protocol::encode::response::NOT_FOUND),
                         false => (Kind::ServerError, UpstreamError::NotSpooled.line()),
                     };
-                    self.answer(&target, ReplyRef::Said { kind, bytes });
+                    self.answer(&target, ReplyRef::Encoded { kind, bytes });
                 }
             }
         }

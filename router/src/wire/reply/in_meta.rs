@@ -1,7 +1,7 @@
 //! Converts the reply to a classic command into a meta reply.
 
 use bytes::BytesMut;
-use protocol::encode::meta as encode;
+use protocol::encode::{meta as encode, response as lines};
 use protocol::meta::Code;
 use protocol::{Response, responses};
 
@@ -9,10 +9,26 @@ use super::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, ReplyFormat};
 
 impl Reply {
-    /// Converts this reply to the [classic form](OwnedRequest::in_classic) of `original` into a meta reply.
-    /// If the classic reply has no cas unique, 0 is returned, as by a memcached with cas uniques disabled.
+    /// The reply of this kind to a store, delete, `incr` or `touch`, in the request's own protocol.
+    pub(crate) fn plain(kind: Kind, request: &OwnedRequest) -> Self {
+        let line = match kind {
+            Kind::Stored => lines::STORED,
+            Kind::NotStored => lines::NOT_STORED,
+            Kind::Exists => lines::EXISTS,
+            Kind::Deleted => lines::DELETED,
+            _ => lines::NOT_FOUND,
+        };
+        match request.expect.is_meta() {
+            true => Self::said(kind, line).in_meta(request),
+            false => Self::said(kind, line),
+        }
+    }
+
+    /// Converts a classic reply into the meta reply to `original`, a meta request that was [sent as a classic
+    /// command](OwnedRequest::in_classic). A missing cas unique becomes 0, as from a memcached with cas
+    /// uniques disabled.
     pub(crate) fn in_meta(self, original: &OwnedRequest) -> Self {
-        let Self::Said { kind, bytes } = &self else {
+        let Self::Encoded { kind, bytes } = &self else {
             return self;
         };
         let response = responses(bytes).next();
@@ -73,7 +89,7 @@ impl Reply {
             Some(data) => encode::end_with_data(&mut out, data),
             None => encode::end(&mut out),
         }
-        Self::Said {
+        Self::Encoded {
             kind: *kind,
             bytes: out.freeze(),
         }
@@ -117,7 +133,7 @@ mod tests {
             ),
         ] {
             let bytes = classic.replace('~', "\r\n").into();
-            let reply = Reply::Said { kind, bytes }.in_meta(&OwnedRequest::spelled(asked));
+            let reply = Reply::Encoded { kind, bytes }.in_meta(&OwnedRequest::spelled(asked));
             let line = String::from_utf8_lossy(reply.bytes().expect("said")).replace("\r\n", "~");
             assert_eq!(line, returned, "{asked}");
         }

@@ -80,7 +80,8 @@ impl Dialect {
         };
         match request.expect {
             ReplyFormat::MetaGet => request.asks_for_flags(),
-            ReplyFormat::MetaDebug | ReplyFormat::MetaPeek => false,
+            ReplyFormat::MetaDebug => false,
+            ReplyFormat::MetaPeek => request.is_inspection(),
             ReplyFormat::MetaSet => claims == Claims::Hold || !request.is_claim(),
             _ => true,
         }
@@ -214,7 +215,7 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
     {
         reply = cx.ask(direct, &Rc::new(first)).await;
         if reply.kind() == Kind::Stored {
-            reply = Reply::Said {
+            reply = Reply::Encoded {
                 kind: Kind::Number,
                 bytes: format!("{number}\r\n").into(),
             };
@@ -244,7 +245,7 @@ async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> R
 async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if reply.has_won_stale_item()
-        && let Some(look) = request.look()
+        && let Some(look) = request.read_metadata()
         && let item = cx.ask(direct, &Rc::new(look)).await
         && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
     {
@@ -266,7 +267,7 @@ async fn peek(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> 
 async fn debug(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let reply = cx.ask(direct, request).await;
     if let Some((_, 0..=CLAIM_MAX)) = reply.inspected()
-        && let Some(look) = request.look()
+        && let Some(look) = request.read_metadata()
         && peek(direct, &Rc::new(look), cx).await.is_claim()
     {
         return Reply::nothing(request);
