@@ -240,14 +240,9 @@ impl<'a> Model<'a> {
             }
         };
         let sample = Sample::of(kept / fleet.traffic.share.keys);
-        let rounds = model.learning(model.reach, sample) + model.measured(sample);
+        let rounds = model.age(model.reach, sample) + model.measured(sample);
         model.stream = model.stream_of(sample, rounds);
-        // Young servers have not learned yet, so they are compared with a simulation of the same age.
-        let age = fleet
-            .earlier_gets
-            .map_or(f64::INFINITY, |gets| gets / model.gets_per_round());
-        let age = age.clamp(model.youngest(sample), model.learning(1.0, sample));
-        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members, age)?;
+        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members)?;
         Ok(model)
     }
 
@@ -293,26 +288,24 @@ impl<'a> Model<'a> {
         (time / length).min(most).ceil().max(1.0)
     }
 
-    /// The rounds after which `memory` times the fleet's memory has its steady hit rate.
-    fn learning(&self, memory: f64, sample: Sample) -> f64 {
+    /// The rounds after which `memory` times the fleet's memory has learned as much as the fleet has today. A young
+    /// fleet must not be compared with an old one, which hits more with the same memory.
+    fn age(&self, memory: f64, sample: Sample) -> f64 {
         let (warm, length) = (self.warm_up(memory, sample), self.fleet.traffic.length());
+        if self.fleet.filled.is_some_and(|filled| memory >= filled) {
+            return warm;
+        }
+        let retention = self.retention(memory) / length;
         let most = LEARNING_REQUESTS_MAX / (length * sample.multiple());
-        match self.fleet.filled {
-            Some(filled) if memory >= filled => warm,
-            _ => (LEARNED * self.retention(memory) / length)
-                .min(most)
-                .ceil()
-                .max(warm),
-        }
-    }
-
-    /// The fewest rounds that the fleet can have run. Its items may be older than its counters.
-    fn youngest(&self, sample: Sample) -> f64 {
-        let warm = self.warm_up(1.0, sample);
-        match self.fleet.filled {
-            Some(_) => warm,
-            None => warm.min(FILLED * self.retention(1.0) / self.fleet.traffic.length()),
-        }
+        let learned = (LEARNED * retention).min(most).ceil().max(warm);
+        let (Some(gets), None) = (self.fleet.earlier_gets, self.fleet.filled) else {
+            return learned;
+        };
+        let slower = (self.retention(memory) / self.retention(1.0)).max(1.0);
+        // The items may be older than the counters.
+        (gets / self.gets_per_round() * slower)
+            .max(FILLED * retention)
+            .min(learned)
     }
 
     /// The rounds over which a steady hit rate is measured.
@@ -341,8 +334,7 @@ impl<'a> Model<'a> {
         self.fleet.traffic.gets_per_second() * self.fleet.traffic.seconds
     }
 
-    /// The hit rate of servers that started empty `age` rounds before.
-    fn simulated_level(&self, members: &[Member], age: f64) -> Result<f64, PlacementError> {
+    fn simulated_level(&self, members: &[Member]) -> Result<f64, PlacementError> {
         let (fleet, stream) = (self.fleet, &self.stream);
         // Servers that would be too small are simulated as one.
         let is_small = |member: &Member| {
@@ -367,7 +359,8 @@ impl<'a> Model<'a> {
         let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated)?;
         // All simulations measure the same rounds, so that their difference has little noise.
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
-        simulation.skip_to((end - measured - age).max(0.0));
+        let memory = (total(members) / total(&fleet.members)).min(self.reach);
+        simulation.skip_to((end - measured - self.age(memory, stream.sample)).max(0.0));
         simulation.run_until(end - measured);
         Ok(1.0 - simulation.run_until(end) / (measured * self.gets_per_round()))
     }
@@ -377,9 +370,7 @@ impl<'a> Model<'a> {
         if members == self.fleet.members {
             return Ok(self.fleet.hit_rate);
         }
-        let memory = (total(members) / total(&self.fleet.members)).min(self.reach);
-        let age = self.learning(memory, self.stream.sample);
-        Ok((self.simulated_level(members, age)? + self.missing).clamp(0.0, 1.0))
+        Ok((self.simulated_level(members)? + self.missing).clamp(0.0, 1.0))
     }
 
     /// Whether the hit rate with `memory` times the fleet's memory depends on gaps that were not recorded.
@@ -428,11 +419,11 @@ impl<'a> Model<'a> {
     pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
         let fleet = self.fleet;
         let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);
-        let (begin, gets) = (self.warm_up(1.0, sample), self.gets_per_round());
+        let (begin, gets) = (self.age(1.0, sample), self.gets_per_round());
         let unit = (fleet.items / 12.0).max(UNIT_GETS_MIN);
         let ends = WINDOWS.map(|units| units * unit).into_iter();
         let ends: Vec<f64> = ends
-            .filter(|end| *end <= (begin * gets).max(2.0 * unit))
+            .filter(|end| *end <= (self.warm_up(1.0, sample) * gets).max(2.0 * unit))
             .collect();
         let misses = |stream: &Stream, change: Option<&Change>| {
             let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members)?;

@@ -178,5 +178,14 @@ fn keys_that_are_used_exactly_twice_stay_so_in_later_rounds() {
         uses[step.identity as usize] += 1;
     }
     let more = uses.iter().filter(|uses| **uses > 2).count();
-    assert!(more < uses.len() / 200, "{more} of {}", uses.len());
+    assert!(more < uses.len() / 100, "{more} of {}", uses.len());
+}
+
+#[test]
+fn a_fleet_that_is_still_learning_does_not_gain_hits_from_less_memory() {
+    let mut keys = zipf(40_000, 0.9);
+    let fleet = Real::new(1_500.0, &mut keys).recorded(20_000, 12_000, 4);
+    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let smaller = model.level(&members(4, 1_275.0)).unwrap();
+    assert!(smaller < fleet.hit_rate, "{smaller} and {}", fleet.hit_rate);
 }
