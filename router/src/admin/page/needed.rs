@@ -25,8 +25,8 @@ const ESTIMATES: usize = 9;
 const SHORTAGE: f64 = 2.0;
 /// Halvings of the range in the search for the fewest servers.
 const SEARCH_STEPS: u32 = 16;
-/// A need that exceeds a whole number of servers by less than this is rounded down.
-const ROUNDING: f64 = 0.01;
+/// The need is multiplied by this, for the traffic that comes until an autoscaler has reacted.
+const RESERVE: f64 = 1.02;
 
 /// The result of one round of estimates.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -158,11 +158,7 @@ impl Needed {
         let mut needs: Vec<f64> = needs.collect();
         needs.sort_unstable_by(f64::total_cmp);
         let median = needs[needs.len().checked_sub(1)? / 2];
-        Some(
-            ((median - ROUNDING).ceil() as u32)
-                .min(REFERENCE * servers)
-                .max(1),
-        )
+        Some(((median * RESERVE).ceil() as u32).min(REFERENCE * servers).max(1))
     }
 
     pub(super) fn servers(&self) -> Option<u32> {
@@ -230,7 +226,7 @@ mod tests {
     fn the_misses_of_a_change_do_not_cause_the_next_change() {
         let mut needed = steady();
         let shortage = Need {
-            servers: 9.0,
+            servers: 8.5,
             is_shortage: true,
         };
         for (now, published) in [(330, 4), (390, 4), (420, 9)] {
@@ -268,9 +264,9 @@ mod tests {
         let mut needed = Needed::default();
         for (now, fewest, published) in [
             (0, None, None),
-            (30, Some(2.0), Some(4)),
-            (600, Some(2.0), Some(4)),
-            (630, Some(2.0), Some(2)),
+            (30, Some(1.5), Some(4)),
+            (600, Some(1.5), Some(4)),
+            (630, Some(1.5), Some(2)),
             (660, None, Some(2)),
             (960, None, None),
         ] {
