@@ -50,6 +50,9 @@ impl<'a> Expectations<'a> {
 /// Rewrites `81.8 % > 90.0 %` as measured and expected values, so that a failed threshold does not read as a
 /// false claim.
 fn measured(detail: &str) -> String {
+    if let Some((why, comparison)) = detail.split_once(": ") {
+        return format!("{why}: {}", measured(comparison));
+    }
     let comparison = |text: &str| {
         let operators = [
             (" < ", "below "),
@@ -78,6 +81,10 @@ mod tests {
         assert_eq!(
             measured("81.8 % > 90.0 %"),
             "measured 81.8 %, expected above 90.0 %"
+        );
+        assert_eq!(
+            measured("too busy: 3 < 1"),
+            "too busy: measured 3, expected below 1"
         );
         assert_eq!(measured("3 == 0"), "measured 3, expected 0");
         assert_eq!(measured("not measured: Hit rate"), "not measured: Hit rate");
