@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use cluster::{HashKind, Placement, PlacementError, Server, Topology, hashed_part};
+use cluster::{HashKind, Owners, Placement, PlacementError, Server, Topology, hashed_part};
 
-use crate::scenario::{ClusterSpec, Nodes, OnNodeDown, name_of};
+use crate::scenario::{ClusterSpec, Nodes, OnNodeDown, name_of, zone_name};
 use crate::workload::keyspace::KeySpace;
 
 /// Maximum number of nodes tried for a key during failover, including the key's owner.
@@ -30,7 +30,26 @@ pub struct Fleet {
     /// The old pool, which serves the misses of the current pool during warm-up.
     pub behind: Vec<usize>,
     pub replicated: bool,
+    pub copies: usize,
+    pub zones: usize,
     pub on_node_down: OnNodeDown,
+}
+
+/// The nodes that hold each key in a pool with copies.
+#[derive(Debug)]
+pub struct Holders {
+    copies: usize,
+    /// `copies` nodes for each key, or for all keys together if they have the same.
+    nodes: Vec<u16>,
+}
+
+impl Holders {
+    pub fn of(&self, key: u32) -> impl Iterator<Item = usize> {
+        let first = key as usize * self.copies % self.nodes.len();
+        self.nodes[first..first + self.copies]
+            .iter()
+            .map(|node| usize::from(*node))
+    }
 }
 
 impl Fleet {
@@ -56,6 +75,8 @@ impl Fleet {
             hash: spec.hash,
             behind: Vec::new(),
             replicated: spec.replicated,
+            copies: usize::try_from(spec.copies).unwrap_or(1),
+            zones: usize::try_from(spec.zones).unwrap_or(1),
             on_node_down: spec.on_node_down,
         }
     }
@@ -79,6 +100,52 @@ impl Fleet {
             .collect()
     }
 
+    /// The pool's members, if several of them hold each key.
+    #[must_use]
+    pub fn replicas(&self) -> Option<Vec<usize>> {
+        (self.replicated || self.copies > 1).then(|| self.members())
+    }
+
+    #[must_use]
+    pub fn zone(&self, number: usize) -> &'static str {
+        zone_name(number % self.zones)
+    }
+
+    /// The zone that the router's server list gives a node. Zones matter to a router only with copies.
+    #[must_use]
+    pub fn listed_zone(&self, number: usize) -> Option<&'static str> {
+        (self.copies > 1 && self.zones > 1).then(|| self.zone(number))
+    }
+
+    /// The nodes that hold each key, if there are several. The routers ask them in this order.
+    #[must_use]
+    pub fn holders(&self, keys: &KeySpace) -> Option<Holders> {
+        let members = self.replicas()?;
+        let short = |node: usize| u16::try_from(node).expect("at most a few dozen nodes");
+        if self.replicated {
+            let nodes: Vec<u16> = members.into_iter().map(short).collect();
+            return Some(Holders {
+                copies: nodes.len(),
+                nodes,
+            });
+        }
+        let servers = members
+            .iter()
+            .map(|number| Server::new(self.nodes[*number].name.as_str()));
+        let zones: Vec<_> = members.iter().map(|number| self.listed_zone(*number)).collect();
+        let owners = Owners::new(&servers.collect::<Vec<_>>(), &zones, self.copies);
+        let mut scratch = Vec::new();
+        let nodes = (0..keys.len()).flat_map(|key| {
+            let mut places = owners.of(hashed_part(keys.text(key, &mut scratch)), None);
+            places.sort_by_key(|place| zones[*place] != Some(zone_name(0)));
+            places
+        });
+        Some(Holders {
+            copies: self.copies.min(members.len()),
+            nodes: nodes.map(|place| short(members[place])).collect(),
+        })
+    }
+
     /// Returns the index of the gutter node, if there is one.
     #[must_use]
     pub fn gutter(&self) -> Option<usize> {
@@ -95,10 +162,10 @@ impl Fleet {
         )
     }
 
-    /// Returns, for each key, the index of the node that its requests go to. A replicated pool looks like a
+    /// Returns, for each key, the index of the node that its requests go to. A pool with copies looks like a
     /// single node to its clients.
     pub fn owners(&self, keys: &KeySpace) -> Result<Arc<[u16]>, PlacementError> {
-        if self.replicated {
+        if self.replicas().is_some() {
             return Ok(vec![0; keys.len() as usize].into());
         }
         let members = self.members();

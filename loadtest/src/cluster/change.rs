@@ -137,7 +137,11 @@ impl Cluster {
     pub async fn set_pool(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         let server = |number: usize| {
             let node = &self.nodes[number];
-            serde_json::json!({"name": node.name, "address": node.front().to_string()})
+            let mut server = serde_json::json!({"name": node.name, "address": node.front().to_string()});
+            if let Some(zone) = fleet.listed_zone(number) {
+                server["zone"] = zone.into();
+            }
+            server
         };
         let servers: Vec<_> = fleet.members().into_iter().map(server).collect();
         // `force` allows removing any number of servers at once.

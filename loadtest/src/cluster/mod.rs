@@ -254,7 +254,13 @@ impl Cluster {
         } else {
             ""
         };
-        format!("{nodes}{program}, {router}, hash {}{mode}", spec.hash)
+        let copies = match (spec.copies, spec.zones) {
+            (1, 1) => String::new(),
+            (1, zones) => format!(" in {zones} zones"),
+            (copies, 1) => format!(" with {copies} copies"),
+            (copies, zones) => format!(" with {copies} copies in {zones} zones"),
+        };
+        format!("{nodes}{program}{copies}, {router}, hash {}{mode}", spec.hash)
     }
 }
 

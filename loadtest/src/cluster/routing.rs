@@ -17,14 +17,24 @@ impl Cluster {
         self.logs.join("router.json")
     }
 
+    /// A node as a server list has it: `NAME=HOST:PORT`, and `@ZONE` if zones matter.
+    fn listed(&self, fleet: &Fleet, number: usize) -> String {
+        let node = &self.nodes[number];
+        let zone = fleet
+            .listed_zone(number)
+            .map_or_else(String::new, |zone| format!("@{zone}"));
+        format!("{}={}{zone}", node.name, node.front())
+    }
+
     /// Writes the router's configuration file, with the fleet's pools and route.
     pub(super) fn write_configuration(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         let mut pools = Map::new();
         let mut add = |name: &str, numbers: &[usize]| {
-            let server =
-                |number: &usize| format!("{}={}", self.nodes[*number].name, self.nodes[*number].front());
-            let servers: Vec<String> = numbers.iter().map(server).collect();
+            let servers: Vec<String> = numbers.iter().map(|number| self.listed(fleet, *number)).collect();
             let mut pool = json!({"servers": servers});
+            if fleet.copies > 1 {
+                pool["copies"] = json!(fleet.copies);
+            }
             if !fleet.replicated {
                 pool["hash"] = json!(fleet.hash.to_string());
             }

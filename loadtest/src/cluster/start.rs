@@ -8,7 +8,7 @@ use cache_node::embedded::{Jitter, JitterMode};
 use super::process::{self, Process, Program};
 use super::{Body, Cluster, ClusterError, Router, router_name};
 use crate::fleet::Fleet;
-use crate::scenario::{Mode, Routers};
+use crate::scenario::{Mode, Routers, zone_name};
 
 impl Cluster {
     pub(super) async fn bring_up(
@@ -111,6 +111,9 @@ impl Cluster {
         args.extend(["-c".to_owned(), self.configuration_file().display().to_string()]);
         if spec.processes > 1 && !self.spec.replicated {
             args.extend(["--coordinator".to_owned(), self.coordinator()]);
+        }
+        if self.spec.copies > 1 && self.spec.zones > 1 {
+            args.extend(["--zone", zone_name(0)].map(str::to_owned));
         }
         if !spec.warm {
             args.extend(["--warm-for", "0s"].map(str::to_owned));

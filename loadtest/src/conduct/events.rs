@@ -81,12 +81,26 @@ impl<W: World> Run<'_, W> {
                 self.schedule_step(drain.0, Step::End(number)).await
             }
             Action::StopNode {
+                zone: Some(zone),
+                down,
+                warm,
+                ..
+            } => {
+                fired.summary.label = format!("stop node zone {zone}");
+                let mut numbers = next.members();
+                numbers.retain(|number| next.zone(*number) == zone && next.nodes[*number].reachable);
+                self.stop_nodes(next, &numbers, *down, *warm, fired).await
+            }
+            Action::StopNode {
                 node,
                 down,
                 warm,
                 each: false,
                 ..
-            } => self.stop_node(next, node, *down, *warm, fired).await,
+            } => {
+                let number = self.resolve(node, fired)?;
+                self.stop_nodes(next, &[number], *down, *warm, fired).await
+            }
             Action::StopNode { down, warm, gap, .. } => {
                 self.stop_each_node(&next, down.unwrap_or_default(), *warm, *gap)
                     .await
@@ -191,33 +205,40 @@ impl<W: World> Run<'_, W> {
         }
     }
 
-    async fn stop_node(
+    async fn stop_nodes(
         &mut self,
         mut next: Fleet,
-        node: &NodeRef,
+        numbers: &[usize],
         down: Option<Time>,
         warm: bool,
         fired: &mut Fired,
     ) -> Result<(), RunError> {
-        let number = self.resolve(node, fired)?;
         let memory = if warm { Memory::Warm } else { Memory::Cold };
-        self.world.end_node(number, memory).await;
-        next.nodes[number].reachable = false;
-        let ejected = next.on_node_down == OnNodeDown::Eject && next.members().len() > 1;
-        next.nodes[number].member = !ejected;
-        let tell = if ejected {
-            RouterUpdate::Pool
-        } else {
-            RouterUpdate::Nothing
-        };
-        if memory == Memory::Cold {
-            self.world.with(|core, _| core.map_mut().lose(number));
+        let mut tell = RouterUpdate::Nothing;
+        for &number in numbers {
+            self.world.end_node(number, memory).await;
+            next.nodes[number].reachable = false;
+            let ejected = next.on_node_down == OnNodeDown::Eject && next.members().len() > 1;
+            next.nodes[number].member = !ejected;
+            if ejected {
+                tell = RouterUpdate::Pool;
+            }
+            if memory == Memory::Cold {
+                self.world.with(|core, _| core.map_mut().lose(number));
+            }
         }
         self.settle_on(next, tell, fired).await?;
-        match down {
-            Some(down) => self.schedule_step(down.0, Step::Return(number, memory)).await,
-            None => Ok(()),
+        let Some(mut down) = down.map(|down| down.0) else {
+            return Ok(());
+        };
+        for &number in numbers {
+            self.schedule_step(down, Step::Return(number, memory)).await?;
+            if !self.world.core().is_open_loop() {
+                // A closed loop has waited here, so the other nodes are due too.
+                down = Duration::ZERO;
+            }
         }
+        Ok(())
     }
 
     /// Stops the nodes in turn, each as a separate event.
@@ -232,6 +253,7 @@ impl<W: World> Run<'_, W> {
         for (turn, number) in (0_u32..).zip(next.members()) {
             let stop = Action::StopNode {
                 node: NodeRef::Name(next.nodes[number].name.clone()),
+                zone: None,
                 down: Some(down),
                 warm,
                 each: false,
@@ -354,7 +376,7 @@ impl<W: World> Run<'_, W> {
         }
         let copies = !next.behind.is_empty() || (tell == RouterUpdate::Pool && self.takes_values_along());
         let away: Vec<bool> = next.nodes.iter().map(|node| !node.reachable).collect();
-        let replicas = next.replicated.then(|| next.members());
+        let replicas = next.replicas();
         self.fleet = next;
         fired.summary.remapped = self.world.with(|core, _| {
             let map = core.map_mut();

@@ -194,11 +194,11 @@ impl World for Real<'_> {
 
     async fn touch(&mut self, fleet: &Fleet, keys: &[u32], ttl: Option<u32>) -> Result<(), RunError> {
         let owners = Arc::clone(&self.shell.core().map().owners);
-        let mut scratch = Vec::new();
+        let (has_copies, mut scratch) = (fleet.replicas().is_some(), Vec::new());
         let nodes = fleet.members().into_iter().map(|number| {
             let theirs = keys
                 .iter()
-                .filter(|key| fleet.replicated || usize::from(owners[**key as usize]) == number);
+                .filter(|key| has_copies || usize::from(owners[**key as usize]) == number);
             (
                 number,
                 theirs

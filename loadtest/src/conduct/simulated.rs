@@ -18,7 +18,7 @@ use crate::cluster::proxy::Passage;
 use crate::cluster::{GUTTER_EXPTIME, Memory};
 use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::drive::shell::{At, Core as _, Failure, Item, Lines, nanos};
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, Holders};
 use crate::forecast::{Cache, Capacity};
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Curves;
@@ -51,7 +51,7 @@ struct Servers {
     /// Whether items are copied when their key moves to another server.
     warm: bool,
     routed: bool,
-    replicas: Option<Vec<usize>>,
+    holders: Option<Holders>,
     gutter: Option<usize>,
     jitter: f64,
     /// Width of the range of TTLs, in multiples of `jitter`: 1 if they only get shorter, 2 if they also get longer.
@@ -109,7 +109,7 @@ impl Simulated {
             before: None,
             warm: matches!(&spec.router, Some(RouterSpec::Started(routers)) if routers.warm),
             routed: spec.router.is_some(),
-            replicas: fleet.replicated.then(|| fleet.members()),
+            holders: fleet.holders(&prepared.keys),
             gutter: fleet.gutter(),
             jitter: if spec.node.program.is_some() {
                 0.0
@@ -227,13 +227,13 @@ impl Servers {
     /// Whether a get hits. Behind a warm-up route, an item of the earlier owner is copied.
     fn find(&mut self, key: u32, name: &[u8], now: Nanos) -> bool {
         let at = seconds(now);
-        if let Some(replicas) = &self.replicas {
-            let leader = usize::try_from(mix(u64::from(key)) % replicas.len() as u64).unwrap_or(0);
-            let in_order = replicas.iter().cycle().skip(leader).take(replicas.len());
-            let found = in_order
-                .filter(|node| self.up[**node])
-                .find(|node| self.caches[**node].get(name, at));
-            return found.is_some();
+        if self.holders.is_some() {
+            // A miss asks the next copy, and is repaired from there.
+            let nodes = self.nodes_of(key);
+            return nodes.split_first().is_some_and(|(&first, others)| {
+                self.caches[first].get(name, at)
+                    || others.iter().any(|other| self.copy(key, name, *other, first, at))
+            });
         }
         let Some(owner) = self.owner(key) else {
             return false;
@@ -273,8 +273,8 @@ impl Servers {
     }
 
     fn nodes_of(&self, key: u32) -> Vec<usize> {
-        match &self.replicas {
-            Some(replicas) => replicas.iter().copied().filter(|node| self.up[*node]).collect(),
+        match &self.holders {
+            Some(holders) => holders.of(key).filter(|node| self.up[*node]).collect(),
             None => self.owner(key).into_iter().collect(),
         }
     }
@@ -302,9 +302,12 @@ impl Servers {
         self.reached(key, &nodes)
     }
 
-    /// Whether a write reached any node. If not, and routers are used, queues a pending delete.
+    /// Whether a write reached any node. Routers queue a pending delete for each node that it missed.
     fn reached(&mut self, key: u32, nodes: &[usize]) -> bool {
-        if nodes.is_empty() && self.routed {
+        if let Some(holders) = &self.holders {
+            let away = holders.of(key).filter(|node| !self.up[*node]);
+            self.pending.extend(away.map(|node| (node, key)));
+        } else if nodes.is_empty() && self.routed {
             self.pending.insert((usize::from(self.owners[key as usize]), key));
         }
         !nodes.is_empty()
@@ -316,6 +319,28 @@ impl Servers {
         for (_, key) in self.pending.extract_if(|(node, _)| *node == number) {
             self.caches[number].delete(self.keys.text(key, &mut scratch), seconds(now));
         }
+        self.refill(number, None, now);
+    }
+
+    /// Gives a node the items that it should hold and lacks, from their other holders or those `before` a change.
+    fn refill(&mut self, node: usize, before: Option<&Holders>, now: Nanos) {
+        let Some(holders) = self.holders.take() else {
+            return;
+        };
+        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let holds = |holders: &Holders, key| holders.of(key).any(|holder| holder == node);
+        for key in (0..keys.len()).filter(|key| holds(&holders, *key)) {
+            let name = keys.text(key, &mut scratch);
+            if before.is_some_and(|before| !holds(before, key)) {
+                // The node may have held the key earlier, and missed its writes since.
+                self.caches[node].delete(name, at);
+            }
+            if !self.caches[node].get(name, at) {
+                let mut others = before.unwrap_or(&holders).of(key);
+                others.any(|other| self.copy(key, name, other, node, at));
+            }
+        }
+        self.holders = Some(holders);
     }
 
     /// Assigns the keys to new nodes. A router that copies moves all their items at once.
@@ -503,7 +528,9 @@ impl World for Simulated {
     }
 
     async fn replace_node(&mut self, _fleet: &Fleet, number: usize) -> Result<(), RunError> {
-        self.flush(&[number]).await
+        self.flush(&[number]).await?;
+        self.servers.refill(number, None, self.now.get());
+        Ok(())
     }
 
     async fn flush(&mut self, numbers: &[usize]) -> Result<(), RunError> {
@@ -546,7 +573,10 @@ impl World for Simulated {
     async fn set_pool(&mut self, fleet: &Fleet) -> Result<(), RunError> {
         let owners = self.owners(fleet).await?;
         self.servers.assign(owners, self.now.get());
-        self.servers.replicas = fleet.replicated.then(|| fleet.members());
+        let before = std::mem::replace(&mut self.servers.holders, fleet.holders(&self.servers.keys));
+        for node in fleet.members() {
+            self.servers.refill(node, before.as_ref(), self.now.get());
+        }
         Ok(())
     }
 
@@ -703,5 +733,22 @@ mod tests {
             misses[1] > misses[0] / 5 && misses[6] < misses[0] / 20,
             "{misses:?}"
         );
+    }
+
+    #[test]
+    fn with_two_copies_neither_new_servers_nor_a_lost_zone_cost_hits() {
+        for name in ["builtin:replace-all", "builtin:lose-zone"] {
+            let [cold, warm] = [1, 2].map(|copies| {
+                let overrides = Overrides {
+                    set: vec![format!("cluster.copies={copies}"), "load.rate=300".to_owned()],
+                    ..Overrides::default()
+                };
+                let scenario = load(name, &overrides).unwrap();
+                let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+                let reasons = outcome.measured.run.totals.misses_by_reason;
+                reasons.node_cold + reasons.evicted
+            });
+            assert!(cold > 500 && warm == 0, "{name}: {cold} and {warm}");
+        }
     }
 }

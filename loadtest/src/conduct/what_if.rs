@@ -181,7 +181,7 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
             other,
         ));
     }
-    if !cluster.replicated
+    if !cluster.has_copies()
         && any(|action| {
             matches!(
                 action,
@@ -191,10 +191,10 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
     {
         let other = with(scenario, |other| {
             other.cluster.router = copying;
-            (other.cluster.replicated, other.cluster.on_node_down) = (true, OnNodeDown::Miss);
+            (other.cluster.copies, other.cluster.on_node_down) = (2, OnNodeDown::Miss);
         });
         candidates.push((
-            "Replicate the items, so that another server can answer.",
+            "Keep two copies of each item (`router --copies 2`), so that another server can answer.",
             Aim::Change,
             other,
         ));

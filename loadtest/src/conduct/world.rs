@@ -68,7 +68,7 @@ pub(super) fn lookaside(
 ) -> Result<Lookaside, RunError> {
     let mut map = Map::new(fleet.owners(&prepared.keys)?);
     map.router = router;
-    map.replicas = fleet.replicated.then(|| fleet.members());
+    map.replicas = fleet.replicas();
     fleet.nodes.iter().for_each(|_| map.add_node());
     let workload = &scenario.workload;
     let told = workload.ttl.as_ref().and_then(|ttl| ttl.jitter);

@@ -23,6 +23,7 @@ pub fn happened(event: &EventSummary) -> String {
     match event.action.as_str() {
         "add_node" => with("joined"),
         "remove_node" => with("left"),
+        "stop_node" if servers.first() == Some(&"zone") => format!("{} was lost", servers.join(" ")),
         "stop_node" => with("stopped"),
         "start_node" => with("started again"),
         "replace_node" => with("was replaced"),

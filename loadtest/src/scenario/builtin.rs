@@ -10,8 +10,8 @@ macro_rules! builtins {
 }
 
 builtins! {
-    "smoke" "resize" "resize-warm" "lose-node" "rolling" "replicas" "full-nodes" "full-resize" "flush-all" "trace-c52" "hash-shootout" "ttl" "hot-key"
-    "metastable" "capacity-search"
+    "smoke" "resize" "resize-warm" "lose-node" "rolling" "replicas" "replace-all" "lose-zone" "full-nodes" "full-resize"
+    "flush-all" "trace-c52" "hash-shootout" "ttl" "hot-key" "metastable" "capacity-search"
 }
 
 /// Returns the TOML of a built-in scenario, including old ones that are no longer listed.

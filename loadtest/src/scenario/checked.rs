@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::HashKind;
 use serde::Deserialize;
 
 use super::overrides::{Overrides, Result, flag_origin};
@@ -559,9 +560,24 @@ fn possible(action: &Action, cluster: &ClusterSpec) -> std::result::Result<(), (
             each: true,
             ..
         } => refuse("would leave no node", "expected down = \"1s\""),
-        Action::WarmupRoute { .. } if !routed || cluster.replicated => refuse(
+        Action::StopNode { zone: Some(zone), .. } if !cluster.zone_names().any(|known| known == zone) => {
+            refuse(
+                "names no zone of the cluster",
+                "expected \"a\" or \"b\" with zones = 2 in [cluster]",
+            )
+        }
+        Action::StopNode {
+            zone: Some(_),
+            each,
+            node,
+            ..
+        } if *each || *node != NodeRef::Last => refuse(
+            "stops all nodes of `zone` together",
+            "expected no `node` and no `each`",
+        ),
+        Action::WarmupRoute { .. } if !routed || cluster.has_copies() => refuse(
             "needs a router before a sharded pool",
-            "expected router = {} and no `replicated` in [cluster]",
+            "expected router = {}, and no `replicated` or `copies` in [cluster]",
         ),
         Action::Backend {
             capacity: None,
@@ -629,11 +645,34 @@ fn addresses(
             remote.get_or_insert_with(|| text.clone());
         }
     }
-    if cluster.router.is_none() && (cluster.replicated || cluster.fails_over()) {
+    if cluster.router.is_none() && (cluster.has_copies() || cluster.fails_over()) {
         return Err((
             "router",
-            "a replicated pool, a failover and a gutter need a router".to_owned(),
+            "a replicated pool, copies, a failover and a gutter need a router".to_owned(),
             "expected router = {}",
+        ));
+    }
+    let count = match &cluster.nodes {
+        Nodes::Started(count) => *count as u64,
+        Nodes::Running(nodes) => nodes.len() as u64,
+    };
+    if cluster.copies > 1
+        && (cluster.replicated || cluster.hash != HashKind::Rendezvous || cluster.fails_over())
+    {
+        return Err((
+            "copies",
+            "`copies` decides by itself where a key is".to_owned(),
+            "expected no `replicated`, `hash` and `on_node_down`",
+        ));
+    }
+    if let Some((key, _)) = [("copies", cluster.copies), ("zones", cluster.zones)]
+        .iter()
+        .find(|(_, asked)| *asked > count)
+    {
+        return Err((
+            key,
+            format!("there are more {key} than nodes"),
+            "expected a smaller number, or more nodes",
         ));
     }
     if cluster.replicated && cluster.fails_over() {

@@ -82,6 +82,12 @@ pub struct ClusterSpec {
     pub hash: HashKind,
     /// Whether the router replicates every key to all nodes instead of sharding the keys.
     pub replicated: bool,
+    /// The number of nodes that hold each key of a sharded pool.
+    #[serde(deserialize_with = "count::<_, 1, 8>")]
+    pub copies: u64,
+    /// The nodes are dealt out to this many zones in turn: `a`, `b` and so on. Routers are in zone `a`.
+    #[serde(deserialize_with = "count::<_, 1, 26>")]
+    pub zones: u64,
     pub on_node_down: OnNodeDown,
 }
 
@@ -392,9 +398,11 @@ pub enum Action {
     },
     /// Kills a node, or with `warm` stops it gracefully so that it keeps its items. It restarts after `down`,
     /// if set. With `each`, all nodes stop in turn, with `gap` between one's restart and the next stop.
+    /// With `zone`, all nodes of that zone stop together.
     StopNode {
         #[serde(default)]
         node: NodeRef,
+        zone: Option<String>,
         down: Option<Time>,
         #[serde(default)]
         warm: bool,
@@ -496,6 +504,8 @@ impl Default for ClusterSpec {
             admin_token: None,
             hash: HashKind::default(),
             replicated: false,
+            copies: 1,
+            zones: 1,
             on_node_down: OnNodeDown::Miss,
         }
     }
@@ -638,7 +648,24 @@ pub fn name_of(text: &str) -> &str {
     text.split_once('=').map_or(text, |(name, _)| name)
 }
 
+/// The name of the zone with this number, counted from 0.
+#[must_use]
+pub fn zone_name(number: usize) -> &'static str {
+    &"abcdefghijklmnopqrstuvwxyz"[number..=number]
+}
+
 impl ClusterSpec {
+    /// Whether several nodes hold each key.
+    #[must_use]
+    pub fn has_copies(&self) -> bool {
+        self.replicated || self.copies > 1
+    }
+
+    /// The names of the zones.
+    pub fn zone_names(&self) -> impl Iterator<Item = &'static str> {
+        (0..usize::try_from(self.zones).unwrap_or(1)).map(zone_name)
+    }
+
     /// Returns whether a dead node's keys are redirected (by failover or to a gutter) without changing the
     /// server list.
     #[must_use]

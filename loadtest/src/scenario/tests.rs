@@ -26,7 +26,7 @@ fn with(set: &[&str]) -> Overrides {
 
 #[test]
 fn every_built_in_is_valid_and_the_same_when_written_out() {
-    assert_eq!(builtin::names().len(), 15);
+    assert_eq!(builtin::names().len(), 17);
     for name in builtin::names() {
         let scenario =
             load(&format!("builtin:{name}"), &Overrides::default()).unwrap_or_else(|error| panic!("{error}"));
@@ -130,6 +130,7 @@ fn flags_change_what_the_file_says() {
     assert!(matches!(
         &event.action,
         Action::StopNode {
+            zone: None,
             node: NodeRef::Last,
             warm: false,
             ..
@@ -147,6 +148,8 @@ fn a_mistake_is_told_with_its_place_and_what_would_be_right() {
         ("[cluster]\nhash = \"ketma\"", &["t.toml:3", "ketama"]),
         ("[cluster]\nnodes = 65", &["t.toml:3", "1 to 64"]),
         ("[cluster]\nreplicated = true", &["router = {}"]),
+        ("[cluster]\ncopies = 2", &["router = {}"]),
+        ("[cluster]\nrouter = {}\ncopies = 5", &["more copies than nodes"]),
         ("[cluster]\nrouter = { thread = 1 }", &["`thread`", "threads"]),
         ("[load]\ntimeout = 5", &["t.toml:3", "with its unit"]),
         ("[load]\nrate = 0", &["t.toml:3", "1 to 1000000"]),
