@@ -4,7 +4,6 @@
 //! simulated.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ahash::{AHashMap, AHashSet};
@@ -19,7 +18,7 @@ use crate::cluster::proxy::Passage;
 use crate::cluster::{GUTTER_EXPTIME, Memory};
 use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::drive::shell::{At, Core as _, Failure, Item, Lines, nanos};
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, Holders};
 use crate::forecast::{Cache, Capacity};
 use crate::measure::outcome::Outcome;
 use crate::measure::recorder::Curves;
@@ -30,8 +29,6 @@ use crate::workload::seed::{Random, mix, stream};
 
 /// Virtual time per closed-loop request. Without it, time would not advance in a closed loop.
 const CLOSED_LOOP_REQUEST: Nanos = 20_000;
-/// Number of past pool changes for which a miss still checks the key's previous owner.
-const REMEMBERED_CHANGES: usize = 4;
 const NEVER: u32 = u32::MAX;
 
 pub(super) struct Simulated {
@@ -49,13 +46,12 @@ struct Servers {
     caches: Vec<Cache>,
     up: Vec<bool>,
     owners: Arc<[u16]>,
-    /// The node that owned each key before each recent pool change that copied items. A miss at the new owner
-    /// falls back to these nodes.
-    before: VecDeque<Arc<[u16]>>,
+    /// While a warm-up route is on: the node that owned each key before. A miss at the new owner falls back to it.
+    before: Option<Arc<[u16]>>,
     /// Whether items are copied when their key moves to another server.
     warm: bool,
     routed: bool,
-    replicas: Option<Vec<usize>>,
+    holders: Option<Holders>,
     gutter: Option<usize>,
     jitter: f64,
     /// Width of the range of TTLs, in multiples of `jitter`: 1 if they only get shorter, 2 if they also get longer.
@@ -110,10 +106,10 @@ impl Simulated {
             caches: fleet.nodes.iter().map(|_| Cache::empty(capacity)).collect(),
             up: vec![true; fleet.nodes.len()],
             owners: Arc::clone(&core.map().owners),
-            before: VecDeque::new(),
+            before: None,
             warm: matches!(&spec.router, Some(RouterSpec::Started(routers)) if routers.warm),
             routed: spec.router.is_some(),
-            replicas: fleet.replicated.then(|| fleet.members()),
+            holders: fleet.holders(&prepared.keys),
             gutter: fleet.gutter(),
             jitter: if spec.node.program.is_some() {
                 0.0
@@ -228,16 +224,16 @@ impl Servers {
         self.up[owner].then_some(owner)
     }
 
-    /// Whether a get hits. An item found at a previous owner moves to the current owner.
+    /// Whether a get hits. Behind a warm-up route, an item of the earlier owner is copied.
     fn find(&mut self, key: u32, name: &[u8], now: Nanos) -> bool {
         let at = seconds(now);
-        if let Some(replicas) = &self.replicas {
-            let leader = usize::try_from(mix(u64::from(key)) % replicas.len() as u64).unwrap_or(0);
-            let in_order = replicas.iter().cycle().skip(leader).take(replicas.len());
-            let found = in_order
-                .filter(|node| self.up[**node])
-                .find(|node| self.caches[**node].get(name, at));
-            return found.is_some();
+        if self.holders.is_some() {
+            // A miss asks the next copy, and is repaired from there.
+            let nodes = self.nodes_of(key);
+            return nodes.split_first().is_some_and(|(&first, others)| {
+                self.caches[first].get(name, at)
+                    || others.iter().any(|other| self.copy(key, name, *other, first, at))
+            });
         }
         let Some(owner) = self.owner(key) else {
             return false;
@@ -245,27 +241,31 @@ impl Servers {
         if self.caches[owner].get(name, at) {
             return true;
         }
-        let earlier: Vec<usize> = self
-            .before
-            .iter()
+        self.earlier_owner(key)
+            .is_some_and(|old| self.copy(key, name, old, owner, at))
+    }
+
+    fn earlier_owner(&self, key: u32) -> Option<usize> {
+        self.before
+            .as_ref()
             .map(|owners| usize::from(owners[key as usize]))
-            .collect();
-        for old in earlier.into_iter().filter(|old| *old != owner) {
-            if self.caches[old].get(name, at) {
-                let expires = self.expires[key as usize];
-                #[expect(
-                    clippy::cast_possible_truncation,
-                    clippy::cast_sign_loss,
-                    reason = "seconds of a run"
-                )]
-                let left = (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1));
-                let size = self.size(key, name);
-                self.caches[old].delete(name, at);
-                self.caches[owner].set(name, size, left, at);
-                return true;
-            }
+    }
+
+    /// Copies an item with the rest of its TTL. Returns whether the node `from` has it.
+    fn copy(&mut self, key: u32, name: &[u8], from: usize, to: usize, at: f64) -> bool {
+        if !(self.up[from] && self.caches[from].get(name, at)) {
+            return false;
         }
-        false
+        let expires = self.expires[key as usize];
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "seconds of a run"
+        )]
+        let left = (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1));
+        let size = self.size(key, name);
+        self.caches[to].set(name, size, left, at);
+        true
     }
 
     fn size(&self, key: u32, name: &[u8]) -> u32 {
@@ -273,8 +273,8 @@ impl Servers {
     }
 
     fn nodes_of(&self, key: u32) -> Vec<usize> {
-        match &self.replicas {
-            Some(replicas) => replicas.iter().copied().filter(|node| self.up[*node]).collect(),
+        match &self.holders {
+            Some(holders) => holders.of(key).filter(|node| self.up[*node]).collect(),
             None => self.owner(key).into_iter().collect(),
         }
     }
@@ -302,9 +302,12 @@ impl Servers {
         self.reached(key, &nodes)
     }
 
-    /// Whether a write reached any node. If not, and routers are used, queues a pending delete.
+    /// Whether a write reached any node. Routers queue a pending delete for each node that it missed.
     fn reached(&mut self, key: u32, nodes: &[usize]) -> bool {
-        if nodes.is_empty() && self.routed {
+        if let Some(holders) = &self.holders {
+            let away = holders.of(key).filter(|node| !self.up[*node]);
+            self.pending.extend(away.map(|node| (node, key)));
+        } else if nodes.is_empty() && self.routed {
             self.pending.insert((usize::from(self.owners[key as usize]), key));
         }
         !nodes.is_empty()
@@ -316,15 +319,47 @@ impl Servers {
         for (_, key) in self.pending.extract_if(|(node, _)| *node == number) {
             self.caches[number].delete(self.keys.text(key, &mut scratch), seconds(now));
         }
+        self.refill(number, None, now);
     }
 
-    /// Assigns the keys to new nodes. With `takes_along`, a miss at a key's new node falls back to its old
-    /// node.
-    fn assign(&mut self, owners: &Arc<[u16]>, takes_along: bool) {
-        let old = std::mem::replace(&mut self.owners, Arc::clone(owners));
-        if takes_along && old != *owners {
-            self.before.push_front(old);
-            self.before.truncate(REMEMBERED_CHANGES);
+    /// Gives a node the items that it should hold and lacks, from their other holders or those `before` a change.
+    fn refill(&mut self, node: usize, before: Option<&Holders>, now: Nanos) {
+        let Some(holders) = self.holders.take() else {
+            return;
+        };
+        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let holds = |holders: &Holders, key| holders.of(key).any(|holder| holder == node);
+        for key in (0..keys.len()).filter(|key| holds(&holders, *key)) {
+            let name = keys.text(key, &mut scratch);
+            if before.is_some_and(|before| !holds(before, key)) {
+                // The node may have held the key earlier, and missed its writes since.
+                self.caches[node].delete(name, at);
+            }
+            if !self.caches[node].get(name, at) {
+                let mut others = before.unwrap_or(&holders).of(key);
+                others.any(|other| self.copy(key, name, other, node, at));
+            }
+        }
+        self.holders = Some(holders);
+    }
+
+    /// Assigns the keys to new nodes. A router that copies moves all their items at once.
+    fn assign(&mut self, owners: Arc<[u16]>, now: Nanos) {
+        let old = std::mem::replace(&mut self.owners, owners);
+        if !self.warm {
+            return;
+        }
+        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let moved = (0..keys.len()).filter(|key| old[*key as usize] != self.owners[*key as usize]);
+        let mut moved: Vec<u32> = moved.collect();
+        // A server lists its keys in no particular order, while key numbers follow the popularity.
+        moved.sort_unstable_by_key(|key| mix(u64::from(*key)));
+        for key in moved {
+            let name = keys.text(key, &mut scratch);
+            let [from, to] = [&old, &self.owners].map(|owners| usize::from(owners[key as usize]));
+            self.caches[to].delete(name, at);
+            self.copy(key, name, from, to, at);
+            self.caches[from].delete(name, at);
         }
     }
 }
@@ -396,12 +431,7 @@ impl Lines<Ticket> for Servers {
         }
         let nodes = self.nodes_of(ticket.key());
         self.reached(ticket.key(), &nodes);
-        let earlier: Vec<usize> = self
-            .before
-            .iter()
-            .map(|owners| usize::from(owners[ticket.key() as usize]))
-            .collect();
-        for node in nodes.into_iter().chain(earlier) {
+        for node in nodes.into_iter().chain(self.earlier_owner(ticket.key())) {
             self.caches[node].delete(key, seconds(now));
         }
         self.answers.push((ticket, Answer::Done(ReplyKind::Deleted)));
@@ -498,7 +528,9 @@ impl World for Simulated {
     }
 
     async fn replace_node(&mut self, _fleet: &Fleet, number: usize) -> Result<(), RunError> {
-        self.flush(&[number]).await
+        self.flush(&[number]).await?;
+        self.servers.refill(number, None, self.now.get());
+        Ok(())
     }
 
     async fn flush(&mut self, numbers: &[usize]) -> Result<(), RunError> {
@@ -540,17 +572,18 @@ impl World for Simulated {
 
     async fn set_pool(&mut self, fleet: &Fleet) -> Result<(), RunError> {
         let owners = self.owners(fleet).await?;
-        self.servers.assign(&owners, self.servers.warm);
-        self.servers.replicas = fleet.replicated.then(|| fleet.members());
+        self.servers.assign(owners, self.now.get());
+        let before = std::mem::replace(&mut self.servers.holders, fleet.holders(&self.servers.keys));
+        for node in fleet.members() {
+            self.servers.refill(node, before.as_ref(), self.now.get());
+        }
         Ok(())
     }
 
     async fn reload(&mut self, fleet: &Fleet) -> Result<(), RunError> {
         let owners = self.owners(fleet).await?;
-        self.servers.assign(&owners, !fleet.behind.is_empty());
-        if fleet.behind.is_empty() {
-            self.servers.before.clear();
-        }
+        let old = std::mem::replace(&mut self.servers.owners, owners);
+        self.servers.before = (!fleet.behind.is_empty()).then_some(old);
         Ok(())
     }
 
@@ -700,5 +733,22 @@ mod tests {
             misses[1] > misses[0] / 5 && misses[6] < misses[0] / 20,
             "{misses:?}"
         );
+    }
+
+    #[test]
+    fn with_two_copies_neither_new_servers_nor_a_lost_zone_cost_hits() {
+        for name in ["builtin:replace-all", "builtin:lose-zone"] {
+            let [cold, warm] = [1, 2].map(|copies| {
+                let overrides = Overrides {
+                    set: vec![format!("cluster.copies={copies}"), "load.rate=300".to_owned()],
+                    ..Overrides::default()
+                };
+                let scenario = load(name, &overrides).unwrap();
+                let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+                let reasons = outcome.measured.run.totals.misses_by_reason;
+                reasons.node_cold + reasons.evicted
+            });
+            assert!(cold > 500 && warm == 0, "{name}: {cold} and {warm}");
+        }
     }
 }

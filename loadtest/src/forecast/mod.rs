@@ -43,6 +43,9 @@ const MEASURED_MIN: f64 = 50_000.0;
 const MET: f64 = 0.003;
 const ATTEMPTS: u32 = 6;
 const STEP: f64 = 0.5;
+/// Each unit of steepness must bring the hit rate this much closer. Otherwise the fit would answer a small error of
+/// the simulation with a wrong curve.
+const STEEPNESS_PRICE: f64 = 0.02;
 /// The range of the steepness for servers that do not evict. Their memory may hold keys that no client uses
 /// any more, so a flatter curve is not believed.
 const STEEPNESS: (f64, f64) = (-0.5, 6.0);
@@ -50,8 +53,16 @@ const STEEPNESS: (f64, f64) = (-0.5, 6.0);
 const NEARLY: f64 = 1.25;
 /// A figure is a guess if this share of the requests has gaps that are not known.
 const UNKNOWN_MAX: f64 = 0.015;
+/// A loop is tight if its keys need between these multiples of the memory.
+const TIGHT: std::ops::Range<f64> = 0.85..4.0;
 /// Warm-up length, as a multiple of the fleet's retention time.
 const SETTLED: f64 = 3.0;
+/// Servers that evict have run for at least this multiple of the retention time.
+const FILLED: f64 = 1.5;
+/// Full servers still learn which items are popular. That takes this multiple of the retention time. At most
+/// `LEARNING_REQUESTS_MAX` simulated requests are spent on it.
+const LEARNED: f64 = 15.0;
+const LEARNING_REQUESTS_MAX: f64 = 400_000.0;
 /// A store may evict a new item after this share of its retention time.
 const EARLIEST_EVICTION: f64 = 1.0 / 16.0;
 /// End points of the reported windows after a change, in multiples of a unit.
@@ -70,6 +81,8 @@ pub struct Fleet {
     pub hit_rate: f64,
     /// The share of the memory that is in use, if the servers do not evict.
     pub filled: Option<f64>,
+    /// The gets that the servers had answered before the recording, if that is known.
+    pub earlier_gets: Option<f64>,
 }
 
 /// The change to forecast.
@@ -101,6 +114,17 @@ pub struct Forecast {
 pub struct Guess {
     /// About how long an item stays without being used.
     pub retention_seconds: f64,
+}
+
+/// Keys that clients use again and again in the same order.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Loop {
+    /// The loop's share of the requests.
+    pub share: f64,
+    /// The time of one round.
+    pub seconds: f64,
+    /// The memory for all keys that clients use in one round, as a multiple of the fleet's memory.
+    pub memory: f64,
 }
 
 /// A simulation model of a running fleet, fitted to its recorded traffic and measured hit rate.
@@ -182,6 +206,7 @@ impl<'a> Model<'a> {
             return with(0.0, reach);
         }
         // A steeper curve raises the hit rate.
+        let cost = |(steepness, missing): (f64, f64)| missing.abs() + STEEPNESS_PRICE * steepness.abs();
         let (mut best, mut step) = ((0.0, with(0.0, 1.0)?.missing), STEP);
         for _ in 0..ATTEMPTS {
             if best.1.abs() < MET {
@@ -190,7 +215,7 @@ impl<'a> Model<'a> {
             let steepness = best.0 + step.copysign(best.1);
             let next = (steepness, with(steepness, 1.0)?.missing);
             step *= if next.1 * best.1 > 0.0 { 1.5 } else { 0.4 };
-            if next.1.abs() < best.1.abs() {
+            if cost(next) < cost(best) {
                 best = next;
             }
         }
@@ -215,7 +240,7 @@ impl<'a> Model<'a> {
             }
         };
         let sample = Sample::of(kept / fleet.traffic.share.keys);
-        let rounds = model.warm_up(model.reach, sample) + model.measured(sample);
+        let rounds = model.age(model.reach, sample) + model.measured(sample);
         model.stream = model.stream_of(sample, rounds);
         model.missing = fleet.hit_rate - model.simulated_level(&fleet.members)?;
         Ok(model)
@@ -247,7 +272,7 @@ impl<'a> Model<'a> {
         (self.fleet.filled).map(|_| rest.max(NEARLY * self.fleet.traffic.length()))
     }
 
-    /// The rounds after which `memory` times the fleet's memory has its steady hit rate.
+    /// The rounds after which `memory` times the fleet's memory is warm.
     fn warm_up(&self, memory: f64, sample: Sample) -> f64 {
         let last_return = self
             .longest_rest()
@@ -261,6 +286,26 @@ impl<'a> Model<'a> {
         let length = self.fleet.traffic.length();
         let most = (REQUESTS_MAX / (length * sample.multiple())).min(ROUNDS_MAX);
         (time / length).min(most).ceil().max(1.0)
+    }
+
+    /// The rounds after which `memory` times the fleet's memory has learned as much as the fleet has today. A young
+    /// fleet must not be compared with an old one, which hits more with the same memory.
+    fn age(&self, memory: f64, sample: Sample) -> f64 {
+        let (warm, length) = (self.warm_up(memory, sample), self.fleet.traffic.length());
+        if self.fleet.filled.is_some_and(|filled| memory >= filled) {
+            return warm;
+        }
+        let retention = self.retention(memory) / length;
+        let most = LEARNING_REQUESTS_MAX / (length * sample.multiple());
+        let learned = (LEARNED * retention).min(most).ceil().max(warm);
+        let (Some(gets), None) = (self.fleet.earlier_gets, self.fleet.filled) else {
+            return learned;
+        };
+        let slower = (self.retention(memory) / self.retention(1.0)).max(1.0);
+        // The items may be older than the counters.
+        (gets / self.gets_per_round() * slower)
+            .max(FILLED * retention)
+            .min(learned)
     }
 
     /// The rounds over which a steady hit rate is measured.
@@ -315,7 +360,7 @@ impl<'a> Model<'a> {
         // All simulations measure the same rounds, so that their difference has little noise.
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
         let memory = (total(members) / total(&fleet.members)).min(self.reach);
-        simulation.skip_to(end - measured - self.warm_up(memory, stream.sample));
+        simulation.skip_to((end - measured - self.age(memory, stream.sample)).max(0.0));
         simulation.run_until(end - measured);
         Ok(1.0 - simulation.run_until(end) / (measured * self.gets_per_round()))
     }
@@ -344,6 +389,21 @@ impl<'a> Model<'a> {
         })
     }
 
+    /// A loop that barely fits into `memory` times the fleet's memory, or does not quite fit. A server keeps the part
+    /// of such a loop that it happens to hold, so a simulation cannot tell its hit rate.
+    #[must_use]
+    pub fn tight_loop(&self, memory: f64) -> Option<Loop> {
+        let traffic = &self.fleet.traffic;
+        let loops = self.footprint.all.peaks().map(|(gap, share)| Loop {
+            share,
+            seconds: gap / traffic.length() * traffic.seconds,
+            memory: self.footprint.items(gap) / self.fleet.items_in(1.0),
+        });
+        loops
+            .filter(|found| memory != 1.0 && TIGHT.contains(&(found.memory / memory)))
+            .max_by(|one, other| one.share.total_cmp(&other.share))
+    }
+
     /// Predicts the hit rate right after a change and in the long run.
     pub fn forecast(&self, change: &Change) -> Result<Forecast, PlacementError> {
         Ok(Forecast {
@@ -359,11 +419,11 @@ impl<'a> Model<'a> {
     pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
         let fleet = self.fleet;
         let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);
-        let (begin, gets) = (self.warm_up(1.0, sample), self.gets_per_round());
+        let (begin, gets) = (self.age(1.0, sample), self.gets_per_round());
         let unit = (fleet.items / 12.0).max(UNIT_GETS_MIN);
         let ends = WINDOWS.map(|units| units * unit).into_iter();
         let ends: Vec<f64> = ends
-            .filter(|end| *end <= (begin * gets).max(2.0 * unit))
+            .filter(|end| *end <= (self.warm_up(1.0, sample) * gets).max(2.0 * unit))
             .collect();
         let misses = |stream: &Stream, change: Option<&Change>| {
             let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members)?;
