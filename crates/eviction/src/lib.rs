@@ -11,7 +11,7 @@
 
 mod policy;
 
-pub use policy::{Candidate, Exit, Policy};
+pub use policy::{Candidate, Exit, GHOST_AGES, Ghost, Policy};
 
 /// The S3-FIFO eviction queue that an item is in. Both queues are first in, first out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,26 +1,44 @@
 //! S3-FIFO that adapts to the traffic, and weighs an item's size.
 //!
-//! The cache remembers the keys that it has evicted, each with its [`Exit`]. A read of such a key is a hit that a
+//! The cache remembers the keys that it has evicted, each as a [`Ghost`]. A read of such a key is a hit that a
 //! little more memory would have given. These lost hits per evicted byte show which queue has more use for memory.
 
 use crate::{Queue, Verdict, verdict};
 
-/// Shares and chances count in parts of this.
-const WHOLE: u32 = 32;
-/// The policy adapts each time one part of the memory has been evicted, by one step. Older counts fade by as much.
-const STEP: f64 = 1.0 / WHOLE as f64;
-/// The bounds of the small queue's share: about a tenth, as in S3-FIFO, and nine tenths, which is nearly LRU.
-const SMALL_PARTS: (u32, u32) = (3, 29);
+/// The policy adapts each time one part in this many of the memory has been evicted. Older counts fade by as much.
+const STEPS: u32 = 32;
+const STEP: f64 = 1.0 / STEPS as f64;
+/// The bounds of the small queue's share: a little less than in S3-FIFO, and nearly LRU.
+const SMALL_SHARE: (f64, f64) = (0.08, 0.9);
 /// The small queue grows when it loses this many times the hits per byte of the main queue, and shrinks below the
 /// second factor. An item that it loses misses only once, because it returns to the main queue.
-const GROWS_ABOVE: f64 = 4.0;
-const SHRINKS_BELOW: f64 = 3.0;
-/// Some items that were read once are always evicted. Otherwise the policy could not learn what that costs.
-const ONCE_PARTS_MAX: u32 = 29;
+const GROWS_ABOVE: f64 = 3.0;
+const SHRINKS_BELOW: f64 = 2.0;
+/// The small queue grows by one step if it loses this many more hits per evicted item. Growth costs the main queue
+/// its items, so a weaker signal counts with its square: a scan that is partly read again must not empty the queue.
+const LOST_PER_STEP: f64 = 1.0 / 3.0;
+const GROWTH_STEPS_MAX: f64 = 2.0;
+/// The chance of an item that was read once to reach the main queue: at the start, and at most. Some are always
+/// evicted. Otherwise the policy could not learn what that costs.
+const ONCE_CHANCE: (f64, f64) = (0.625, 0.875);
+/// That chance rises while such items lose this many times the hits per byte of the main queue.
+const ONCE_RISES_ABOVE: f64 = 1.5;
+/// Lost hits per evicted item that mean nothing: a ghost is only a fingerprint, which other keys may have too.
+const LOST_BY_CHANCE: f64 = 0.005;
 /// The highest chance of an unread small item to stay.
-const SMALL_ITEM_CHANCE_MAX: f64 = 0.8;
+const SMALL_ITEM_CHANCE_MAX: f64 = 0.95;
+/// A read of a ghost is a lost hit until this share of the memory has been evicted after it.
+const LOST_WITHIN: f64 = 0.25;
+/// A ghost returns to the main queue until this share of the memory has been evicted after it. A later one would
+/// probably be evicted again before its next read.
+const RETURNS_WITHIN: f64 = 1.25;
+/// If more of the items that the main queue evicts are read again, clients loop over more keys than fit.
+const LOOP_ABOVE: f64 = 0.6;
 /// Added to each item's size, for its entry in the index.
 const INDEX_BYTES: u64 = 14;
+
+/// The number of ages of a [`Ghost`]. It passes them all while as many items are evicted as the cache holds.
+pub const GHOST_AGES: u32 = 8;
 
 /// Where an item was evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,26 +76,45 @@ pub struct Candidate {
     pub draw: u32,
 }
 
+/// A key that was evicted lately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ghost {
+    /// Where its item was evicted.
+    pub exit: Exit,
+    /// Below [`GHOST_AGES`]. The youngest have age 0.
+    pub age: u32,
+}
+
 /// What one cache has learned about its traffic.
 #[derive(Debug, Clone)]
 pub struct Policy {
     /// The small queue's share of the memory.
-    small_parts: u32,
+    small_share: f64,
     /// The chance of an item that was read once in the small queue to reach the main queue.
-    once_parts: u32,
+    once_chance: f64,
     /// For each exit, the recent lost hits and evicted bytes.
     lost_hits: [f64; 3],
     evicted_bytes: [f64; 3],
+    evicted_items: f64,
+    /// The items that the main queue has evicted recently, and how many such items were read again.
+    main_evicted: f64,
+    main_missed: f64,
+    /// The share of the memory that is evicted during one age of a ghost. It is high if mostly large items leave.
+    share_per_age: f64,
     bytes_since_step: u64,
 }
 
 impl Default for Policy {
     fn default() -> Self {
         Self {
-            small_parts: SMALL_PARTS.0,
-            once_parts: WHOLE,
+            small_share: SMALL_SHARE.0,
+            once_chance: ONCE_CHANCE.0,
             lost_hits: [0.0; 3],
             evicted_bytes: [0.0; 3],
+            evicted_items: 0.0,
+            main_evicted: 0.0,
+            main_missed: 0.0,
+            share_per_age: 1.0 / f64::from(GHOST_AGES),
             bytes_since_step: 0,
         }
     }
@@ -89,11 +126,31 @@ impl Policy {
     #[inline]
     #[must_use]
     pub fn victim(&self, small: u32, all: u32) -> Queue {
-        if u64::from(small) * u64::from(WHOLE) > u64::from(all) * u64::from(self.small_parts) {
+        if f64::from(small) > f64::from(all) * self.small_share {
             Queue::Small
         } else {
             Queue::Main
         }
+    }
+
+    /// Returns the queue and the read count of a new item.
+    ///
+    /// In a loop, a key that the main queue has evicted starts again. Otherwise the whole loop would pass through
+    /// the main queue, which would evict each key just before its read.
+    #[inline]
+    #[must_use]
+    pub fn place(&self, ghost: Option<Ghost>) -> (Queue, u8) {
+        let is_loop = self.main_missed > LOOP_ABOVE * self.main_evicted;
+        match ghost {
+            Some(Ghost { exit: Exit::Main, .. }) if is_loop => (Queue::Small, 0),
+            Some(ghost) if self.is_within(ghost, RETURNS_WITHIN) => (Queue::Main, 1),
+            _new => (Queue::Small, 0),
+        }
+    }
+
+    /// Whether less than `share` of the memory was evicted after this ghost. That holds for the youngest in any case.
+    fn is_within(&self, ghost: Ghost, share: f64) -> bool {
+        ghost.age == 0 || (f64::from(ghost.age) + 0.5) * self.share_per_age < share
     }
 
     /// Decides whether the oldest item of a queue is kept or evicted.
@@ -109,12 +166,13 @@ impl Policy {
             bytes: (bytes, mean),
             draw,
         } = item;
-        let is_doubted = (queue, reads) == (Queue::Small, 1) && draw % WHOLE >= self.once_parts;
+        let [first_lot, second_lot] = [draw & 0xffff, draw >> 16].map(|half| f64::from(half) / 65_536.0);
+        let is_doubted = (queue, reads) == (Queue::Small, 1) && first_lot >= self.once_chance;
         if let keep @ Verdict::Keep { .. } = verdict(queue, if is_doubted { 0 } else { reads }) {
             return keep;
         }
         let chance = 1.0 - (bytes + INDEX_BYTES) as f64 / (mean + INDEX_BYTES) as f64;
-        if f64::from(draw) < chance.min(SMALL_ITEM_CHANCE_MAX) * f64::from(u32::MAX) {
+        if second_lot < chance.min(SMALL_ITEM_CHANCE_MAX) {
             Verdict::Keep {
                 queue: Queue::Main,
                 reads: 0,
@@ -124,40 +182,57 @@ impl Policy {
         }
     }
 
-    /// Notes a read of a key that was evicted lately.
+    /// Notes the first read of a key since its eviction.
     #[inline]
-    pub fn note_lost_hit(&mut self, exit: Exit) {
-        self.lost_hits[exit as usize] += 1.0;
-    }
-
-    /// Notes an eviction from a cache of `all_bytes`.
-    #[inline]
-    pub fn note_eviction(&mut self, exit: Exit, bytes: u64, all_bytes: u64) {
-        self.evicted_bytes[exit as usize] += (bytes + INDEX_BYTES) as f64;
-        self.bytes_since_step += bytes + INDEX_BYTES;
-        if self.bytes_since_step > all_bytes / u64::from(WHOLE) {
-            self.bytes_since_step = 0;
-            self.adapt(all_bytes as f64);
+    pub fn note_miss(&mut self, ghost: Ghost) {
+        self.main_missed += f64::from(ghost.exit == Exit::Main);
+        if self.is_within(ghost, LOST_WITHIN) {
+            self.lost_hits[ghost.exit as usize] += 1.0;
         }
     }
 
-    fn adapt(&mut self, all_bytes: f64) {
+    /// Notes an eviction from a cache that has `all_items` in `all_bytes`.
+    #[inline]
+    pub fn note_eviction(&mut self, exit: Exit, bytes: u64, (all_items, all_bytes): (u64, u64)) {
+        self.evicted_bytes[exit as usize] += (bytes + INDEX_BYTES) as f64;
+        self.evicted_items += 1.0;
+        self.main_evicted += f64::from(exit == Exit::Main);
+        self.bytes_since_step += bytes + INDEX_BYTES;
+        if self.bytes_since_step > all_bytes / u64::from(STEPS) {
+            self.bytes_since_step = 0;
+            self.adapt(all_items as f64, all_bytes as f64);
+        }
+    }
+
+    fn adapt(&mut self, all_items: f64, all_bytes: f64) {
         let ([unread, once, main], bytes) = (self.lost_hits, self.evicted_bytes);
+        let mean_evicted = bytes.iter().sum::<f64>() / self.evicted_items;
+        self.share_per_age = (mean_evicted * all_items / all_bytes).max(1.0) / f64::from(GHOST_AGES);
         // With these extra bytes, an exit that was hardly used seems to lose nothing, and is tried.
         let extra = all_bytes / 200.0;
         let small = (unread + once) / (bytes[0] + bytes[1] + extra);
         let (once, main) = (once / (bytes[1] + extra / 8.0), main / (bytes[2] + extra));
-        if small > GROWS_ABOVE * main {
-            self.small_parts = (self.small_parts + 1).min(SMALL_PARTS.1);
+        let steps = if small > GROWS_ABOVE * main {
+            let signal = (small - GROWS_ABOVE * main) * mean_evicted / LOST_PER_STEP;
+            (signal * signal).min(GROWTH_STEPS_MAX)
         } else if small <= SHRINKS_BELOW * main {
-            self.small_parts = (self.small_parts - 1).max(SMALL_PARTS.0);
-        }
-        self.once_parts = if once > main {
-            (self.once_parts + 2).min(ONCE_PARTS_MAX)
+            -1.0
         } else {
-            self.once_parts.saturating_sub(2)
+            0.0
         };
-        for count in self.lost_hits.iter_mut().chain(&mut self.evicted_bytes) {
+        self.small_share = (self.small_share + steps * STEP).clamp(SMALL_SHARE.0, SMALL_SHARE.1);
+        let steps = if once > ONCE_RISES_ABOVE * (main + LOST_BY_CHANCE / mean_evicted) {
+            2.0
+        } else {
+            -3.0
+        };
+        self.once_chance = (self.once_chance + steps * STEP).clamp(0.0, ONCE_CHANCE.1);
+        let counts = self.lost_hits.iter_mut().chain(&mut self.evicted_bytes);
+        for count in counts.chain([
+            &mut self.evicted_items,
+            &mut self.main_evicted,
+            &mut self.main_missed,
+        ]) {
             *count *= 1.0 - STEP;
         }
     }
@@ -187,9 +262,9 @@ mod tests {
             .cycle()
             .take(4_000)
         {
-            policy.note_eviction(exit, 1_000, 1_000_000);
+            policy.note_eviction(exit, 1_000, (1_000, 1_000_000));
             if exit == lost {
-                policy.note_lost_hit(exit);
+                policy.note_miss(Ghost { exit, age: 0 });
             }
         }
     }
@@ -210,8 +285,28 @@ mod tests {
     }
 
     #[test]
+    fn a_key_returns_to_the_main_queue_only_soon_after_its_eviction_and_not_in_a_loop() {
+        let mut policy = Policy::default();
+        let queue = |policy: &Policy, exit, age| policy.place(Some(Ghost { exit, age })).0;
+        assert_eq!(queue(&policy, Exit::Unread, 7), Queue::Main);
+        assert_eq!(queue(&policy, Exit::Main, 0), Queue::Main);
+        policy.note_eviction(Exit::Main, 4_000, (1_000, 1_000_000));
+        policy.note_miss(Ghost {
+            exit: Exit::Main,
+            age: 5,
+        });
+        assert_eq!(queue(&policy, Exit::Main, 0), Queue::Small);
+        // The evicted items have four times the mean size, so each age stands for half of the memory.
+        (0..100).for_each(|_item| policy.note_eviction(Exit::Unread, 4_000, (1_000, 1_000_000)));
+        assert_eq!(
+            [1, 3].map(|age| queue(&policy, Exit::Unread, age)),
+            [Queue::Main, Queue::Small]
+        );
+    }
+
+    #[test]
     fn an_unread_item_stays_by_lot_only_if_it_is_small() {
         let stay = [10, 500, 1_000, 50_000].map(|bytes| kept(&Policy::default(), Queue::Main, 0, bytes));
-        assert_eq!(stay.map(|kept| (kept + 50) / 100), [8, 5, 0, 0]);
+        assert_eq!(stay.map(|kept| (kept + 25) / 100), [9, 5, 0, 0]);
     }
 }

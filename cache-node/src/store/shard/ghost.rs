@@ -1,20 +1,18 @@
 //! The eviction history ("ghosts"): fingerprints of recently evicted keys, eight per index bucket, replaced
-//! oldest first. A key that is stored again while its fingerprint is present goes directly to the main
-//! eviction queue.
+//! oldest first. They tell the eviction policy which of its decisions have cost hits.
 
-use eviction::Exit;
+use eviction::{Exit, GHOST_AGES, Ghost};
 
 use super::arena::Arena;
 
-/// Bytes of eviction history per index bucket: eight lanes with a 14-bit key fingerprint and the item's exit.
-const GHOST_BYTES: usize = 16;
-const FINGERPRINT_BITS: u32 = 14;
+/// Bytes of eviction history per index bucket. Each lane of 16 bits has a key's fingerprint, its item's exit, and a
+/// bit that is set when a read has missed the key.
+const GHOST_BYTES: usize = GHOST_AGES as usize * size_of::<u16>();
+const FINGERPRINT_BITS: u32 = 13;
 const FINGERPRINT_MASK: u16 = (1 << FINGERPRINT_BITS) - 1;
-/// The exits by their number in a lane. The fourth number marks a key whose lost hit was counted.
-const EXITS: [Exit; 3] = [Exit::Unread, Exit::ReadOnce, Exit::Main];
-const COUNTED: u128 = 3;
-/// Only the younger half of the history shows what a little more memory would have kept.
-const YOUNG_LANES: u32 = 4;
+/// The exits by their two bits in a lane. Only images of earlier releases have the fourth number.
+const EXITS: [Exit; 4] = [Exit::Unread, Exit::ReadOnce, Exit::Main, Exit::Unread];
+const COUNTED: u128 = 1 << 15;
 
 /// A shard's eviction history: one set of key fingerprints per primary index bucket, stored in arena frames.
 pub(super) struct Ghosts {
@@ -107,33 +105,34 @@ impl Ghosts {
         self.write(arena, bucket, self.read(arena, bucket) << 16 | lane);
     }
 
-    /// Returns the exit of a key that was evicted lately, once for each eviction.
+    /// Returns the ghost of a key that a read has missed, once for each eviction.
     #[inline]
-    pub(super) fn take_exit(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Exit> {
-        let ghosts = self.read(arena, bucket);
-        let lane = Self::lane(ghosts, hash).filter(|lane| *lane < YOUNG_LANES)?;
-        let shift = lane * 16 + FINGERPRINT_BITS;
-        let exit = *EXITS.get((ghosts >> shift & COUNTED) as usize)?;
-        self.write(arena, bucket, ghosts | COUNTED << shift);
-        Some(exit)
+    pub(super) fn count(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Ghost> {
+        let (ghost, ghosts) = (self.find(arena, bucket, hash)?, self.read(arena, bucket));
+        let counted = COUNTED << (ghost.age * 16);
+        self.write(arena, bucket, ghosts | counted);
+        (ghosts & counted == 0).then_some(ghost)
     }
 
-    /// Whether the eviction history has this key's fingerprint, which means that it was probably evicted
-    /// recently.
+    /// Returns the ghost that has this key's fingerprint. The key was then probably evicted recently.
     #[inline]
-    pub(super) fn knows(&self, arena: &Arena, bucket: usize, hash: u64) -> bool {
-        Self::lane(self.read(arena, bucket), hash).is_some()
+    pub(super) fn find(&self, arena: &Arena, bucket: usize, hash: u64) -> Option<Ghost> {
+        let ghosts = self.read(arena, bucket);
+        let age = Self::lane(ghosts, hash)?;
+        let exit = EXITS[(ghosts >> (age * 16 + FINGERPRINT_BITS) & 3) as usize];
+        Some(Ghost { exit, age })
     }
 
-    /// Removes the key's fingerprint from the eviction history. Returns `true` if it was there.
+    /// Like [`Self::find`], and removes the ghost.
     #[inline]
-    pub(super) fn forget(&self, arena: &mut Arena, bucket: usize, hash: u64) -> bool {
-        let ghosts = self.read(arena, bucket);
-        let Some(lane) = Self::lane(ghosts, hash) else {
-            return false;
-        };
-        self.write(arena, bucket, ghosts & !(0xffff << (lane * 16)));
-        true
+    pub(super) fn take(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Ghost> {
+        let ghost = self.find(arena, bucket, hash)?;
+        self.write(
+            arena,
+            bucket,
+            self.read(arena, bucket) & !(0xffff << (ghost.age * 16)),
+        );
+        Some(ghost)
     }
 
     /// Returns which of a bucket's eight eviction history slots holds the fingerprint of this key hash, if any.
@@ -163,15 +162,25 @@ mod tests {
             ghosts.remember(&mut arena, 0, hash, Exit::ReadOnce);
         }
         assert!(
-            !ghosts.knows(&arena, 0, hashes[0]),
+            ghosts.find(&arena, 0, hashes[0]).is_none(),
             "the ninth pushed the first out"
         );
-        assert!(hashes[1..].iter().all(|&hash| ghosts.knows(&arena, 0, hash)));
-        let exits = [8, 8, 1].map(|at| ghosts.take_exit(&mut arena, 0, hashes[at]));
-        assert_eq!(exits, [Some(Exit::ReadOnce), None, None]);
-        assert!(ghosts.forget(&mut arena, 0, hashes[5]));
-        assert!(!ghosts.knows(&arena, 0, hashes[5]));
-        assert!(ghosts.knows(&arena, 0, hashes[6]), "others stay");
+        assert!(
+            hashes[1..]
+                .iter()
+                .all(|&hash| ghosts.find(&arena, 0, hash).is_some())
+        );
+        let exits = [8, 8, 1].map(|at| ghosts.count(&mut arena, 0, hashes[at]));
+        let ghost = |age| {
+            Some(Ghost {
+                exit: Exit::ReadOnce,
+                age,
+            })
+        };
+        assert_eq!(exits, [ghost(0), None, ghost(7)]);
+        assert!(ghosts.take(&mut arena, 0, hashes[5]).is_some());
+        assert!(ghosts.find(&arena, 0, hashes[5]).is_none());
+        assert!(ghosts.find(&arena, 0, hashes[6]).is_some(), "others stay");
     }
 
     #[test]
@@ -183,6 +192,6 @@ mod tests {
         ghosts.remember(&mut arena, 0, 42 << 34, Exit::Main);
         assert!(ghosts.reach(&mut arena, 1));
         ghosts.split(&mut arena, 0, 1);
-        assert!(ghosts.knows(&arena, 0, 42 << 34) && ghosts.knows(&arena, 1, 42 << 34));
+        assert!(ghosts.find(&arena, 0, 42 << 34).is_some() && ghosts.find(&arena, 1, 42 << 34).is_some());
     }
 }

@@ -222,9 +222,9 @@ impl Index {
 
     /// Adds an index entry for a key that is not in the index yet. Returns `false` if this needs a new frame
     /// and none is free.
-    pub(super) fn insert(&mut self, arena: &mut Arena, hash: u64, loc: Location) -> bool {
+    pub(super) fn insert(&mut self, arena: &mut Arena, hash: u64, loc: Location, freq: u8) -> bool {
         let mut at = self.first_line(arena, hash);
-        let entry = Entry::new(hash, loc, 0);
+        let entry = Entry::new(hash, loc, freq);
         loop {
             let line = arena.line_mut(at);
             if let Some(slot) = bucket::empty_slot(line) {

@@ -161,7 +161,7 @@ impl Shard {
             return Err(StoreError::OutOfMemory);
         }
         let hash = self.large.row(row).hash;
-        let queue = eviction::queue_for(self.knows_ghost(hash));
+        let queue = self.queue_for(hash);
         let room = self.log.room(&self.arena, queue, PIECE_CLASS) / WORD_BYTES * WORD_BYTES;
         let most = if room >= PIECE_BYTES_MIN {
             room.min(self.cell_bytes_max())

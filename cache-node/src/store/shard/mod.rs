@@ -191,11 +191,11 @@ impl Shard {
     /// Notifies the eviction policy if a read has missed a key that was evicted lately.
     #[inline(never)]
     fn note_miss(&mut self, hash: u64) {
-        if let Some(exit) = self
+        if let Some(ghost) = self
             .ghosts
-            .take_exit(&mut self.arena, self.index.bucket_of(hash), hash)
+            .count(&mut self.arena, self.index.bucket_of(hash), hash)
         {
-            self.policy.note_lost_hit(exit);
+            self.policy.note_miss(ghost);
         }
     }
 

@@ -309,16 +309,16 @@ impl Shard {
         payload: CellValue<'_>,
         class: usize,
     ) -> Result<Location, StoreError> {
-        let known = self
+        let ghost = self
             .ghosts
-            .forget(&mut self.arena, self.index.bucket_of(hash), hash);
-        self.counters.ghost_hits += u64::from(known);
-        let queue = eviction::queue_for(known);
+            .take(&mut self.arena, self.index.bucket_of(hash), hash);
+        self.counters.ghost_hits += u64::from(ghost.is_some());
+        let (queue, reads) = self.policy.place(ghost);
         self.give_fresh_cas(front, queue, class, 0);
         let loc = self
             .append(front, payload, queue, class)
             .ok_or(StoreError::OutOfMemory)?;
-        if !self.index.insert(&mut self.arena, hash, loc) {
+        if !self.index.insert(&mut self.arena, hash, loc, reads) {
             let header = Header::read(self.arena.tail(loc.pos()));
             self.counters.item_bytes -= header.cell_bytes() as u64;
             self.log.kill(&mut self.arena, loc.pos(), header);
@@ -359,9 +359,11 @@ impl Shard {
         Some(Location::at(pos))
     }
 
-    /// Whether the eviction history says that this key was evicted recently.
-    pub(super) fn knows_ghost(&self, hash: u64) -> bool {
-        self.ghosts.knows(&self.arena, self.index.bucket_of(hash), hash)
+    /// The queue that a new item with this key would enter.
+    pub(super) fn queue_for(&self, hash: u64) -> Queue {
+        self.policy
+            .place(self.ghosts.find(&self.arena, self.index.bucket_of(hash), hash))
+            .0
     }
 
     /// Changes an item's state flags, expiry and cas unique without changing its value. Returns the resulting

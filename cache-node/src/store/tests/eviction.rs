@@ -188,6 +188,22 @@ fn items_that_wait_for_their_only_read_get_the_memory_they_need() {
 }
 
 #[test]
+fn a_loop_over_more_keys_than_fit_finds_many_of_them() {
+    let store = store(2 << 20);
+    let now = now(&store);
+    let mut found = 0;
+    for n in 0..25_000 {
+        let key = format!("row{}", n % 2_500);
+        if get(&store, key.as_bytes(), now).is_some() {
+            found += 1;
+        } else {
+            set(&store, key.as_bytes(), &[b'v'; 1000], now).unwrap();
+        }
+    }
+    assert!(found > 7_500, "{found} of 25,000");
+}
+
+#[test]
 fn large_items_that_are_read_once_leave_small_popular_ones_in_place() {
     let store = store(4 << 20);
     let now = now(&store);

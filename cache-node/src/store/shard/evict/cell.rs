@@ -78,8 +78,11 @@ impl Shard {
         }
         let exit = Exit::of(self.log.place(&self.arena, found.loc.pos()).0, found.freq);
         let all_bytes = u64::from(self.arena.limit()) * self.arena.frame_bytes() as u64;
-        self.policy
-            .note_eviction(exit, self.size_of(found) as u64, all_bytes);
+        self.policy.note_eviction(
+            exit,
+            self.size_of(found) as u64,
+            (self.index.items() as u64, all_bytes),
+        );
         self.unlink(hash, found);
         self.ghosts
             .remember(&mut self.arena, self.index.bucket_of(hash), hash, exit);

@@ -68,9 +68,13 @@ impl Shard {
         };
         let end = (start + ROWS).min(rows.len());
         self.reclaim.garbage_row = end;
+        // An evicted large value leaves garbage in the next segment. Compacting that would let its items skip the policy.
+        let oldest =
+            [Queue::Small, Queue::Main].map(|queue| self.log.oldest(queue).map(|frame| frame as usize));
+        let is_next = |frame, live| self.evict && live > 0 && oldest.contains(&Some(frame));
         let (frame, share) = (start..)
             .zip(&rows[start..end])
-            .filter(|(_, segment)| segment.state == State::Sealed)
+            .filter(|(frame, segment)| segment.state == State::Sealed && !is_next(*frame, segment.live))
             .map(|(frame, segment)| {
                 (
                     frame,
