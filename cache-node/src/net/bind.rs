@@ -235,7 +235,7 @@ fn unix_listener(unix: &UnixSocket, backlog: u32) -> Result<UnixListener, StartE
 /// Raises the open file limit to fit the connection limit. If the system allows less, lowers the connection
 /// limit.
 fn raise_file_limit(config: &mut Config) {
-    let other = OTHER_FILES + 8 * config.threads as u64;
+    let other = OTHER_FILES + 9 * config.threads as u64;
     let wanted = config.connections_max as u64 + other;
     let files = service::raise_open_files(wanted);
     if files < wanted {

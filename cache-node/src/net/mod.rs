@@ -4,6 +4,7 @@
 mod bind;
 mod connection;
 mod control;
+mod rounds;
 mod socket;
 mod worker;
 

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use protocol::encode::response::TOO_MANY_CONNECTIONS;
+use socket_ring::Ring;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsAcceptor;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use super::connection::{self, ConnectionEnd};
-use super::socket::Socket;
+use super::rounds::{Agenda, Registration, Rounds};
 use super::{BoundListener, Phase};
 use crate::clients::{Client, CloseReason, Peer, State};
 use crate::clock::Stopwatch;
@@ -63,6 +64,8 @@ struct Shared {
     room: Arc<Notify>,
     /// Notified when a client of this worker disconnects.
     gone: Notify,
+    /// The work for the task that serves the plain TCP connections.
+    agenda: Arc<Agenda>,
 }
 
 impl Worker {
@@ -88,7 +91,9 @@ impl Worker {
             retry_accept,
             room,
             gone: Notify::new(),
+            agenda: Arc::default(),
         });
+        let rounds = tokio::spawn(serve_rounds(Arc::clone(&shared)));
         let mut accepting = JoinSet::new();
         for BoundListener { listener, transport } in tcp {
             let listener = TcpListener::from_std(listener)?;
@@ -113,8 +118,20 @@ impl Worker {
             shared.take_in(accepted);
         }
         drain(&shared, &mut phase).await;
+        rounds.abort();
         Ok(())
     }
+}
+
+async fn serve_rounds(shared: Arc<Shared>) {
+    let ring = Ring::new();
+    if let (Err(error), 0) = (&ring, shared.index) {
+        info!(%error, "io_uring is not available: single requests need a little more CPU time");
+    }
+    let agenda = Arc::clone(&shared.agenda);
+    Rounds::new(&shared.node, shared.index, agenda, ring.ok())
+        .run()
+        .await;
 }
 
 /// Scheduler yields after which all input that had already arrived has been read. It exceeds tokio's
@@ -201,7 +218,7 @@ async fn accept_unix(listener: UnixListener, path: Arc<PathBuf>, shared: Arc<Sha
                         shared.node.connections.fetch_sub(1, Ordering::Relaxed);
                     }
                 } else {
-                    shared.serve(stream, peer);
+                    shared.serve_unix(stream, peer);
                 }
             }
             Err(error) => shared.pause(&error).await,
@@ -283,7 +300,7 @@ impl Shared {
                 TcpStream::from_std(stream).map(|stream| self.serve_tcp(stream, peer, transport))
             }
             Accepted::Unix(stream, peer) => {
-                UnixStream::from_std(stream).map(|stream| self.serve(stream, peer))
+                UnixStream::from_std(stream).map(|stream| self.serve_unix(stream, peer))
             }
         };
         if let Err(error) = taken {
@@ -294,15 +311,15 @@ impl Shared {
 
     fn serve_tcp(self: &Arc<Self>, stream: TcpStream, peer: Peer, transport: Transport) {
         match transport {
-            Transport::Plain => self.serve(stream, peer),
+            Transport::Plain => {
+                let seat = ConnectionGuard::take(self, peer, number_of(&stream));
+                self.agenda.admit(stream, Box::new(seat));
+            }
             Transport::Tls(kind) => self.serve_tls(stream, peer, kind),
         }
     }
 
-    fn serve<S>(self: &Arc<Self>, stream: S, peer: Peer)
-    where
-        S: Socket + AsRawFd + Send + 'static,
-    {
+    fn serve_unix(self: &Arc<Self>, stream: UnixStream, peer: Peer) {
         let seat = ConnectionGuard::take(self, peer, number_of(&stream));
         let client = Arc::clone(&seat.client);
         let task = tokio::spawn(async move {
@@ -422,6 +439,12 @@ impl ConnectionGuard {
             shared: Arc::clone(shared),
             client,
         }
+    }
+}
+
+impl Registration for ConnectionGuard {
+    fn client(&self) -> &Arc<Client> {
+        &self.client
     }
 
     /// Handles the end of a connection: records an error, or triggers a requested shutdown.

@@ -9,11 +9,14 @@ use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{self, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
 
 use super::socket::Socket;
 use crate::clients::{Client, CloseReason, ConnectionMemory, Input, ParkedBuffers, State};
@@ -40,7 +43,12 @@ pub(crate) enum ConnectionEnd {
 }
 
 /// Returns a future that serves the connection until it closes. `worker` is the index of the current thread.
-pub(crate) fn serve<'n, S>(stream: S, node: &'n Node, worker: usize, client: &'n Client) -> Connection<'n, S>
+pub(crate) fn serve<'n, S>(
+    stream: S,
+    node: &'n Node,
+    worker: usize,
+    client: &Arc<Client>,
+) -> Connection<'n, S>
 where
     S: Socket,
 {
@@ -48,11 +56,12 @@ where
         stream,
         node,
         counters: &node.workers[worker].counters,
-        client,
+        client: Arc::clone(client),
         latency: &node.workers[worker].latency,
         session: Session::default(),
         feed: None,
         is_kept: false,
+        is_bulky: false,
         doing: AfterFlush::Reading,
         turn_requests: 0,
         fetches: node.flash.as_ref().map(|_flash| Box::default()),
@@ -61,6 +70,10 @@ where
 
 /// The size of one socket read. It is large enough for a deep pipeline of requests.
 const READ_BYTES: usize = 64 << 10;
+/// The size of a read in a round of several connections, and the longest replies that are copied to be sent with
+/// it. With more bytes, the system calls of a connection's own matter little.
+pub(super) const ROUND_READ_BYTES: usize = 4 << 10;
+const ROUND_REPLY_BYTES: usize = 8 << 10;
 /// A partial request up to this size is copied from the thread's read buffer to the connection. For a longer
 /// one, the connection takes over the whole buffer.
 const REST_COPY_BYTES: usize = 4 << 10;
@@ -82,13 +95,15 @@ pub(crate) struct Connection<'n, S: Socket> {
     stream: S,
     node: &'n Node,
     counters: &'n Counters,
-    client: &'n Client,
+    client: Arc<Client>,
     latency: &'n Latency,
     session: Session,
     /// The streaming reply in progress, if any.
     feed: Option<Box<ReplyStream<'n>>>,
     /// Whether the waiting connection has stored buffers that count against the node's connection memory limit.
     is_kept: bool,
+    /// Whether the last input was too long for a round.
+    is_bulky: bool,
     doing: AfterFlush,
     /// Number of requests served since the connection last waited or yielded.
     turn_requests: usize,
@@ -102,7 +117,7 @@ impl<S: Socket> Drop for Connection<'_, S> {
             self.stream.forget_unsent();
         }
         if self.is_kept {
-            self.node.hold_for(self.client, None);
+            self.node.hold_for(&self.client, None);
         }
     }
 }
@@ -137,20 +152,104 @@ impl<S: Socket> Future for Connection<'_, S> {
     type Output = ConnectionEnd;
 
     fn poll(self: Pin<&mut Self>, task: &mut task::Context<'_>) -> Poll<ConnectionEnd> {
-        let this = self.get_mut();
-        let mut scratch = Buffers::lend();
-        let polled = if this.take_back(&mut scratch) {
-            this.advance(task, &mut scratch)
-        } else {
-            Poll::Ready(Ok(ConnectionEnd::Closed))
+        self.get_mut()
+            .with_buffers(|this, scratch| this.advance(task, scratch))
+    }
+}
+
+/// The steps of a round, which reads and writes for several connections at once.
+impl Connection<'_, TcpStream> {
+    pub(super) const fn socket(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    /// Whether the connection only waits for new requests, and its last ones were short.
+    #[inline]
+    pub(super) fn awaits_short_requests(&self) -> bool {
+        self.doing == AfterFlush::Reading && !self.is_kept && !self.is_bulky
+    }
+
+    /// Executes what a read of `ROUND_READ_BYTES` has returned. If it appends to `replies`, the caller must send
+    /// them and call [`Self::note_sent`] before anything else.
+    #[inline]
+    pub(super) fn serve_received(
+        &mut self,
+        task: &mut task::Context<'_>,
+        received: &[u8],
+        replies: &mut Vec<u8>,
+    ) -> Poll<ConnectionEnd> {
+        self.with_buffers(|this, scratch| {
+            scratch.input.append(received);
+            if received.len() < ROUND_READ_BYTES {
+                // The socket is empty now, which the runtime must know.
+                let _always = this.stream.try_io(Interest::READABLE, || {
+                    Err::<(), _>(io::ErrorKind::WouldBlock.into())
+                });
+            } else {
+                this.is_bulky = true;
+                if let Poll::Ready(more) = this.stream.poll_receive(task, scratch.input.room())? {
+                    scratch.input.filled(more);
+                }
+            }
+            this.counters.bytes_read.add(scratch.input.len() as u64);
+            this.execute(scratch);
+            let is_done = this.doing == AfterFlush::Reading && scratch.kept.rest.is_empty();
+            if !is_done || scratch.output.len() > ROUND_REPLY_BYTES {
+                this.send(task, scratch)?;
+                return this.advance(task, scratch);
+            }
+            replies.extend_from_slice(&scratch.output);
+            this.turn_requests = 0;
+            if this.stream.poll_read_ready(task).is_ready() {
+                task.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+    }
+
+    /// Takes the result of sending `replies`. The connection keeps what the socket did not accept.
+    #[inline]
+    pub(super) fn note_sent(
+        &mut self,
+        task: &mut task::Context<'_>,
+        replies: &[u8],
+        sent: io::Result<usize>,
+    ) -> Poll<ConnectionEnd> {
+        let written = match sent {
+            Ok(written) => written,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            Err(error) => return Poll::Ready(ConnectionEnd::Broken(error)),
         };
-        this.leave(&mut scratch);
-        scratch.give_back();
-        polled.map(|end| end.unwrap_or_else(ConnectionEnd::Broken))
+        self.counters.bytes_written.add(written as u64);
+        if written == replies.len() {
+            return Poll::Pending;
+        }
+        self.with_buffers(|this, scratch| {
+            scratch.output.extend_from_slice(replies);
+            scratch.kept.keep_unsent(&mut scratch.output, written);
+            this.advance(task, scratch)
+        })
     }
 }
 
 impl<S: Socket> Connection<'_, S> {
+    /// Runs `work` with the thread's buffers and the connection's own.
+    #[inline]
+    fn with_buffers(
+        &mut self,
+        work: impl FnOnce(&mut Self, &mut Buffers) -> Poll<io::Result<ConnectionEnd>>,
+    ) -> Poll<ConnectionEnd> {
+        let mut scratch = Buffers::lend();
+        let polled = if self.take_back(&mut scratch) {
+            work(self, &mut scratch)
+        } else {
+            Poll::Ready(Ok(ConnectionEnd::Closed))
+        };
+        self.leave(&mut scratch);
+        scratch.give_back();
+        polled.map(|end| end.unwrap_or_else(ConnectionEnd::Broken))
+    }
+
     /// Takes back the buffers that the connection stored before it waited. Returns `false` if they were dropped
     /// to free memory.
     #[inline]
@@ -158,7 +257,7 @@ impl<S: Socket> Connection<'_, S> {
         if !self.is_kept {
             return true;
         }
-        let kept = ConnectionMemory::take_back(self.client);
+        let kept = ConnectionMemory::take_back(&self.client);
         let is_here = kept.is_some();
         scratch.kept = kept.unwrap_or_default();
         is_here
@@ -170,7 +269,7 @@ impl<S: Socket> Connection<'_, S> {
         let holds = scratch.kept.allocated_bytes() > 0;
         if holds || self.is_kept {
             let kept = std::mem::take(&mut scratch.kept);
-            self.node.hold_for(self.client, holds.then_some(kept));
+            self.node.hold_for(&self.client, holds.then_some(kept));
             self.is_kept = holds;
         }
     }
@@ -220,37 +319,43 @@ impl<S: Socket> Connection<'_, S> {
                     }));
                 }
             }
-            let served = self.serve(scratch);
-            self.turn_requests += served.requests;
-            let mut additional = 0;
-            self.doing = match served.next {
-                Next::Read { additional: more } => {
-                    additional = more;
-                    AfterFlush::Reading
-                }
-                Next::Again => {
-                    if scratch.output.len() > REPLIES_HIGH_BYTES {
-                        // Large replies cost as much as many small requests, so they use up the connection's
-                        // turn.
-                        self.turn_requests = self.node.config.requests_per_turn;
-                    }
-                    AfterFlush::Serving
-                }
-                Next::Fetch => AfterFlush::Fetching,
-                Next::Close => AfterFlush::Closing(CloseCause::Asked),
-                Next::HangUp => AfterFlush::Closing(CloseCause::Lost),
-                Next::Shutdown => AfterFlush::Closing(CloseCause::Shutdown),
-                Next::ReplyStream(order) => self.begin_feed(order, &mut scratch.output),
-            };
-            scratch.keep_rest(additional);
-            if self.doing == AfterFlush::Reading {
-                if scratch.kept.rest.is_empty() && self.node.is_draining() {
-                    self.doing = AfterFlush::Closing(CloseCause::Asked);
-                } else if self.turn_requests >= self.node.config.requests_per_turn {
-                    self.doing = AfterFlush::Serving;
-                }
-            }
+            self.execute(scratch);
             self.send(task, scratch)?;
+        }
+    }
+
+    /// Executes the requests in the input, and decides on the next step.
+    #[inline]
+    fn execute(&mut self, scratch: &mut Buffers) {
+        let served = self.serve(scratch);
+        self.turn_requests += served.requests;
+        let mut additional = 0;
+        self.doing = match served.next {
+            Next::Read { additional: more } => {
+                additional = more;
+                AfterFlush::Reading
+            }
+            Next::Again => {
+                if scratch.output.len() > REPLIES_HIGH_BYTES {
+                    // Large replies cost as much as many small requests, so they use up the connection's
+                    // turn.
+                    self.turn_requests = self.node.config.requests_per_turn;
+                }
+                AfterFlush::Serving
+            }
+            Next::Fetch => AfterFlush::Fetching,
+            Next::Close => AfterFlush::Closing(CloseCause::Asked),
+            Next::HangUp => AfterFlush::Closing(CloseCause::Lost),
+            Next::Shutdown => AfterFlush::Closing(CloseCause::Shutdown),
+            Next::ReplyStream(order) => self.begin_feed(order, &mut scratch.output),
+        };
+        scratch.keep_rest(additional);
+        if self.doing == AfterFlush::Reading {
+            if scratch.kept.rest.is_empty() && self.node.is_draining() {
+                self.doing = AfterFlush::Closing(CloseCause::Asked);
+            } else if self.turn_requests >= self.node.config.requests_per_turn {
+                self.doing = AfterFlush::Serving;
+            }
         }
     }
 
@@ -280,6 +385,7 @@ impl<S: Socket> Connection<'_, S> {
         };
         let read = read?;
         input.filled(read);
+        self.is_bulky = input.len() >= ROUND_READ_BYTES;
         self.counters.bytes_read.add(read as u64);
         if !in_rest && !scratch.kept.rest.is_empty() {
             scratch.kept.rest = Input::default();
@@ -552,7 +658,7 @@ impl Buffers {
         if self.output.capacity() < READ_BYTES || self.output.capacity() > WRITE_KEEP_BYTES {
             self.output = BytesMut::with_capacity(READ_BYTES);
         }
-        if self.input.allocated_bytes() == 0 {
+        if self.input.allocated_bytes() < READ_BYTES {
             self.input = Input::with_room(READ_BYTES);
         }
         SPARE.set(Some(self));

@@ -1,0 +1,330 @@
+//! One task that serves all plain TCP connections of a worker, in rounds.
+//!
+//! ```text
+//! connections that were woken ─▶ receive for all ─▶ execute each one's requests ─▶ send for all
+//! ```
+//!
+//! With io_uring, a round needs two system calls instead of two for each connection. A connection that has anything
+//! else to do, such as a large value or unsent replies, reads and writes by itself. So does each one without io_uring.
+
+use std::future::{Future, poll_fn};
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use arrayvec::ArrayVec;
+use parking_lot::Mutex;
+use socket_ring::{Ring, TRANSFERS_MAX};
+use tokio::net::TcpStream;
+
+use super::connection::{self, Connection, ConnectionEnd, ROUND_READ_BYTES};
+use crate::clients::Client;
+use crate::node::Node;
+
+/// A connection's registration with its worker. It is dropped after the socket, however the connection ends.
+pub(super) trait Registration: Send {
+    fn client(&self) -> &Arc<Client>;
+
+    /// Called if the connection ends by itself.
+    fn leave(&self, end: &ConnectionEnd);
+}
+
+/// The work that waits for the next round.
+#[derive(Default)]
+pub(super) struct Agenda(Mutex<Waiting>);
+
+#[derive(Default)]
+struct Waiting {
+    arrived: Vec<(TcpStream, Box<dyn Registration>)>,
+    woken: Vec<Arc<SeatWaker>>,
+    /// The task of the rounds, while it has nothing to do.
+    task: Option<Waker>,
+}
+
+impl Agenda {
+    /// Adds a new connection.
+    pub(super) fn admit(&self, stream: TcpStream, registration: Box<dyn Registration>) {
+        self.add(|waiting| waiting.arrived.push((stream, registration)));
+    }
+
+    #[inline]
+    fn add(&self, add: impl FnOnce(&mut Waiting)) {
+        let task = {
+            let mut waiting = self.0.lock();
+            add(&mut waiting);
+            waiting.task.take()
+        };
+        if let Some(task) = task {
+            task.wake();
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        let waiting = self.0.lock();
+        waiting.woken.is_empty() && waiting.arrived.is_empty()
+    }
+
+    /// Exchanges the waiting work with the empty lists of `taken`, or registers the task.
+    fn poll_take(&self, task: &Context<'_>, taken: &mut Waiting) -> Poll<()> {
+        let mut waiting = self.0.lock();
+        if waiting.woken.is_empty() && waiting.arrived.is_empty() {
+            waiting.task = Some(task.waker().clone());
+            return Poll::Pending;
+        }
+        std::mem::swap(&mut *waiting, taken);
+        Poll::Ready(())
+    }
+}
+
+/// Puts one connection on the agenda, at most once.
+struct SeatWaker {
+    agenda: Arc<Agenda>,
+    seat: usize,
+    is_woken: AtomicBool,
+    /// Whether the connection is to be closed.
+    is_ended: AtomicBool,
+}
+
+impl Wake for SeatWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    #[inline]
+    fn wake_by_ref(self: &Arc<Self>) {
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
+            self.agenda.add(|waiting| waiting.woken.push(Arc::clone(self)));
+        }
+    }
+}
+
+struct Seat<'n> {
+    connection: Connection<'n, TcpStream>,
+    registration: Box<dyn Registration>,
+    own: Arc<SeatWaker>,
+    /// The same as `own`.
+    waker: Waker,
+}
+
+impl Drop for Seat<'_> {
+    fn drop(&mut self) {
+        // A later wake-up must not put anything on the agenda.
+        self.own.is_woken.store(true, Ordering::Release);
+    }
+}
+
+/// The connections of a worker, by the number of their seat.
+#[derive(Default)]
+struct Seats<'n> {
+    seats: Vec<Option<Box<Seat<'n>>>>,
+    free: Vec<usize>,
+}
+
+impl<'n> Seats<'n> {
+    fn get(&self, number: usize) -> Option<&Seat<'n>> {
+        self.seats.get(number)?.as_deref()
+    }
+
+    fn socket(&self, number: usize) -> BorrowedFd<'_> {
+        let seat = self.get(number).expect("a round has only taken seats");
+        seat.connection.socket().as_fd()
+    }
+
+    fn close(&mut self, number: usize) {
+        if self.seats[number].take().is_some() {
+            self.free.push(number);
+        }
+    }
+
+    /// Lets a connection do something, and closes it if it ends. A panic closes only this connection.
+    #[inline]
+    fn run(
+        &mut self,
+        number: usize,
+        step: impl FnOnce(&mut Connection<'n, TcpStream>, &mut Context<'_>) -> Poll<ConnectionEnd>,
+    ) {
+        let Some(seat) = &mut self.seats[number] else {
+            return;
+        };
+        let mut task = Context::from_waker(&seat.waker);
+        match catch_unwind(AssertUnwindSafe(|| step(&mut seat.connection, &mut task))) {
+            Ok(Poll::Pending) => return,
+            Ok(Poll::Ready(end)) => seat.registration.leave(&end),
+            Err(_logged_already) => {}
+        }
+        self.close(number);
+    }
+
+    fn poll(&mut self, number: usize) {
+        self.run(number, |connection, task| Pin::new(connection).poll(task));
+    }
+}
+
+/// The distance between the read buffers of a round. With the extra cache line, they do not compete for the same
+/// sets of the CPU's cache.
+const ROOM_BYTES: usize = ROUND_READ_BYTES + 64;
+
+/// The state of the task that serves the rounds.
+pub(super) struct Rounds<'n> {
+    node: &'n Node,
+    worker: usize,
+    agenda: Arc<Agenda>,
+    seats: Seats<'n>,
+    ring: Option<Ring>,
+    rooms: Vec<u8>,
+    replies: Vec<u8>,
+}
+
+impl<'n> Rounds<'n> {
+    pub(super) fn new(node: &'n Node, worker: usize, agenda: Arc<Agenda>, ring: Option<Ring>) -> Self {
+        Self {
+            node,
+            worker,
+            agenda,
+            seats: Seats::default(),
+            ring,
+            rooms: Vec::new(),
+            replies: Vec::new(),
+        }
+    }
+
+    /// Serves the connections. It never ends.
+    pub(super) async fn run(mut self) {
+        let mut taken = Waiting::default();
+        // Tokio's budget is meant for a task with one socket. Each connection limits its own turn.
+        tokio::task::coop::unconstrained(async {
+            loop {
+                poll_fn(|task| self.agenda.poll_take(task, &mut taken)).await;
+                self.serve(&mut taken);
+                if !self.agenda.is_empty() {
+                    // Busy connections go on only after the runtime has looked at all other sockets.
+                    tokio::task::yield_now().await;
+                }
+            }
+        })
+        .await;
+    }
+
+    fn serve(&mut self, taken: &mut Waiting) {
+        for (stream, registration) in taken.arrived.drain(..) {
+            self.seat(stream, registration);
+        }
+        let mut round = ArrayVec::<usize, TRANSFERS_MAX>::new();
+        for woken in taken.woken.drain(..) {
+            // Another connection may have the seat by now.
+            let Some(seat) = self
+                .seats
+                .get(woken.seat)
+                .filter(|seat| Arc::ptr_eq(&seat.own, &woken))
+            else {
+                continue;
+            };
+            woken.is_woken.swap(false, Ordering::AcqRel);
+            if woken.is_ended.load(Ordering::Acquire) {
+                self.seats.close(woken.seat);
+            } else if self.ring.is_some() && seat.connection.awaits_short_requests() {
+                round.push(woken.seat);
+                if round.is_full() {
+                    self.round(&round);
+                    round.clear();
+                }
+            } else {
+                self.seats.poll(woken.seat);
+            }
+        }
+        self.round(&round);
+    }
+
+    fn seat(&mut self, stream: TcpStream, registration: Box<dyn Registration>) {
+        let Seats { seats, free } = &mut self.seats;
+        let number = free.pop().unwrap_or_else(|| {
+            seats.push(None);
+            seats.len() - 1
+        });
+        let own = Arc::new(SeatWaker {
+            agenda: Arc::clone(&self.agenda),
+            seat: number,
+            is_woken: AtomicBool::new(false),
+            is_ended: AtomicBool::new(false),
+        });
+        let (client, to_end) = (registration.client(), Arc::clone(&own));
+        let end = move || {
+            to_end.is_ended.store(true, Ordering::Release);
+            to_end.wake_by_ref();
+        };
+        let clients = &self.node.workers[self.worker].clients;
+        client.set_slot(clients.insert(Arc::clone(client), Box::new(end)));
+        seats[number] = Some(Box::new(Seat {
+            connection: connection::serve(stream, self.node, self.worker, client),
+            registration,
+            waker: Waker::from(Arc::clone(&own)),
+            own,
+        }));
+        self.seats.poll(number);
+    }
+
+    /// Serves connections that wait for requests.
+    ///
+    /// The runtime must not look at the sockets between the read and the moment when the connection learns of it.
+    /// Otherwise input that came in between would be forgotten. So nothing here is async.
+    fn round(&mut self, numbers: &[usize]) {
+        let Self {
+            seats,
+            rooms,
+            replies,
+            ..
+        } = self;
+        let (Some(ring), [_, _, ..]) = (&mut self.ring, numbers) else {
+            return numbers.iter().for_each(|number| seats.poll(*number));
+        };
+        if rooms.len() < numbers.len() * ROOM_BYTES {
+            rooms.resize(numbers.len() * ROOM_BYTES, 0);
+        }
+        let mut reads = ArrayVec::<_, TRANSFERS_MAX>::new();
+        for (number, room) in numbers.iter().zip(rooms.chunks_exact_mut(ROOM_BYTES)) {
+            reads.push((seats.socket(*number), &mut room[..ROUND_READ_BYTES]));
+        }
+        let received = ring.receive(&mut reads);
+        drop(reads);
+
+        replies.clear();
+        let mut answered = ArrayVec::<(usize, Range<usize>), TRANSFERS_MAX>::new();
+        for (index, (&number, room)) in numbers.iter().zip(rooms.chunks_exact(ROOM_BYTES)).enumerate() {
+            let start = replies.len();
+            match received.of(index) {
+                Ok(bytes @ 1..) => seats.run(number, |connection, task| {
+                    connection.serve_received(task, &room[..bytes], replies)
+                }),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                    seats.run(number, |_connection, _task| {
+                        Poll::Ready(ConnectionEnd::Broken(error))
+                    });
+                }
+                _nothing => seats.poll(number),
+            }
+            if replies.len() > start && seats.get(number).is_some() {
+                answered.push((number, start..replies.len()));
+            }
+        }
+
+        let mut writes = ArrayVec::<_, TRANSFERS_MAX>::new();
+        for (number, range) in &answered {
+            writes.push((seats.socket(*number), &replies[range.clone()]));
+        }
+        let sent = ring.send(&writes);
+        drop(writes);
+        for (index, (number, range)) in answered.into_iter().enumerate() {
+            seats.run(number, |connection, task| {
+                connection.note_sent(task, &replies[range], sent.of(index))
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
