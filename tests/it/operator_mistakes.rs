@@ -9,7 +9,7 @@ use tests::{
     client::Client,
     cluster::server_list,
     etcd::Etcd,
-    eventually,
+    eventually, files,
     process::{Process, Program, run_to_end},
     scrape,
 };
@@ -66,9 +66,10 @@ fn a_server_that_is_not_running_joins_once_it_starts() {
     let file = folder.path().join("router.json");
     let config = |servers: &str| {
         let pool = format!(r#"{{"main": {{"servers": [{servers}], "hash": "rendezvous"}}}}"#);
-        let new = folder.path().join("new");
-        fs::write(&new, format!(r#"{{"pools": {pool}, "route": "PoolRoute|main"}}"#)).expect("written");
-        fs::rename(new, &file).expect("put in place");
+        files::replace(
+            &file,
+            format!(r#"{{"pools": {pool}, "route": "PoolRoute|main"}}"#),
+        );
     };
     config(&list(&servers, &[0, 1]));
     let by_file = router(&["--config", &file.display().to_string(), "--config-poll", "50ms"]);
@@ -134,7 +135,8 @@ fn an_unreachable_or_wrong_coordinator_is_reported_and_a_new_router_is_not_ready
         // the same one.
         assert_eq!(post(&router, r#""other=127.0.0.1:1""#, ""), 202);
         uses(&router, &["n0"]);
-        // Its own list may not be the cluster's, so it must not acknowledge any write.
+        // A router without its coordinator may have an outdated server list, so it must not acknowledge any
+        // write.
         assert_eq!(scrape::get(router.admin(), "/readyz").0, 503);
         let refused = Client::connect(router.addr()).ask("delete k");
         assert!(refused.contains("does not reach its coordinator"), "{refused}");

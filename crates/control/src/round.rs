@@ -139,6 +139,17 @@ impl<'r> Round<'r> {
         routers.any(|id| !self.view.routers.contains_key(id))
     }
 
+    /// Whether new routes have taken a pool's record away from all routers.
+    pub(crate) fn is_unused(&self, pool: &str) -> bool {
+        !self.seen.pools.contains_key(pool) && self.are_routes_the_same()
+    }
+
+    /// Whether all routers place keys by the same routes as this one.
+    pub(crate) fn are_routes_the_same(&self) -> bool {
+        let mut routes = self.view.routers().map(|router| router.routes.as_ref());
+        routes.all(|routes| routes.is_some_and(|routes| routes.shape == self.seen.routes.shape))
+    }
+
     /// Whether all routers that may serve can follow a change now.
     pub(crate) fn are_all_present(&self) -> bool {
         self.seen.out_of_touch.is_empty() && self.view.routers().all(|router| self.view.is_alive(router))

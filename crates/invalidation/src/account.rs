@@ -10,6 +10,7 @@ use crate::backlog::Backlog;
 use crate::contents::{Contents, Kind};
 use crate::doubt::{Doubt, FENCE_AFTER};
 use crate::foreign::Foreign;
+use crate::gaps::Gaps;
 use crate::gate::ServerBacklog;
 use crate::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::scope::{Pattern, Rings};
@@ -110,6 +111,8 @@ pub(crate) struct Account {
     pub lacks_mark: bool,
     pub outgoing: Outgoing,
     pub flagged: Option<Flagged>,
+    /// The keys that the server has missed. `None` unless it is in a pool with copies.
+    pub gaps: Option<Gaps>,
     /// Whether the last attempt to apply pending deletes reached the server.
     pub reaches: bool,
     /// Which program the server runs. `None` before the first contact.
@@ -141,6 +144,7 @@ impl Account {
             lacks_mark: false,
             outgoing: Outgoing::default(),
             flagged: None,
+            gaps: None,
             reaches: true,
             kind: None,
             to_identify: None,
@@ -218,7 +222,14 @@ impl Account {
     /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
         let reaches = self.reaches && self.server.is_some();
-        let listing = self.outgoing.list(&mut self.backlog, Terms { reaches, ..terms });
+        // Every router reads each change of each notice, so the routers share the limit.
+        let stalled_max = terms.stalled_max / (1 + self.foreign.len());
+        let terms = Terms {
+            reaches,
+            stalled_max,
+            ..terms
+        };
+        let listing = self.outgoing.list(&mut self.backlog, terms);
         let mut notice = Notice {
             whole: listing.whole,
             keys: listing.keys,

@@ -75,6 +75,7 @@ impl Announcer {
     /// Publishes this router's pending deletes a last time and deregisters it, so that other routers stop
     /// waiting for its acknowledgements.
     pub(crate) async fn leave(&mut self) -> Result<(), StoreError> {
+        self.cluster.exchange.borrow_mut().is_leaving = true;
         let (statement, records) = (self.cluster.statement(), self.read().await?);
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
         swaps.extend(self.own_marks(&records, &statement));
@@ -197,13 +198,11 @@ impl Announcer {
             books.wakers.lookout.notify_one();
         }
         exchange.had_contact(&mut books, renewed);
-        if let Some((revision, statement)) = records.statements.get(process) {
-            exchange.published(statement.version);
-            if self.unheard.len() < UNHEARD_MAX
-                && self.unheard.back() != Some(&(statement.version, *revision))
-            {
-                self.unheard.push_back((statement.version, *revision));
-            }
+        if let Some((revision, statement)) = records.statements.get(process)
+            && self.unheard.len() < UNHEARD_MAX
+            && self.unheard.back() != Some(&(statement.version, *revision))
+        {
+            self.unheard.push_back((statement.version, *revision));
         }
         let mut removals = Vec::new();
         if records.has_all_readers {

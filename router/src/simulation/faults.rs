@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, elapsed};
+use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, Trap, elapsed};
 use tokio::time::sleep;
 
 use super::impossible::Situation;
-use super::plan::{End, Folder, Process, ServerKind, Weather};
+use super::plan::{End, Folder, Process, Request, ServerKind, Weather};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
@@ -17,6 +17,10 @@ use crate::SyncPolicy;
 const TICK: Duration = Duration::from_millis(10);
 const KILL_WITHIN: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
+/// A router that starts has greeted its servers within this time.
+const GREETS_WITHIN: Duration = Duration::from_millis(100);
+/// How long a fault waits for its request.
+const SENT_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct Faults {
     world: Rc<World>,
@@ -28,9 +32,10 @@ pub(super) struct Faults {
     older_folders: Vec<DiskImage>,
     /// The routers whose disks have been slow or full.
     bad_disks: RefCell<BTreeSet<usize>>,
-    /// The routers that have been without their coordinator.
-    unheard: RefCell<BTreeSet<usize>>,
     apart_since: Cell<Option<Duration>>,
+    /// When a router last restarted, and when a server last ended that returns from a snapshot.
+    router_started: Cell<Option<Duration>>,
+    snapshot_ended: Cell<Option<Duration>>,
 }
 
 impl Faults {
@@ -45,8 +50,9 @@ impl Faults {
                 .map(|router| router.machine.disk_image())
                 .collect(),
             bad_disks: RefCell::default(),
-            unheard: RefCell::default(),
             apart_since: Cell::default(),
+            router_started: Cell::default(),
+            snapshot_ended: Cell::default(),
         }
     }
 
@@ -90,6 +96,10 @@ impl Faults {
             let (world, machine) = (&self.world, self.world.machine(process));
             let has_saved = self.end(process, end, lasts).await;
             let ended = elapsed();
+            if matches!((process, folder), (Process::Server(_), Folder::Older)) {
+                self.snapshot_ended.set(Some(ended));
+                self.note_unseen_snapshot();
+            }
             sleep(lasts).await;
             let mut items = None;
             match process {
@@ -102,6 +112,8 @@ impl Faults {
                     };
                 }
                 Process::Router(router) => {
+                    self.router_started.set(Some(elapsed()));
+                    self.note_unseen_snapshot();
                     match folder {
                         Folder::Same => {}
                         Folder::Empty => machine.set_disk_image(DiskImage::default()),
@@ -110,7 +122,7 @@ impl Faults {
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
                     let is_lost =
                         folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
-                    if is_lost && self.unheard.borrow().contains(&router) {
+                    if is_lost && world.cluster.keeper().is_none_or(|keeper| keeper == process) {
                         world
                             .situations
                             .borrow_mut()
@@ -122,6 +134,19 @@ impl Faults {
             world.start(process, items);
         };
         self.while_away(process, restart).await;
+    }
+
+    /// A router with a coordinator does not save which contents it has seen.
+    fn note_unseen_snapshot(&self) {
+        let cluster = &self.world.cluster;
+        if let (Some(started), Some(ended)) = (self.router_started.get(), self.snapshot_ended.get())
+            && started + GREETS_WITHIN > ended
+            && cluster.keeper().is_some()
+            && cluster.server_kind == ServerKind::SavingNode
+        {
+            let situations = &mut self.world.situations.borrow_mut();
+            situations.note(Situation::SnapshotUnseen, elapsed(), ended);
+        }
     }
 
     /// Ends a process. Returns whether it has saved its items.
@@ -187,6 +212,28 @@ impl Faults {
         });
     }
 
+    /// Waits until a router sends `request` to the server, and holds it back for `lasts`. Returns false if none does.
+    pub(super) async fn hold_back(&self, server: usize, request: Request, lasts: Duration) -> bool {
+        let pattern = match request {
+            Request::Flush => "flush_all",
+            Request::Delete => "delete anchor:",
+            Request::Set => "set row:",
+        };
+        let (server, until) = (
+            self.world.machine(Process::Server(server)),
+            elapsed() + SENT_WITHIN,
+        );
+        let routers = self.world.routers.iter();
+        let traps = Vec::from_iter(routers.map(|router| router.machine.set_trap(server, pattern, lasts)));
+        while elapsed() < until {
+            sleep(TICK).await;
+            if traps.iter().any(Trap::has_sprung) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Gives each server a new machine. Returns false if one of them has another fault.
     pub(super) fn move_servers(&self) -> bool {
         let is_server = |process: &Process| matches!(process, Process::Server(_));
@@ -222,15 +269,6 @@ impl Faults {
     /// Looks at who reaches whom.
     fn take_stock(&self) {
         let cluster = &self.world.cluster;
-        let is_heard = |router: usize| {
-            let keeper = cluster
-                .keeper()
-                .filter(|keeper| *keeper != Process::Router(router));
-            keeper.is_some_and(|keeper| self.reaches(router, keeper))
-        };
-        self.unheard
-            .borrow_mut()
-            .extend((0..cluster.routers).filter(|router| !is_heard(*router)));
         let channels = || (0..cluster.servers).map(Process::Server).chain(cluster.keeper());
         let has_server =
             |router| (0..cluster.servers).any(|server| self.reaches(router, Process::Server(server)));

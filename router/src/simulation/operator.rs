@@ -1,6 +1,7 @@
 //! The operator of a seed, who changes servers and routes and remembers the last wish.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,14 +9,16 @@ use host::simulation::{Dice, elapsed};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::plan::{Edit, Event, Plan, Pool, Way, Weather, What};
+use super::plan::{Edit, Event, Plan, Pool, Way, What};
 use super::router::{File, POOL};
 use super::world::World;
 use crate::control::ListChange;
 use crate::route::config::definition::ServerList;
 
-/// How long the operator waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the admin port waits for a change. It then answers 202, and the change is still due.
+const PATIENCE: Duration = Duration::from_secs(8);
+/// A list that has no answer yet comes before those that are requested this much later.
+const WAITS_IN_LINE: Duration = Duration::from_secs(2);
 /// Lists that are requested within this time have no order, because clocks differ and messages take time.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
@@ -24,7 +27,7 @@ pub(super) struct Operator {
     /// The newest version of the configuration file.
     file: Rc<RefCell<File>>,
     last: RefCell<LastWish>,
-    /// Several routers have or get a replicated pool. Its list is not in the record, so it changes by file.
+    /// The kind of the pool changes at several routers. `force` would make one of them switch without the others.
     needs_files: bool,
 }
 
@@ -33,6 +36,8 @@ struct LastWish {
     number: u64,
     /// When all earlier requests had reached their routers.
     quiet_from: Duration,
+    /// The requests without an answer, and from when each comes before a new one.
+    open: BTreeMap<u64, Duration>,
     /// The servers that the cluster must end with, if that is certain.
     servers: Option<Vec<String>>,
 }
@@ -40,7 +45,6 @@ struct LastWish {
 impl Operator {
     pub(super) fn new(world: &Rc<World>, plan: &Plan) -> Self {
         let replicates = |event: &Event| event.what == What::Routes(Edit::OtherKindOfPool);
-        let is_replicated = plan.cluster.pool == Pool::Replicated || plan.events.iter().any(replicates);
         let file = world.routers[0].file.borrow().clone();
         let last = LastWish {
             servers: Some(file.servers.clone()),
@@ -50,7 +54,7 @@ impl Operator {
             world: Rc::clone(world),
             file: Rc::new(RefCell::new(file)),
             last: RefCell::new(last),
-            needs_files: is_replicated && plan.cluster.routers > 1,
+            needs_files: plan.events.iter().any(replicates) && plan.cluster.routers > 1,
         }
     }
 
@@ -69,7 +73,11 @@ impl Operator {
         self.doubt();
         let (number, has_rival) = {
             let mut last = self.last.borrow_mut();
-            let has_rival = elapsed() < last.quiet_from;
+            let has_rival = last
+                .open
+                .values()
+                .chain([&last.quiet_from])
+                .any(|from| elapsed() < *from);
             let clocks = Duration::from_millis(self.world.cluster.clocks_differ_ms);
             let margin = if self.world.cluster.routers > 1 {
                 AT_ONCE + clocks
@@ -77,9 +85,14 @@ impl Operator {
                 Duration::ZERO
             };
             last.quiet_from = last.quiet_from.max(elapsed() + spread + margin);
-            (last.number, has_rival)
+            let awake = self.world.routers.iter().map(|router| router.frozen_until.get());
+            let (number, taken) = (last.number, awake.fold(last.quiet_from, Duration::max));
+            last.open.insert(number, taken + WAITS_IN_LINE + margin);
+            (number, has_rival)
         };
-        if request.await && !has_rival && self.last.borrow().number == number {
+        let is_accepted = request.await;
+        self.last.borrow_mut().open.remove(&number);
+        if is_accepted && !has_rival && self.last.borrow().number == number {
             self.last.borrow_mut().servers = Some(servers.to_vec());
         }
     }
@@ -126,38 +139,50 @@ impl Operator {
     /// Asks for all servers, after the faults. Returns whether the request was accepted.
     pub(super) async fn restore(&self) -> bool {
         let (world, servers) = (&self.world, self.world.list(None));
-        let is_sharded = |router| {
-            let running = world.running(router);
-            running.is_some_and(|running| running.shared.config.load().replicated.is_empty())
-        };
         let is_replicated = self.file.borrow().pool == Pool::Replicated;
-        let request = async {
-            match (self.needs_files, is_replicated) {
-                (true, true) => true,
-                // Force would make one router switch its routes without the others.
-                (true, false) if !(0..world.cluster.routers).all(is_sharded) => false,
-                _ => self.post(0, servers.clone(), true).await,
-            }
+        let has_switched = |router| {
+            let running = world.running(router);
+            running
+                .is_some_and(|running| running.shared.config.load().pools[0].is_replicated() == is_replicated)
         };
+        let may_force = !self.needs_files || (0..world.cluster.routers).all(has_switched);
+        let request = async { may_force && self.post(0, servers.clone(), true).await };
         self.last.borrow_mut().quiet_from = Duration::ZERO;
         self.wish(&servers, Duration::ZERO, request).await;
         self.wanted().is_some()
     }
 
+    /// Requests a number of copies. It keeps the servers, but may overtake or replace a request for others.
+    pub(super) async fn copies(&self, router: usize, copies: usize) {
+        let change = ListChange {
+            copies: Some(copies),
+            ..ListChange::default()
+        };
+        let no_list = async {
+            self.send(router, change).await;
+            false
+        };
+        self.wish(&[], Duration::ZERO, no_list).await;
+    }
+
     async fn post(&self, router: usize, servers: Vec<String>, force: bool) -> bool {
         let change = ListChange {
-            pool: POOL.to_owned(),
             list: ServerList {
-                servers,
+                servers: self.world.cluster.in_zones(&servers),
                 weights: None,
             },
             force,
             ..ListChange::default()
         };
+        self.send(router, change).await
+    }
+
+    async fn send(&self, router: usize, mut change: ListChange) -> bool {
+        POOL.clone_into(&mut change.pool);
         let answer = self.world.ask(router, async move |running| {
             running.control.change(change).await.is_ok()
         });
-        timeout(PATIENCE, answer).await == Ok(Some(true))
+        timeout(PATIENCE, answer).await.unwrap_or(Some(true)) == Some(true)
     }
 
     pub(super) async fn abort(&self, router: usize) {
@@ -204,11 +229,6 @@ impl Operator {
 
 /// Replaces a router's file. A router that is starting or paused reads it as soon as it can.
 async fn copy_file(world: &World, router: usize, file: File) -> bool {
-    // A router without a coordinator that starts with another list uses it at once, without copies.
-    let must_keep_items = matches!(world.cluster.weather, Weather::Calm | Weather::Bumpy);
-    while must_keep_items && world.cluster.keeper().is_none() && world.running(router).is_none() {
-        sleep(AT_ONCE).await;
-    }
     world.routers[router].file.replace(file);
     while world.running(router).is_none() && world.routers[router].machine.is_alive() {
         sleep(AT_ONCE).await;

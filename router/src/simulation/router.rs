@@ -12,7 +12,7 @@ use coordination::own::Own;
 use coordination::store::Store;
 use host::disk::Disk;
 use host::random;
-use host::simulation::{Listener, Machine};
+use host::simulation::{Listener, Machine, without_files};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -44,7 +44,10 @@ pub(super) struct File {
 
 impl File {
     pub(super) fn json(&self, cluster: &Cluster) -> Value {
-        let mut pools = json!({POOL: {"servers": self.servers}});
+        let mut pools = json!({POOL: {"servers": cluster.in_zones(&self.servers)}});
+        if cluster.copies > 1 {
+            pools[POOL]["copies"] = cluster.copies.into();
+        }
         let route = match self.pool {
             Pool::Sharded => json!({"type": "PoolRoute", "pool": POOL, "hash": "rendezvous"}),
             Pool::Replicated => json!({"type": "ReplicatedPoolRoute", "pool": POOL}),
@@ -117,6 +120,12 @@ impl Running {
             ))
         } else if pending > 0 {
             Some(format!("{pending} deletes are pending"))
+        } else if let Some(copies) = progress
+            .copies
+            .values()
+            .find(|copies| copies.full < copies.wanted.min(self.servers().len()))
+        {
+            Some(format!("copies are missing: {copies:?}"))
         } else {
             (!self.is_ready()).then(|| "it is not ready".to_owned())
         }
@@ -182,7 +191,7 @@ impl RouterProcess {
             );
             let made = Worker::new(number, Listeners::default(), config, shared, common);
             let (worker, handle) = made.map_err(StartError::Thread)?;
-            tasks.push(tokio::task::spawn_local(worker));
+            tasks.push(tokio::task::spawn_local(without_files(worker)));
             workers.push(handle);
         }
         let accepting = host::spawn(accept(listener, workers.clone()));
@@ -264,6 +273,7 @@ fn options(start: &Start, machine: Machine) -> Options {
             _ if start.keeper == Some(machine) => Some(args::Coordinator::Own),
             _ => Some(args::Coordinator::Router("keeper:2379".to_owned())),
         },
+        zone: cluster.zone_of(&machine.name()).map(args::OwnZone::Named),
         on_partition: cluster.on_partition,
         server_timeout: cluster.server_timeout,
         lost_router_after: cluster.router_dead_after,

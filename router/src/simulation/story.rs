@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use host::simulation::{Dice, Link, elapsed, fingerprint};
+use tokio::sync::Mutex;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
@@ -13,7 +15,7 @@ use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
 use super::operator::Operator;
-use super::plan::{End, Event, Folder, Plan, Process, ServerKind, Way, Weather, What};
+use super::plan::{Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
 use super::world::{Broken, World};
 
 /// A new cluster stores and finds items within this time.
@@ -22,9 +24,11 @@ const START_MAX: Duration = Duration::from_secs(15);
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 /// After the last fault, all changes and deletes are done within this time, plus `--router-dead-after`.
 const REST_MAX: Duration = Duration::from_secs(30);
-const CHECK_PAUSE: Duration = Duration::from_millis(250);
-/// The events begin at a multiple of this time, so that they are easy to find in a trace.
-const ROUND: u64 = 1;
+/// Routers notice a restarted server within this time.
+const NOTICE_MAX: Duration = Duration::from_millis(2500);
+const CHECK_PAUSE: Duration = Duration::from_millis(100);
+/// How many clients store keys side by side, so that a seed spends little time on that.
+const STORERS: usize = 4;
 
 /// What a run has shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,6 +46,8 @@ struct Story {
     world: Rc<World>,
     faults: Faults,
     operator: Operator,
+    /// Held by the server whose turn it is in a rolling restart.
+    turn: Mutex<()>,
 }
 
 pub(super) async fn tell(plan: Plan) -> Verdict {
@@ -54,6 +60,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             world: Rc::clone(&world),
             faults,
             operator,
+            turn: Mutex::default(),
         });
         let routers = plan.cluster.routers;
         let probes: Vec<_> = (0..routers)
@@ -104,7 +111,7 @@ async fn eventually(
             world.fail(promise, complaint);
             return false;
         }
-        sleep(CHECK_PAUSE).await;
+        sleep(CHECK_PAUSE.max((elapsed() + patience - until) / 8)).await;
     }
     true
 }
@@ -112,6 +119,8 @@ async fn eventually(
 /// Starts all processes, and stores all keys.
 async fn start(world: &Rc<World>) -> bool {
     for process in world.processes() {
+        // A router that finds no coordinator at first would be a fault, even in calm weather.
+        sleep(Duration::from_millis(1)).await;
         world.start(process, None);
     }
     let serves = async || {
@@ -123,17 +132,14 @@ async fn start(world: &Rc<World>) -> bool {
         }
     };
     let mut has_started = eventually(world, Broken::NoStart, START_MAX, serves).await;
-    let mut client = Client::new(world, 0);
-    for key in [load::anchors(), load::rows(), load::marked()].concat() {
-        if has_started && client.write(Write::Set, &key).await != Some(true) {
-            world.fail(Broken::NoStart, format!("{key} was not stored"));
-            has_started = false;
-        }
+    let keys = [load::anchors(), load::rows(), load::marked()].concat();
+    if has_started && let Some(failure) = store(world, 0, &keys).await {
+        world.fail(Broken::NoStart, failure);
+        has_started = false;
     }
     if has_started && world.cluster.server_kind == ServerKind::SavingNode {
         take_snapshots(world);
     }
-    sleep(Duration::from_secs(elapsed().as_secs() + ROUND) - elapsed()).await;
     tracing::info!("the events begin");
     has_started
 }
@@ -150,22 +156,32 @@ fn take_snapshots(world: &World) {
     }
 }
 
+/// Stores keys through a router. Returns what failed.
+async fn store(world: &Rc<World>, router: usize, keys: &[String]) -> Option<String> {
+    let store = async |keys: &[String]| {
+        let mut client = Client::new(world, router);
+        for key in keys {
+            if client.write(Write::Set, key).await != Some(true) {
+                return Some(format!("router {router} does not store {key}"));
+            }
+        }
+        None
+    };
+    let failures = join_all(keys.chunks(keys.len().div_ceil(STORERS)).map(store)).await;
+    failures.into_iter().flatten().next()
+}
+
 /// Stores new keys through each router, and reads them through the next. Returns what failed.
 async fn stores_and_finds(world: &Rc<World>) -> Option<String> {
     let routers = world.cluster.routers;
     for router in 0..routers {
         let keys: Vec<String> = (0..8)
-            .map(|key| format!("new:{}:{key}", elapsed().as_millis()))
+            .map(|key| format!("new:{}:{router}:{key}", elapsed().as_millis()))
             .collect();
-        let (mut writer, mut reader) = (
-            Client::new(world, router),
-            Client::new(world, (router + 1) % routers),
-        );
-        for key in &keys {
-            if writer.write(Write::Set, key).await != Some(true) {
-                return Some(format!("router {router} does not store {key}"));
-            }
+        if let Some(failure) = store(world, router, &keys).await {
+            return Some(failure);
         }
+        let mut reader = Client::new(world, (router + 1) % routers);
         if reader
             .get("get", &keys)
             .await
@@ -220,6 +236,7 @@ impl Story {
                 world,
                 faults,
                 operator,
+                turn,
             },
         ) = (event, &*self);
         sleep(at).await;
@@ -268,6 +285,14 @@ impl Story {
                 }
                 sleep(lasts).await;
             }
+            What::Late(server, request) if faults.hold_back(server, request, lasts).await => {
+                if request == Request::Set && world.cluster.extra == Extra::NearCache {
+                    operator.edit(Edit::Harmless, Duration::ZERO, Dice(luck)).await;
+                    load::visit(world);
+                }
+                sleep(lasts).await;
+            }
+            What::Drain { router, server } => load::drain(world, router, server, lasts).await,
             What::Cut(router, peer, direction, bytes) => {
                 let (until, mut doomed) = (elapsed() + lasts.min(Duration::from_secs(1)), Vec::new());
                 while elapsed() < until {
@@ -288,6 +313,17 @@ impl Story {
                     .request(router, world.list(without), way, lasts, Dice(luck))
                     .await
             }
+            What::Copies(router, copies) => operator.copies(router, copies).await,
+            What::Roll(server, end) => {
+                let _turn = turn.lock().await;
+                let rests = async || (0..world.cluster.routers).find_map(|router| unrest(world, router));
+                eventually(world, Broken::NoRest, REST_MAX, rests).await;
+                let server = Process::Server(server);
+                faults
+                    .restart(server, (end, Folder::Empty), lasts, Dice(luck))
+                    .await;
+                sleep(NOTICE_MAX).await;
+            }
             What::Abort(router) => operator.abort(router).await,
             What::Routes(edit) => operator.edit(edit, lasts, Dice(luck)).await,
             What::NewAddresses if faults.move_servers() => {
@@ -295,9 +331,10 @@ impl Story {
                     .request(0, world.list(None), Way::File, lasts, Dice(luck))
                     .await;
             }
-            What::NewAddresses => {}
+            What::Late(..) | What::NewAddresses => {}
         }
         tracing::info!("ends: {what:?}");
+        load::visit(world);
     }
 
     /// Waits until the cluster serves and rests by itself, with the servers that were wanted last.
@@ -307,6 +344,11 @@ impl Story {
         // A supervisor restarts a router that could not start, for example on a full disk.
         for router in routers().filter(|router| !world.routers[*router].machine.is_alive()) {
             world.start(Process::Router(router), None);
+        }
+        // Without a coordinator, only the operator can end the stale flags of a router that has lost its folder.
+        let has_flags = world.cluster.keeper().is_none() && world.cluster.routers > 1;
+        if has_flags && world.situations.borrow().include(Situation::StateLost) {
+            (0..world.cluster.servers).for_each(|server| world.start(Process::Server(server), None));
         }
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {

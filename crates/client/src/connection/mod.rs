@@ -34,7 +34,7 @@ pub struct Connection<S = TcpStream> {
     patience: Duration,
 }
 
-/// A whole reply.
+/// A complete reply of a server to one request.
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub kind: ReplyKind,
@@ -215,6 +215,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
             self.read().await?;
         }
+    }
+
+    /// Whether bytes have arrived that are no whole reply or line yet.
+    pub fn has_partial_reply(&self) -> bool {
+        !self.input.is_empty()
     }
 
     async fn flush(&mut self) -> io::Result<()> {

@@ -15,7 +15,7 @@ use crate::account::Wide;
 use crate::backlog::EVERYTHING;
 use crate::books::Books;
 use crate::doubt::Doubt;
-use crate::outgoing::Terms;
+use crate::outgoing::{KEYS_MAX, Terms};
 use crate::statement::{Line, Lines, Report, Statement};
 
 /// The size limit of the keys in one announcement of a router's pending deletes, for all servers together.
@@ -69,12 +69,14 @@ impl Other {
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub process: String,
+    /// Whether this router does not reach the coordinator, as of the last call of `Cluster::statement`.
+    pub is_out_of_touch: bool,
+    /// Whether this router has stopped serving, so that no more writes can wait for its notices.
+    pub is_leaving: bool,
     own: Arc<Statement>,
     changed_at: Option<Instant>,
     /// Whether the next announcement to other routers gets a new version even if its content is unchanged.
     must_repeat: bool,
-    /// The newest version of this router's announcement that is stored at the coordinator or on a cache server.
-    published: u64,
     /// Acknowledgements of announcements before this version are ignored. This router was out of contact, so
     /// another router may have taken over those deletes.
     counts_from: u64,
@@ -88,13 +90,14 @@ impl Exchange {
     pub(crate) fn new(process: String, router: String) -> Self {
         Self {
             process,
+            is_out_of_touch: false,
+            is_leaving: false,
             own: Arc::new(Statement {
                 router,
                 ..Statement::default()
             }),
             changed_at: None,
             must_repeat: false,
-            published: 0,
             counts_from: 0,
             others: BTreeMap::new(),
             replaces: BTreeMap::new(),
@@ -111,9 +114,18 @@ impl Exchange {
             .iter()
             .filter(|account| account.has_entries())
             .count();
+        // A router without the coordinator learns a key only after a read lease. Each write would wait that long.
+        let is_slow = self.is_out_of_touch || self.out_of_touch(now).next().is_some();
+        let covers_at_once =
+            is_slow && !self.is_leaving && !host::without("writes go on without the coordinator");
         let terms = Terms {
+            stalled_max: if covers_at_once || host::without("a notice names keys") {
+                0
+            } else {
+                KEYS_MAX
+            },
             version: self.own.version + 1,
-            published: self.published,
+            known: books.standing.as_ref().map_or(0, |standing| standing.known),
             reaches: true,
             room_bytes: STATEMENT_BYTES / servers.max(1),
             now,
@@ -147,10 +159,6 @@ impl Exchange {
             books.wakers.statement_changed();
         }
         Arc::clone(&self.own)
-    }
-
-    pub(crate) fn published(&mut self, version: u64) {
-        self.published = self.published.max(version);
     }
 
     /// Records that this router showed the other routers at the time `at` that it is alive.

@@ -16,6 +16,7 @@ use servers::server::{Address, Listed};
 use tracing::{info, warn};
 
 use super::state::{Driver, Watched};
+use crate::args::OwnZone;
 use crate::control::builder::{Records, expect_same_hashes};
 use crate::control::doubts::{Doubt, Share, Shares};
 use crate::control::error::ChangeError;
@@ -81,11 +82,15 @@ impl Driver {
     async fn follow_records(&mut self, records: Records) -> Result<(), ChangeError> {
         if !self.is_alone() {
             expect_same_hashes(&self.layout, &records)?;
+            if self.was_unlisted && self.has_missed_a_switch() {
+                (self.layout, self.has_records) = (self.own.layout.clone(), false);
+            }
             if !self.has_records {
                 self.join_routes()?;
             }
         }
         let before = self.seen.followed.clone();
+        let (stored, records) = (records.clone(), self.layout.adapted(records));
         let routing =
             |record: &PoolRecord| (record.phase, Placement::before(record), Placement::after(record));
         let config = self.shared.config.load_full();
@@ -117,7 +122,7 @@ impl Driver {
                 true => SwitchMode::Independent,
                 false => SwitchMode::Barrier,
             };
-            self.adopt(self.layout.clone(), records, mode).await?;
+            self.adopt(self.layout.clone(), stored, mode).await?;
             self.log_phases(&before);
             self.hold_discovered();
         }
@@ -126,6 +131,18 @@ impl Driver {
         }
         self.was_unlisted = false;
         Ok(())
+    }
+
+    /// Whether the other routers have switched to routes that place keys in another way, while this one was away.
+    fn has_missed_a_switch(&self) -> bool {
+        let (view, own) = (&self.view, &self.layout.shape);
+        let serving = view
+            .routers()
+            .filter(|router| router.heard > 0 && view.is_alive(router));
+        let shapes = Vec::from_iter(serving.filter_map(|router| Some(&router.routes.as_ref()?.shape)));
+        let mut pools = shapes.iter().flat_map(|shape| &shape.0);
+        !shapes.contains(&own)
+            && pools.any(|(pool, theirs)| own.0.get(pool).is_some_and(|ours| ours != theirs))
     }
 
     /// Makes a router that joins a cluster without saved state place keys like the routers that are already
@@ -205,7 +222,9 @@ impl Driver {
                 continue;
             };
             let steps = now.epoch.checked_sub(was.epoch).unwrap_or(u64::MAX);
-            let is_same = now.new == was.new && now.old == was.old && steps < EPOCHS_OF_A_CHANGE;
+            let is_same = Placement::after(&now) == Placement::after(was)
+                && now.old == was.old
+                && steps < EPOCHS_OF_A_CHANGE;
             if steps <= 1 || is_same {
                 continue;
             }
@@ -218,7 +237,8 @@ impl Driver {
             let ring = placed.and_then(|placed| placed.view.ring().cloned());
             let ring = ring.filter(|_| steps <= EPOCHS_OF_ONE_CHANGE_MAX && was.phase == Phase::Steady);
             for address in &addresses(&now.new) | &addresses(&now.old) {
-                let kept = Vec::from_iter(ring.clone().map(Share::Of));
+                let ring = ring.clone().filter(|_| addresses(&was.new).contains(&address));
+                let kept = Vec::from_iter(ring.map(Share::Of));
                 self.doubts.add(Doubt::new(&address, vec![Share::Any], kept));
                 self.astray.insert(address);
             }
@@ -281,11 +301,18 @@ impl Driver {
             true => self.own.config.definition.clone(),
             false => self.base(),
         };
+        let (stored, records) = (records.clone(), layout.adapted(records));
         let mut config = self.builder.build(&base, &layout, &records)?;
         if resolve(&self.shared, &config.queries).await {
             config = self.builder.build(&base, &layout, &records)?;
         }
         let config = Arc::new(config);
+        for (pool, record) in stored.iter().filter(|_| serves) {
+            let is_replicated = |records: &Records| records.get(pool).is_some_and(PoolRecord::is_replicated);
+            if !record.is_replicated() && is_replicated(&records) && !is_replicated(&self.seen.followed) {
+                self.doubt_unclean(&config, pool, record);
+            }
+        }
         self.take_note(serves, &config, layout, records);
         // Save the state file first, so that no worker uses a pool record that would be lost in a restart.
         self.save_if_needed().await;
@@ -311,26 +338,14 @@ impl Driver {
             let is_recorded = |pool: &str| is_cluster && layout.record_of(pool).is_some();
             let shares = Shares::of(config, self.builder.all_moving());
             self.left.extend(self.doubts.advance(shares, |pool| {
-                is_recorded(pool) && before.record_of(pool).is_some()
+                is_recorded(pool)
+                    && before.record_of(pool).is_some()
+                    && before.kind_of(pool) == layout.kind_of(pool)
             }));
-            let ended = self.seen.followed.iter();
-            let ended = ended
-                .filter(|(pool, _)| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
+            let mut ended = self.seen.followed.clone();
+            ended.retain(|pool, _| before.record_of(pool).is_some() && layout.record_of(pool).is_none());
             for (pool, record) in ended {
-                // The pool no longer has a record, so the leading router will not clean its servers. Treat
-                // every key that a server does not own as stale.
-                let placed = self
-                    .builder
-                    .find(&config.definition, pool, &Placement::after(record));
-                let ring = placed.and_then(|placed| placed.view.ring().cloned());
-                for address in record.unclean.difference(&record.unproven) {
-                    let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
-                    self.doubts.add(Doubt::new(
-                        address,
-                        vec![Share::Any],
-                        Vec::from_iter(owner.map(Share::Of)),
-                    ));
-                }
+                self.doubt_unclean(config, &pool, &record);
             }
             let is_changing = self.builder.all_moving().next().is_some() || !self.view.wants.is_empty();
             let earlier_matter = is_changing || !self.seen.wants.is_empty() || !self.doubts.is_empty();
@@ -351,7 +366,21 @@ impl Driver {
         self.update_offer(config);
     }
 
-    /// Creates a record for each sharded pool and drops the records of other pools. A router without a
+    /// Takes over the old values that a pool's record lists, because the leading router will not delete them any
+    /// more. Every key that a server did not own counts as stale.
+    fn doubt_unclean(&mut self, config: &Config, pool: &str, record: &PoolRecord) {
+        let placed = self
+            .builder
+            .find(&config.definition, pool, &Placement::after(record));
+        let ring = placed.and_then(|placed| placed.view.ring().cloned());
+        for address in &record.unclean {
+            let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
+            let keeps = Vec::from_iter(owner.map(Share::Of));
+            self.doubts.add(Doubt::new(address, vec![Share::Any], keeps));
+        }
+    }
+
+    /// Creates a record for each pool that can have one, and drops the records of other pools. A router without a
     /// coordinator can do this without consulting the store.
     fn found_own_records(&mut self) {
         let (records, terms) = (&mut self.seen.followed, &self.place.terms);
@@ -387,7 +416,18 @@ impl Driver {
 
     pub(super) fn want_names(&self) {
         let used = &self.shared.config.load().queries | &self.own.config.queries;
-        self.shared.names.want(&(&used | &self.wanted_names));
+        let mut wanted = &used | &self.wanted_names;
+        wanted.extend(self.zone_query());
+        self.shared.names.want(&wanted);
+    }
+
+    /// The query that tells this router its zone. No configuration waits for it, because a pod is listed only once it
+    /// is ready.
+    pub(super) fn zone_query(&self) -> Option<Query> {
+        match self.shared.settings.defaults.zone.as_ref()? {
+            OwnZone::Of(source) => Some(Query::Members(source.clone())),
+            OwnZone::Named(_) => None,
+        }
     }
 
     fn show_records(&self) {
@@ -420,6 +460,14 @@ impl Driver {
     /// agreed on.
     pub(super) fn warn_of_other_list(&self, pool: &str, record: &PoolRecord) {
         let own = self.own.layout.pools.get(pool);
+        if let Some(own) = own.filter(|own| !self.is_alone() && own.spread.copies != record.spread.copies) {
+            warn!(
+                pool,
+                cluster = record.spread.copies,
+                configuration = own.spread.copies,
+                "this router's configuration has another number of copies than its cluster: it uses that of the cluster, until all routers have the new one"
+            );
+        }
         let Some(own) = own.filter(|own| !self.is_alone() && !own.is_discovered && own.servers != record.new)
         else {
             return;
@@ -447,6 +495,7 @@ impl Driver {
             {
                 let members = record.new.iter().map(|server| DiscoveredServer {
                     name: server.name.clone(),
+                    zone: record.spread.zone(&server.name).map(str::to_owned),
                     ..DiscoveredServer::at(server.address.clone())
                 });
                 self.shared.names.hold(source, members);
@@ -467,6 +516,7 @@ impl Driver {
         let pools = pools.filter_map(|pool| {
             own.pools
                 .get_key_value(pool)
+                .filter(|_| own.kind_of(pool) == self.layout.kind_of(pool))
                 .or(self.layout.pools.get_key_value(pool))
         });
         self.seen.pools = pools.map(|(name, pool)| (name.clone(), pool.clone())).collect();
@@ -493,10 +543,11 @@ impl Driver {
             let known = earlier
                 .get_mut(address)
                 .filter(|known| known.version == doubt.version);
-            let (quiet_since, hold) =
-                known.map_or((None, None), |known| (known.quiet_since, known.hold.take()));
-            let ledger = &self.shared.invalidations;
             let is_held = is_due && !host::without("doubts hold keys");
+            let (quiet_since, hold) = known.map_or((None, None), |known| {
+                (known.quiet_since, known.hold.take_if(|_| is_held))
+            });
+            let ledger = &self.shared.invalidations;
             let hold = is_held.then(|| {
                 hold.unwrap_or_else(|| ledger.hold(&Address::written(address), Arc::new(doubt.clone())))
             });
@@ -511,10 +562,15 @@ impl Driver {
             );
             self.is_confirming |= quiet_since.is_none();
         }
+        let holds = earlier
+            .into_iter()
+            .filter_map(|(address, watched)| Some((address, watched.hold?)));
+        self.former_holds.extend(holds);
+        self.former_holds
+            .retain(|(address, _)| self.doubts.get(address).is_some());
         self.astray.retain(|address| self.watched.contains_key(address));
         self.seen.is_suspicious |= self.seen.is_astray && self.astray.is_empty();
         self.seen.is_astray = !self.astray.is_empty();
-        self.seen.met = self.doubts.met();
         self.is_unsaved = true;
     }
 
@@ -560,7 +616,7 @@ impl Driver {
                 .followed
                 .get(pool)
                 .is_some_and(|record| record.phase == Phase::Pull);
-            let is_copying = |job: &Job| matches!(job, Job::Copy { pool: of, .. } if of == pool);
+            let is_copying = |job: &Job| job.copies_in() == Some(pool);
             !is_pull && (!moving.claims_are_over() || self.running.keys().any(is_copying))
         };
         if !self.is_confirming || self.is_stale || self.builder.all_moving().any(has_claims) {
@@ -572,6 +628,7 @@ impl Driver {
             return;
         }
         self.is_confirming = false;
+        self.former_holds.clear();
         self.seen.confirmed = self.seen.heard;
         self.seen.routes.paused = self.pausing.unwrap_or(0);
         for watched in self.watched.values_mut() {

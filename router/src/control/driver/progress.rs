@@ -62,6 +62,7 @@ impl Driver {
             withheld: self.withheld().into_iter().collect(),
             unclean: recorded.chain(self.watched.keys()).collect::<BTreeSet<_>>().len(),
             notes: self.notes.clone(),
+            copies: self.count_copies(&before.copies),
         };
         for delay in progress.delays.difference(&before.delays) {
             warn!(why = delay.why, "a change of servers waits");
@@ -108,6 +109,9 @@ impl Driver {
         let obstacle = match is_waiting {
             true if !self.is_reachable => Some("this router does not reach its coordinator"),
             true if self.has_failed_to_save => Some("this router cannot write to its --state folder"),
+            true if !self.is_alone() && self.seen.rests_until > Some(clock::now()) => {
+                Some("the coordinator has lost its records: the other routers get a few seconds to notice")
+            }
             _ => None,
         };
         delays.extend(obstacle.map(|why| Delay {

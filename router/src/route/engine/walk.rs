@@ -30,7 +30,9 @@ use super::task::{PendingWrite, Task, TaskContext, WorkerContext};
 use super::{Handle, own_deletes};
 use crate::wire::arena::Arena;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{CallId, CallTag, ClientId, ReplyTo, ServerId, TaskId, TaskTag, Watcher};
+use crate::wire::ids::{
+    Attempt, CallId, CallTag, ClientId, PoolId, ReplyTo, ServerId, TaskId, TaskTag, Watcher,
+};
 use crate::wire::reply::{Reply, ReplyRef};
 use crate::wire::request::{FROM_ROUTER, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -55,7 +57,7 @@ pub(crate) struct ReplyTarget<'a> {
 }
 
 impl ReplyTarget<'_> {
-    /// The target for a suspended request that waits for one key of a retrieval.
+    /// Creates the reply target for a suspended request that waits for one key of a multiget.
     pub(crate) const fn of_call(call: CallId, op: Op) -> Self {
         Self {
             to: ReplyTo::Call(call),
@@ -106,7 +108,8 @@ pub(crate) trait RequestSink {
     /// Closes a client's connection because its request caused a panic and will get no reply.
     fn close_for_bug(&mut self, _to: ReplyTo) {}
 
-    /// Hooks that are called when a task that replies to `to` starts, and when it ends.
+    /// Called when an asynchronous request that replies to `to` starts. The next method is called when it
+    /// ends.
     fn task_began(&mut self, _id: TaskId, _to: ReplyTo, _request: &Rc<OwnedRequest>) {}
     fn task_ended(&mut self, _id: TaskId) {}
 }
@@ -130,7 +133,7 @@ pub(crate) struct SuspendedRequest {
 
 /// How a suspended request is stored.
 enum StoredRequest {
-    /// Encoded in wire format in the [`SpareBuffers`]'s buffer.
+    /// The request is stored in wire format, in the buffer of its [`SpareBuffers`].
     There {
         from: u64,
     },
@@ -140,7 +143,7 @@ enum StoredRequest {
 /// The reusable buffers of a [`SuspendedRequest`].
 #[derive(Default)]
 struct SpareBuffers {
-    /// The waiting handles, innermost last.
+    /// The route handles that wait for the request's reply, innermost last.
     frames: Vec<Frame>,
     wire: BytesMut,
 }
@@ -184,20 +187,22 @@ impl RequestTable {
         self.tasks.len() + self.calls.len()
     }
 
-    /// Follows a chain of suspended requests and returns the recipient at its end.
+    /// Returns the recipient that gets a reply in the end, after all suspended requests that it passes
+    /// through.
     pub(crate) fn end(&self, mut to: ReplyTo) -> ReplyTo {
         while let ReplyTo::Call(id) = to {
-            to = self.calls.get(id).map_or(ReplyTo::Nobody, |call| call.to);
+            to = self.calls.get(id).map_or(ReplyTo::Discard, |call| call.to);
         }
         to
     }
 
-    /// Follows both suspended requests and tasks, and returns the original recipient.
+    /// Returns the recipient of the original request, on whose behalf suspended requests and tasks have sent
+    /// this one.
     pub(crate) fn origin(&self, to: ReplyTo) -> ReplyTo {
         match self.end(to) {
             ReplyTo::Task { id, .. } => match self.tasks.get(id) {
                 Some(task) => self.origin(task.to),
-                None => ReplyTo::Nobody,
+                None => ReplyTo::Discard,
             },
             to => to,
         }
@@ -240,9 +245,11 @@ impl RequestTable {
     /// Clears the stack of waiting route handles after a panic during routing.
     pub(crate) fn forget_walk(&mut self) {
         self.frames.clear();
+        self.worker.attempt.set(Attempt::NONE);
     }
 
-    /// Undoes [`RequestTable::suspend`] for a request that was not sent, and restores its frames.
+    /// Undoes [`RequestTable::suspend`] for a request that was not sent, and restores its stack of waiting
+    /// route handles.
     #[cold]
     fn cancel_suspension(&mut self, call: ReplyTo) {
         if let ReplyTo::Call(id) = call
@@ -276,7 +283,7 @@ impl RequestTable {
 /// The reply from the child that a route handle tried last, either borrowed or owned.
 enum Last<'a> {
     None,
-    /// Borrowed from the buffer in which it arrived.
+    /// The child's reply is borrowed from the buffer in which it arrived.
     There(ReplyRef<'a>),
     Here(Reply),
 }
@@ -374,6 +381,17 @@ pub(crate) fn begin<C: RequestSink>(
             let (watching, failure) = (watch.map(|(handle, _)| handle), ReplyRef::Failed { error, gets });
             not_sent(sink, watching, failure, request, (to, quiet), &mut detached);
         }
+    } else if let Step::Attempt(child, attempt) = step
+        && watch.is_none()
+        && attempt.pool != PoolId::NONE
+        && request.shares_a_line()
+        && let Some(server) = child.server()
+    {
+        let memo = cx.memo;
+        if let Err((error, gets)) = send_attempt(sink, (server, attempt), request, (to, quiet)) {
+            let failure = ReplyRef::Failed { error, gets };
+            resume_attempt(sink, (here, memo), failure, request, (to, quiet));
+        }
     } else {
         let at = At {
             here,
@@ -402,6 +420,35 @@ pub(crate) fn begin<C: RequestSink>(
     }
 }
 
+#[inline]
+fn send_attempt<C: RequestSink>(
+    sink: &mut C,
+    (server, attempt): (ServerId, Attempt),
+    request: &RequestRef<'_>,
+    (to, quiet): (ReplyTo, bool),
+) -> Result<(), (UpstreamError, FailureReply)> {
+    sink.calls().worker.attempt.set(attempt);
+    let sent = sink.send(server, request, to, quiet);
+    sink.calls().worker.attempt.set(Attempt::NONE);
+    sent
+}
+
+/// Gives a handle the step after its first attempt, which has ended with `reply`.
+pub(crate) fn resume_attempt<C: RequestSink>(
+    sink: &mut C,
+    (here, memo): (&Handle, u64),
+    reply: ReplyRef<'_>,
+    request: &RequestRef<'_>,
+    whom: (ReplyTo, bool),
+) {
+    let (base, mut detached) = (sink.calls().frames.len(), None);
+    let at = At { here, tried: 1, memo };
+    back(sink, base, (at, Last::There(reply)), request, whom, &mut detached);
+    if let Some(detached) = detached {
+        begin_detached(sink, request, detached);
+    }
+}
+
 /// Starts routing a request that the router issued itself. It skips the fast path, which would not send a
 /// delete to [all children that may hold the key](super::Route::holders).
 #[cold]
@@ -420,8 +467,8 @@ fn begin_own<C: RequestSink>(sink: &mut C, handle: &Handle, request: &RequestRef
     }
 }
 
-/// Handles a request that the server did not accept. A watching handle sees the failure first, because the
-/// client may get it as a miss.
+/// Handles a request that the server did not accept. A route handle that watches for misses sees the failure
+/// first, because the client may get it as a miss.
 #[cold]
 fn not_sent<C: RequestSink>(
     sink: &mut C,
@@ -445,9 +492,9 @@ fn not_sent<C: RequestSink>(
 #[cold]
 fn begin_detached<C: RequestSink>(sink: &mut C, request: &RequestRef<'_>, detached: Vec<Detached>) {
     for beside in detached {
-        contain(sink, ReplyTo::Nobody, |sink| match &beside.request {
-            Some(other) => begin(sink, &beside.handle, &other.into(), ReplyTo::Nobody, false),
-            None => begin(sink, &beside.handle, request, ReplyTo::Nobody, false),
+        contain(sink, ReplyTo::Discard, |sink| match &beside.request {
+            Some(other) => begin(sink, &beside.handle, &other.into(), ReplyTo::Discard, false),
+            None => begin(sink, &beside.handle, request, ReplyTo::Discard, false),
         });
     }
 }
@@ -592,8 +639,8 @@ fn walk<C: RequestSink>(
     conclude(sink, request, whom, answer.get());
 }
 
-/// Executes a step and the child steps that follow from it. If a reply is available immediately, returns it
-/// for the innermost waiting handle.
+/// Carries out a route handle's decision, and those of the children that the request then reaches. If a reply
+/// is available immediately, returns it for the innermost handle that waits for one.
 fn descend<'l, C: RequestSink>(
     sink: &mut C,
     base: usize,
@@ -602,12 +649,16 @@ fn descend<'l, C: RequestSink>(
     (to, quiet): (ReplyTo, bool),
     detached: &mut Beside,
 ) -> Option<Last<'l>> {
+    let mut attempt = Attempt::NONE;
     loop {
         let calls = sink.calls();
         let waits = calls.waits(base);
+        if let Step::Attempt(_, terms) = step {
+            attempt.patience_ms = terms.patience_ms;
+        }
         match step {
             Step::Forward(child) => at = At::new(child),
-            Step::Try(child) | Step::Watch(child, _) => {
+            Step::Try(child) | Step::Watch(child, _) | Step::Attempt(child, _) => {
                 calls.frames.push(Frame {
                     handle: Rc::clone(at.here),
                     tried: at.tried + 1,
@@ -618,12 +669,13 @@ fn descend<'l, C: RequestSink>(
             Step::Send(server) => {
                 let sent = if waits {
                     sink.admits(server, request).and_then(|()| {
-                        // Waiting handles need every reply, so the request is never sent as quiet.
+                        // Route handles wait for this request's reply, so the reply must not be suppressed,
+                        // even if the client asked for that.
                         let call = sink.calls().suspend(base, request, (to, quiet), false);
-                        let sent = sink.send(server, request, call, false);
+                        let sent = send_attempt(sink, (server, attempt), request, (call, false));
                         if sent.is_err() {
-                            // No reply will come, so restore the frames and let the handles deal with the
-                            // failure now.
+                            // The request was not sent, so no reply will come. Give the failure to the
+                            // waiting route handles now.
                             sink.calls().cancel_suspension(call);
                         }
                         sent
@@ -707,7 +759,7 @@ pub(crate) fn begin_task<C: RequestSink>(
     (to, quiet): (ReplyTo, bool),
 ) {
     let calls = sink.calls();
-    if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Nobody | ReplyTo::Task { .. }) {
+    if calls.tasks.len() >= TASKS_MAX && matches!(to, ReplyTo::Discard | ReplyTo::Task { .. }) {
         calls.worker.counters.background_dropped.add(1);
         let busy = ReplyRef::Failed {
             error: UpstreamError::Busy,

@@ -31,6 +31,9 @@ const MAX_BYTES: u64 = 16 * 1024 * 1024;
 const REPLY_MAX_BYTES: usize = 64 * 1024;
 /// Estimated memory per entry in addition to key and reply.
 const OVERHEAD_BYTES: usize = 200;
+/// The bits of a get's memo that hold its start in milliseconds. They are enough for 49 days.
+const MILLIS_BITS: u32 = 32;
+const MILLIS_MASK: u64 = (1 << MILLIS_BITS) - 1;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct NearCache {
@@ -62,8 +65,8 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
         .weigher(|key: &Arc<[u8]>, kept: &CachedReply| {
             u32::try_from(key.len() + kept.reply.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX)
         })
-        // Use plain LRU. This route already selects the keys, and moka's admission policy would reject newly
-        // hot ones.
+        // Use plain LRU eviction. This route already admits only hot keys, and the cache library's own
+        // admission policy would reject keys that have just become hot.
         .eviction_policy(EvictionPolicy::lru())
         .build();
     let store = Arc::new(Store {
@@ -91,6 +94,11 @@ pub(crate) fn build(settings: NearCache, checker: &mut Checker<'_>) -> Built {
     }))
 }
 
+/// What a get remembers until its reply: the low bits of its key's version, and below them those of the time.
+fn get_memo(stamp: WriteVersion) -> u64 {
+    (stamp << MILLIS_BITS) | ((clock::micros() / 1000) & MILLIS_MASK)
+}
+
 struct NearCacheRoute {
     target: Handle,
     store: Arc<Store>,
@@ -110,14 +118,17 @@ impl NearCacheRoute {
         self.store.least_share == 0.0 || self.worker.hot_keys.share(key) >= self.store.least_share
     }
 
-    fn keep(&self, key: &[u8], bytes: &[u8], stamp: WriteVersion) {
-        if bytes.len() > REPLY_MAX_BYTES || stamp != self.store.stamps.of(key, &self.flushes) {
+    /// The time to live counts from the start of the get, because its reply may have been on the way for long.
+    fn keep(&self, key: &[u8], bytes: &[u8], memo: u64) {
+        let stamp = self.store.stamps.of(key, &self.flushes);
+        let waited_ms = get_memo(stamp).wrapping_sub(memo) & MILLIS_MASK;
+        if bytes.len() > REPLY_MAX_BYTES || memo & !MILLIS_MASK != stamp << MILLIS_BITS {
             return;
         }
         let kept = CachedReply {
             reply: Bytes::copy_from_slice(bytes),
             stamp,
-            until: clock::now() + self.store.ttl,
+            until: clock::now() + self.store.ttl.saturating_sub(Duration::from_millis(waited_ms)),
         };
         self.store.cache.insert(key.into(), kept);
     }
@@ -144,7 +155,7 @@ impl Route for NearCacheRoute {
             return Step::Forward(&self.target);
         }
         if let Some(reply) = cx.last {
-            if let ReplyRef::Said {
+            if let ReplyRef::Encoded {
                 kind: Kind::Hit,
                 bytes,
             } = reply
@@ -159,7 +170,7 @@ impl Route for NearCacheRoute {
         }
         if let Some(bytes) = self.kept(key) {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));
-            return Step::Reply(Reply::Said {
+            return Step::Reply(Reply::Encoded {
                 kind: Kind::Hit,
                 bytes,
             });
@@ -167,7 +178,7 @@ impl Route for NearCacheRoute {
         if !self.admits(key) {
             return Step::Forward(&self.target);
         }
-        cx.memo = self.store.stamps.of(key, &self.flushes);
+        cx.memo = get_memo(self.store.stamps.of(key, &self.flushes));
         Step::Try(&self.target)
     }
 
@@ -230,7 +241,8 @@ mod tests {
 
     #[test]
     fn a_reading_that_a_write_overtook_is_not_kept() {
-        // The get is sent before the set, but its reply arrives after the set was sent.
+        // The test delays replies, so that the get is sent before the set, but its reply arrives after the
+        // set was sent.
         let route = r#"{"type": "OperationSelectorRoute", "default_policy": {"type": "NearCacheRoute", "name": "near",
             "target": {"type": "LatencyInjectionRoute", "child": "PoolRoute|A", "after_latency_ms": 5}, "admit": "all"},
             "operation_policies": {"touch": "NullRoute"}}"#;

@@ -62,8 +62,13 @@ impl OwnedRequest {
     }
 
     /// Builds an `mg` that reads the client flags, cas unique and size.
-    pub(crate) fn look(&self) -> Option<Self> {
+    pub(crate) fn read_metadata(&self) -> Option<Self> {
         self.meta_get(b"cfs")
+    }
+
+    /// Like `read_metadata`, and also reads the TTL.
+    pub(crate) fn describe(&self) -> Option<Self> {
+        self.meta_get(b"cfst")
     }
 
     /// Builds an `me` for the key. Unlike `mg`, it does not take away a client's right to recache a stale

@@ -39,7 +39,7 @@ impl<'a> RequestRef<'a> {
         Self::spelled(single, key, from, &[])
     }
 
-    /// Like `new`, with the client's raw request bytes in `line`.
+    /// Creates a view of a client's request that also keeps the request's raw bytes in `line`.
     #[inline]
     pub(crate) fn spelled(single: &'a KeyRequest<'a>, key: &'a [u8], from: u64, line: &'a [u8]) -> Self {
         Self {
@@ -109,6 +109,22 @@ impl<'a> RequestRef<'a> {
         self.read(asks).unwrap_or(false)
     }
 
+    /// See [`OwnedRequest::has_condition`].
+    pub(crate) fn has_condition(&self) -> bool {
+        let has_cas = |single: KeyRequest<'_>| match single {
+            KeyRequest::MetaDelete(delete) => delete.cas_compare.is_some(),
+            KeyRequest::MetaArith(arith) => arith.cas_compare.is_some(),
+            _ => false,
+        };
+        let may_have = matches!(self.expect, ReplyFormat::MetaDelete | ReplyFormat::MetaArith);
+        self.op == Op::Cas || may_have && self.read(has_cas) == Some(true)
+    }
+
+    /// Whether this is the router's own `me`, which changes nothing on the server.
+    pub(crate) fn is_inspection(&self) -> bool {
+        matches!(self.body, Body::Owned(request) if request.wire.starts_with(b"me "))
+    }
+
     /// Whether this request stores a [claim](super::claim), the placeholder item for a key that is being
     /// filled.
     pub(crate) fn is_claim(&self) -> bool {
@@ -140,7 +156,8 @@ impl<'a> RequestRef<'a> {
                 if self.line.len() == verb.len() + self.key.len() + CRLF.len()
                     && matches!(self.line, [.., b'\r', b'\n'])
                 {
-                    // At this length the client's line can only be the canonical form, so copy it.
+                    // A get line of this length has no extra spaces, so the client's bytes can be copied to
+                    // the server unchanged.
                     return out.extend_from_slice(self.line);
                 }
                 out.reserve(verb.len() + self.key.len() + CRLF.len());

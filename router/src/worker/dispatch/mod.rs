@@ -27,9 +27,11 @@ use crate::worker::sessions::session::ClientProtocol;
 /// The result of parsing a client's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadOutcome {
-    /// `used` bytes were consumed. The next request needs at least `additional` more.
+    /// The parser consumed `used` bytes of the client's input. The next request is incomplete, and needs at
+    /// least `additional` more.
     Waiting { used: usize, additional: usize },
-    /// `used` bytes were consumed, and the client must pause before its next request.
+    /// The parser consumed `used` bytes of the client's input, and the client must pause before its next
+    /// request.
     Paused { used: usize },
     /// The client's connection is closing, so no more of its requests are read.
     Closing,
@@ -187,7 +189,7 @@ impl Core {
         }
         let from = client.from;
         let to = if single.noreply() {
-            ReplyTo::Nobody
+            ReplyTo::Discard
         } else {
             let seq = client.queue.reserve_reply_slot(raw.len());
             if is_large(client.next_reply(self.sessions.first_reply)) {
@@ -215,6 +217,6 @@ impl Core {
     fn detach(&mut self, single: &KeyRequest<'_>, key: &[u8]) {
         let root = Rc::clone(&self.root);
         let request = RequestRef::new(single, key, 0);
-        walk::begin(self, &root, &request, ReplyTo::Nobody, false);
+        walk::begin(self, &root, &request, ReplyTo::Discard, false);
     }
 }
