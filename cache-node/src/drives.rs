@@ -1,6 +1,6 @@
 //! The flash tier of a node: one or more files, each with a share of the keys in proportion to its size.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use flash::{Figures, Flash, Record};
 use parking_lot::Mutex;
@@ -17,6 +17,7 @@ pub(crate) struct Drives {
     /// The key lists in progress. They have passed the items in memory, or may have.
     lists: Mutex<Vec<Sender<Listed>>>,
     has_lists: AtomicBool,
+    buffers_peak_bytes: AtomicU64,
 }
 
 /// An item on flash without its value.
@@ -51,6 +52,7 @@ impl Drives {
             drives,
             lists: Mutex::default(),
             has_lists: AtomicBool::new(false),
+            buffers_peak_bytes: AtomicU64::new(0),
         })
     }
 
@@ -73,6 +75,13 @@ impl Drives {
 
     pub(crate) fn remove_all(&self) {
         self.iter().for_each(Flash::remove_all);
+    }
+
+    /// Notes the present size of the buffers, and returns the largest so far.
+    pub(crate) fn note_buffers(&self, bytes: u64) -> u64 {
+        self.buffers_peak_bytes
+            .fetch_max(bytes, Ordering::Relaxed)
+            .max(bytes)
     }
 
     /// The sums over all drives.

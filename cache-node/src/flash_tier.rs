@@ -71,11 +71,16 @@ pub(crate) fn allow_writes(drives: &Drives, config: &Config, seconds: u64) {
 
 /// The part of a memory limit of `bytes` that the flash tier leaves for the store.
 pub(crate) fn store_limit(drives: &Drives, bytes: u64) -> u64 {
-    let index = drives.figures().index_bytes;
-    // The buffers count with a fixed size. They are full only for moments, and evicting for them would fill them more.
+    let figures = drives.figures();
+    let index = figures.index_bytes;
+    // The buffers count with the most that they have needed, because they are full only for moments. Their limit
+    // would be too much at a start: the node would evict restored items, and a full flash would drop as many.
+    let peak = drives.note_buffers(figures.memory_bytes.saturating_sub(index));
     let (low, high) = WRITE_BUFFER_BYTES;
     let count = drives.iter().count() as u64;
-    let buffers = (bytes / WRITE_BUFFER_SHARE).clamp(low * count, high * count);
+    let buffers = peak
+        .min(bytes / WRITE_BUFFER_SHARE)
+        .clamp(low * count, high * count);
     bytes
         .saturating_sub(index + index / INDEX_SLACK + buffers)
         .max(bytes / 4)

@@ -262,6 +262,17 @@ fn a_stop_that_cannot_save_all_items_saves_those_that_are_read() {
 }
 
 #[test]
+fn a_start_leaves_the_restored_items_the_memory_that_earlier_releases_gave_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = Config {
+        memory_limit_bytes: 256 << 20,
+        ..config(folder.path())
+    };
+    let talk = try_start(config, START, &Arc::default()).unwrap();
+    assert!(talk.node.store.memory_limit() > 251 << 20);
+}
+
+#[test]
 fn what_every_earlier_format_stored_opens_whole() {
     for name in ["flash-1", "flash-2"] {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
