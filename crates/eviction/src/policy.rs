@@ -18,9 +18,9 @@ const SHRINKS_BELOW: f64 = 2.0;
 /// its items, so a weaker signal counts with its square: a scan that is partly read again must not empty the queue.
 const LOST_PER_STEP: f64 = 1.0 / 3.0;
 const GROWTH_STEPS_MAX: f64 = 2.0;
-/// The chance of an item that was read once to reach the main queue: at the start, and at most. Some are always
-/// evicted. Otherwise the policy could not learn what that costs.
-const ONCE_CHANCE: (f64, f64) = (0.625, 0.875);
+/// The chance of an item that was read once to reach the main queue: at the start, and at most later. Some are
+/// always evicted. Otherwise the policy could not learn what that costs.
+const ONCE_CHANCE: (f64, f64) = (1.0, 0.875);
 /// That chance rises while such items lose this many times the hits per byte of the main queue.
 const ONCE_RISES_ABOVE: f64 = 1.5;
 /// Lost hits per evicted item that mean nothing: a ghost is only a fingerprint, which other keys may have too.
