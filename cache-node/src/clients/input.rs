@@ -63,8 +63,11 @@ impl Input {
     }
 
     /// Copies `bytes` to the end of the pending input, growing the buffer if needed.
+    #[inline(always)]
     pub(crate) fn append(&mut self, bytes: &[u8]) {
-        self.make_room(bytes.len());
+        if self.room().len() < bytes.len() {
+            self.make_room(bytes.len());
+        }
         self.room()[..bytes.len()].copy_from_slice(bytes);
         self.filled(bytes.len());
     }

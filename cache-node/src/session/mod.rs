@@ -122,7 +122,7 @@ impl ClientProtocol {
 
 impl Session {
     /// Executes every complete request at the start of `input`, up to `requests_max`, and appends the replies.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn serve(
         &mut self,
         cx: &mut Context<'_>,

@@ -19,20 +19,35 @@ pub use linux::Ring;
 pub const TRANSFERS_MAX: usize = 32;
 
 /// The result of each transfer of one call: a number of bytes, or a negated error number.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Results([Option<i32>; TRANSFERS_MAX]);
+#[derive(Debug, Clone, Copy)]
+pub struct Results([i32; TRANSFERS_MAX]);
+
+const NOT_TRIED: i32 = i32::MIN;
+
+impl Default for Results {
+    #[inline]
+    fn default() -> Self {
+        Self([NOT_TRIED; TRANSFERS_MAX])
+    }
+}
 
 impl Results {
-    /// The bytes that transfer number `index` has moved.
+    /// The bytes that transfer number `index` has moved, or `None` if it has failed.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self, index: usize) -> Option<usize> {
+        usize::try_from(*self.0.get(index)?).ok()
+    }
+
+    /// Like [`Self::bytes`], with the error.
     ///
     /// # Errors
     /// Those of `recv` or `send`. A transfer that was not tried has the kind `WouldBlock`.
-    #[inline]
     pub fn of(&self, index: usize) -> io::Result<usize> {
-        match self.0.get(index).copied().flatten() {
+        match self.0.get(index).copied() {
             Some(bytes @ 0..) => Ok(bytes.unsigned_abs() as usize),
+            Some(NOT_TRIED) | None => Err(io::ErrorKind::WouldBlock.into()),
             Some(errno) => Err(io::Error::from_raw_os_error(-errno)),
-            None => Err(io::ErrorKind::WouldBlock.into()),
         }
     }
 }

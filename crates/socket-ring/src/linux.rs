@@ -79,7 +79,7 @@ impl Ring {
             for done in ring.completion() {
                 let index = usize::try_from(done.user_data()).unwrap_or(usize::MAX);
                 if let Some(result) = results.0.get_mut(index) {
-                    *result = Some(done.result());
+                    *result = done.result();
                 }
                 open = open.saturating_sub(1);
             }

@@ -62,9 +62,9 @@ pub fn value_header(out: &mut BytesMut, key: &[u8], flags: u32, len: usize, cas:
     tail.push_number(len as u64);
     tail.push_number(u64::from(flags));
     out.reserve(key.len() + len + VALUE_OVERHEAD);
-    out.put_slice(b"VALUE ");
-    out.put_slice(key);
-    out.put_slice(tail.as_bytes());
+    out.extend_from_slice(b"VALUE ");
+    out.extend_from_slice(key);
+    out.extend_from_slice(tail.as_bytes());
 }
 
 /// A stack buffer for the numbers at the end of a VALUE line, filled from back to front. Each append to a

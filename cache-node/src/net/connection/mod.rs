@@ -73,7 +73,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The size of a read in a round of several connections, and the longest replies that are copied to be sent with
 /// it. With more bytes, the system calls of a connection's own matter little.
 pub(super) const ROUND_READ_BYTES: usize = 4 << 10;
-const ROUND_REPLY_BYTES: usize = 8 << 10;
+const ROUND_REPLY_BYTES: usize = 2 << 10;
 /// A partial request up to this size is copied from the thread's read buffer to the connection. For a longer
 /// one, the connection takes over the whole buffer.
 const REST_COPY_BYTES: usize = 4 << 10;
@@ -170,7 +170,7 @@ impl Connection<'_, TcpStream> {
     }
 
     /// Executes what a read of `ROUND_READ_BYTES` has returned. If it appends to `replies`, the caller must send
-    /// them and call [`Self::note_sent`] before anything else.
+    /// and count them before anything else, or else call [`Self::note_short_send`].
     #[inline]
     pub(super) fn serve_received(
         &mut self,
@@ -182,9 +182,11 @@ impl Connection<'_, TcpStream> {
             scratch.input.append(received);
             if received.len() < ROUND_READ_BYTES {
                 // The socket is empty now, which the runtime must know.
-                let _always = this.stream.try_io(Interest::READABLE, || {
+                let always = this.stream.try_io(Interest::READABLE, || {
                     Err::<(), _>(io::ErrorKind::WouldBlock.into())
                 });
+                // This error owns no memory, and its drop is a call for each request.
+                std::mem::forget(always);
             } else {
                 this.is_bulky = true;
                 if let Poll::Ready(more) = this.stream.poll_receive(task, scratch.input.room())? {
@@ -207,9 +209,9 @@ impl Connection<'_, TcpStream> {
         })
     }
 
-    /// Takes the result of sending `replies`. The connection keeps what the socket did not accept.
-    #[inline]
-    pub(super) fn note_sent(
+    /// Takes the result of a send that left some of `replies`. The connection keeps those.
+    #[cold]
+    pub(super) fn note_short_send(
         &mut self,
         task: &mut task::Context<'_>,
         replies: &[u8],
@@ -221,9 +223,6 @@ impl Connection<'_, TcpStream> {
             Err(error) => return Poll::Ready(ConnectionEnd::Broken(error)),
         };
         self.counters.bytes_written.add(written as u64);
-        if written == replies.len() {
-            return Poll::Pending;
-        }
         self.with_buffers(|this, scratch| {
             scratch.output.extend_from_slice(replies);
             scratch.kept.keep_unsent(&mut scratch.output, written);
@@ -234,7 +233,7 @@ impl Connection<'_, TcpStream> {
 
 impl<S: Socket> Connection<'_, S> {
     /// Runs `work` with the thread's buffers and the connection's own.
-    #[inline]
+    #[inline(always)]
     fn with_buffers(
         &mut self,
         work: impl FnOnce(&mut Self, &mut Buffers) -> Poll<io::Result<ConnectionEnd>>,
@@ -252,7 +251,7 @@ impl<S: Socket> Connection<'_, S> {
 
     /// Takes back the buffers that the connection stored before it waited. Returns `false` if they were dropped
     /// to free memory.
-    #[inline]
+    #[inline(always)]
     fn take_back(&self, scratch: &mut Buffers) -> bool {
         if !self.is_kept {
             return true;
@@ -264,14 +263,18 @@ impl<S: Socket> Connection<'_, S> {
     }
 
     /// Stores the connection's partial request and unsent replies before it waits for the socket.
-    #[inline]
+    #[inline(always)]
     fn leave(&mut self, scratch: &mut Buffers) {
-        let holds = scratch.kept.allocated_bytes() > 0;
-        if holds || self.is_kept {
-            let kept = std::mem::take(&mut scratch.kept);
-            self.node.hold_for(&self.client, holds.then_some(kept));
-            self.is_kept = holds;
+        if scratch.kept.allocated_bytes() > 0 || self.is_kept {
+            self.park(scratch);
         }
+    }
+
+    #[cold]
+    fn park(&mut self, scratch: &mut Buffers) {
+        let kept = std::mem::take(&mut scratch.kept);
+        self.is_kept = kept.allocated_bytes() > 0;
+        self.node.hold_for(&self.client, self.is_kept.then_some(kept));
     }
 
     /// Reads, executes and writes until the connection must wait. Data that it still needs is left only in
@@ -325,7 +328,7 @@ impl<S: Socket> Connection<'_, S> {
     }
 
     /// Executes the requests in the input, and decides on the next step.
-    #[inline]
+    #[inline(always)]
     fn execute(&mut self, scratch: &mut Buffers) {
         let served = self.serve(scratch);
         self.turn_requests += served.requests;
@@ -394,7 +397,7 @@ impl<S: Socket> Connection<'_, S> {
     }
 
     /// Executes the complete requests in the input.
-    #[inline]
+    #[inline(always)]
     fn serve(&mut self, scratch: &mut Buffers) -> ServeOutcome {
         // A sample executes one request only, and the records of the others would be read again.
         scratch.until_sample -= u16::from(self.doing != AfterFlush::Fetching);
@@ -420,7 +423,7 @@ impl<S: Socket> Connection<'_, S> {
     }
 
     /// Executes up to `requests_max` requests and removes them from the input.
-    #[inline]
+    #[inline(always)]
     fn serve_up_to(&mut self, requests_max: usize, scratch: &mut Buffers) -> ServeOutcome {
         let Buffers {
             input,
@@ -595,7 +598,7 @@ thread_local! {
 
 impl Buffers {
     /// Takes the thread's reusable buffers, or allocates new ones.
-    #[inline]
+    #[inline(always)]
     fn lend() -> Box<Self> {
         SPARE.take().unwrap_or_else(|| {
             Box::new(Self {
@@ -651,7 +654,7 @@ impl Buffers {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn give_back(mut self: Box<Self>) {
         self.input.clear();
         self.output.clear();

@@ -52,7 +52,7 @@ impl Agenda {
         self.add(|waiting| waiting.arrived.push((stream, registration)));
     }
 
-    #[inline]
+    #[inline(always)]
     fn add(&self, add: impl FnOnce(&mut Waiting)) {
         let task = {
             let mut waiting = self.0.lock();
@@ -126,10 +126,12 @@ struct Seats<'n> {
 }
 
 impl<'n> Seats<'n> {
+    #[inline]
     fn get(&self, number: usize) -> Option<&Seat<'n>> {
         self.seats.get(number)?.as_deref()
     }
 
+    #[inline]
     fn socket(&self, number: usize) -> BorrowedFd<'_> {
         let seat = self.get(number).expect("a round has only taken seats");
         seat.connection.socket().as_fd()
@@ -160,6 +162,19 @@ impl<'n> Seats<'n> {
         self.close(number);
     }
 
+    /// Handles a read that has returned no bytes. The connection finds the end of its stream by itself.
+    #[cold]
+    fn note_no_input(&mut self, number: usize, read: io::Result<usize>) {
+        match read {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                self.run(number, |_connection, _task| {
+                    Poll::Ready(ConnectionEnd::Broken(error))
+                });
+            }
+            _nothing => self.poll(number),
+        }
+    }
+
     fn poll(&mut self, number: usize) {
         self.run(number, |connection, task| Pin::new(connection).poll(task));
     }
@@ -178,6 +193,8 @@ pub(super) struct Rounds<'n> {
     ring: Option<Ring>,
     rooms: Vec<u8>,
     replies: Vec<u8>,
+    /// The seats of the present round that have replies, and where those are in `replies`.
+    answered: Vec<(usize, Range<usize>)>,
 }
 
 impl<'n> Rounds<'n> {
@@ -190,6 +207,7 @@ impl<'n> Rounds<'n> {
             ring,
             rooms: Vec::new(),
             replies: Vec::new(),
+            answered: Vec::new(),
         }
     }
 
@@ -277,6 +295,7 @@ impl<'n> Rounds<'n> {
             seats,
             rooms,
             replies,
+            answered,
             ..
         } = self;
         let (Some(ring), [_, _, ..]) = (&mut self.ring, numbers) else {
@@ -285,44 +304,53 @@ impl<'n> Rounds<'n> {
         if rooms.len() < numbers.len() * ROOM_BYTES {
             rooms.resize(numbers.len() * ROOM_BYTES, 0);
         }
-        let mut reads = ArrayVec::<_, TRANSFERS_MAX>::new();
-        for (number, room) in numbers.iter().zip(rooms.chunks_exact_mut(ROOM_BYTES)) {
-            reads.push((seats.socket(*number), &mut room[..ROUND_READ_BYTES]));
-        }
-        let received = ring.receive(&mut reads);
-        drop(reads);
+        let (rooms, _nothing) = rooms.as_chunks_mut::<ROOM_BYTES>();
+        let reads = numbers.iter().zip(&mut *rooms);
+        let reads = reads.map(|(number, room)| (seats.socket(*number), &mut room[..ROUND_READ_BYTES]));
+        let mut transfers = ArrayVec::<_, TRANSFERS_MAX>::new();
+        transfers.extend(reads);
+        let received = ring.receive(&mut transfers);
+        drop(transfers);
 
         replies.clear();
-        let mut answered = ArrayVec::<(usize, Range<usize>), TRANSFERS_MAX>::new();
-        for (index, (&number, room)) in numbers.iter().zip(rooms.chunks_exact(ROOM_BYTES)).enumerate() {
+        answered.clear();
+        for (index, &number) in numbers.iter().enumerate() {
             let start = replies.len();
-            match received.of(index) {
-                Ok(bytes @ 1..) => seats.run(number, |connection, task| {
-                    connection.serve_received(task, &room[..bytes], replies)
-                }),
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
-                    seats.run(number, |_connection, _task| {
-                        Poll::Ready(ConnectionEnd::Broken(error))
-                    });
-                }
-                _nothing => seats.poll(number),
+            if let Some(bytes @ 1..) = received.bytes(index) {
+                let input = &rooms[index][..bytes];
+                seats.run(number, |connection, task| {
+                    connection.serve_received(task, input, replies)
+                });
+            } else {
+                seats.note_no_input(number, received.of(index));
             }
             if replies.len() > start && seats.get(number).is_some() {
                 answered.push((number, start..replies.len()));
             }
         }
 
-        let mut writes = ArrayVec::<_, TRANSFERS_MAX>::new();
-        for (number, range) in &answered {
-            writes.push((seats.socket(*number), &replies[range.clone()]));
+        let mut transfers = ArrayVec::<_, TRANSFERS_MAX>::new();
+        transfers.extend(
+            answered
+                .iter()
+                .map(|(number, range)| (seats.socket(*number), &replies[range.clone()])),
+        );
+        let sent = ring.send(&transfers);
+        drop(transfers);
+        let mut whole_bytes = 0;
+        for (index, (number, range)) in answered.iter().enumerate() {
+            if sent.bytes(index) == Some(range.len()) {
+                whole_bytes += range.len();
+            } else {
+                seats.run(*number, |connection, task| {
+                    connection.note_short_send(task, &replies[range.clone()], sent.of(index))
+                });
+            }
         }
-        let sent = ring.send(&writes);
-        drop(writes);
-        for (index, (number, range)) in answered.into_iter().enumerate() {
-            seats.run(number, |connection, task| {
-                connection.note_sent(task, &replies[range], sent.of(index))
-            });
-        }
+        self.node.workers[self.worker]
+            .counters
+            .bytes_written
+            .add(whole_bytes as u64);
     }
 }
 
