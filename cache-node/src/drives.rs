@@ -1,6 +1,6 @@
 //! The flash tier of a node: one or more files, each with a share of the keys in proportion to its size.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use flash::{Figures, Flash, Record};
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ pub(crate) struct Drives {
     /// could otherwise miss.
     lists: Mutex<Vec<Sender<Listed>>>,
     has_lists: AtomicBool,
+    buffers_peak_bytes: AtomicU64,
 }
 
 /// An item on flash without its value.
@@ -54,6 +55,7 @@ impl Drives {
             drives,
             lists: Mutex::default(),
             has_lists: AtomicBool::new(false),
+            buffers_peak_bytes: AtomicU64::new(0),
         })
     }
 
@@ -79,7 +81,14 @@ impl Drives {
         self.iter().for_each(Flash::remove_all);
     }
 
-    /// Returns the flash statistics, summed over all drives.
+    /// Notes the present size of the buffers, and returns the largest so far.
+    pub(crate) fn note_buffers(&self, bytes: u64) -> u64 {
+        self.buffers_peak_bytes
+            .fetch_max(bytes, Ordering::Relaxed)
+            .max(bytes)
+    }
+
+    /// The sums over all drives.
     pub(crate) fn figures(&self) -> Figures {
         let mut sum = Figures::default();
         for figures in self.iter().map(Flash::figures) {
