@@ -171,14 +171,14 @@ impl Source {
     /// are skipped.
     async fn copy_keys(&self, keys: &BTreeSet<Arc<[u8]>>) -> Result<(), Missed> {
         let connect = self.shared.invalidations.connect(&self.server, None);
-        let mut from = connect.await.map_err(|_| Missed::Closed)?;
+        let mut from = connect.await.or(Err(Missed::Closed))?;
         for (place, (server, _)) in self.targets.iter().enumerate() {
             let needed = keys.iter().filter(|key| self.targets_of(key).contains(&place));
             let needed: Vec<_> = needed.collect();
             if needed.is_empty() {
                 continue;
             }
-            let mut to = NewOwner::open(self, server).await.map_err(|_| Missed::NewOwner)?;
+            let mut to = NewOwner::open(self, server).await.or(Err(Missed::NewOwner))?;
             for batch in needed.chunks(KEYS_BATCH) {
                 if self.copying.is_stopped() || !to.holds_claims {
                     break;
@@ -189,7 +189,7 @@ impl Source {
                     idle: None,
                 });
                 let copied = self.copy_items(&mut from, &mut to, items.collect()).await;
-                copied.map_err(|_| Missed::Closed)??;
+                copied.or(Err(Missed::Closed))??;
             }
         }
         Ok(())

@@ -32,6 +32,9 @@ use crate::wire::ids::{Attempt, ClientId, PoolId, ReplyTo, TaskId, Watcher};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;
 
+/// The name of a pool, and its route if it still has one.
+type NamedRoute = (String, Option<Weak<dyn Route>>);
+
 /// A request that runs as a future.
 pub(crate) struct Task {
     /// The task's future. It is taken out while it is polled.
@@ -84,7 +87,7 @@ pub(crate) struct WorkerContext {
     pub watcher: Cell<Watcher>,
     /// The name and the current route of each pool that stores keys on several servers, or once did, in order
     /// of `PoolId`.
-    pools: RefCell<Vec<(String, Option<Weak<dyn Route>>)>>,
+    pools: RefCell<Vec<NamedRoute>>,
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
