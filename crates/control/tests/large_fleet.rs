@@ -100,6 +100,7 @@ impl Fleet {
                 rollout_time: Duration::ZERO,
             };
             let pool = Pool {
+                spread: cluster::Spread::default(),
                 hash: String::new(),
                 servers: servers(20),
                 is_discovered: false,
