@@ -104,10 +104,12 @@ fn a_lock_has_one_holder(pool: &Pool) {
                     .map(|reply| assert_eq!(reply, "STORED"))
                     .ok_or_else(|| "it is held".to_owned())
             });
-            assert_eq!(holders.fetch_add(1, SeqCst), 0, "the lock has two holders");
-            assert_eq!(client.get("lock").map(text).as_deref(), Some("x"), "a held lock");
+            let others = holders.fetch_add(1, SeqCst);
+            let held = client.get("lock").map(text);
             holders.fetch_sub(1, SeqCst);
-            assert_eq!(client.ask("delete lock"), "DELETED");
+            let released = client.ask("delete lock");
+            assert_eq!(others, 0, "the lock has two holders");
+            assert_eq!((held.as_deref(), released.as_str()), (Some("x"), "DELETED"));
         }
     });
 }

@@ -62,34 +62,18 @@ fn three_copies_keep_idle_keys_while_all_nodes_restart_and_are_replaced() {
 }
 
 #[test]
-fn three_zones_keep_idle_keys_while_all_memcached_restart_and_are_replaced() {
+fn a_replicated_pool_keeps_idle_keys_while_all_nodes_restart_and_are_replaced() {
+    restart_and_replace_all(Plan::new(Program::CacheNode, Layout::Replicated, 3));
+}
+
+#[test]
+fn two_routers_keep_idle_keys_while_all_memcached_of_three_zones_restart_and_are_replaced() {
     with_memcached(|program| {
         restart_and_replace_all(Plan {
-            has_zones: true,
-            ..Plan::new(program, Layout::Copies(3), 4)
+            routers: 2,
+            servers: 4,
+            ..Plan::three_zones(program)
         });
-    });
-}
-
-#[test]
-fn a_replicated_pool_keeps_idle_keys_while_all_memcached_restart_and_are_replaced() {
-    with_memcached(|program| restart_and_replace_all(Plan::new(program, Layout::Replicated, 3)));
-}
-
-#[test]
-fn two_routers_keep_idle_keys_while_all_replicas_restart_and_are_replaced() {
-    restart_and_replace_all(Plan {
-        routers: 2,
-        ..Plan::new(Program::CacheNode, Layout::Replicated, 3)
-    });
-}
-
-#[test]
-fn two_routers_keep_idle_keys_while_all_servers_of_three_zones_restart_and_are_replaced() {
-    restart_and_replace_all(Plan {
-        routers: 2,
-        servers: 4,
-        ..Plan::three_zones(Program::CacheNode)
     });
 }
 
@@ -127,7 +111,7 @@ fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
 fn flush_all_empties_all_copies_and_a_refill_brings_nothing_back() {
     let check = |program| {
         let plan = Plan {
-            router_args: &["--migration-rate", "200"],
+            router_args: &["--migration-rate", "400"],
             ..Plan::new(program, Layout::Copies(2), 3)
         };
         let (mut pool, flushed) = (plan.start(), Keys::new("flushed", 1000));

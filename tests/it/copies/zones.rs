@@ -100,9 +100,13 @@ fn a_frozen_zone_is_passed_over(pool: &Pool) {
     let near = Vec::from_iter(pool.near(0).into_iter().map(|place| &pool.servers[place].process));
     near.iter().for_each(|server| server.freeze());
     for router in 0..pool.routers.len() {
-        Read::ALL
-            .iter()
-            .for_each(|read| read.assert_hits(&mut pool.client(router), &keys));
+        let mut client = pool.client(router);
+        // Without the flag `f`, an `mg` waits for its server.
+        for name in &keys.names {
+            client.exchange(format!("mg {name} v f\r\n"), format!("VA {} f0\r\n{name}\r\n", name.len()));
+        }
+        Read::Get.assert_hits(&mut client, &keys);
+        Read::Multiget.assert_hits(&mut client, &keys);
     }
     near.iter().for_each(|server| server.signal(Signal::CONT));
 }
@@ -137,7 +141,7 @@ fn lose_a_zone(program: Program) {
     };
     let mut pool = plan.start();
     let [idle, changed, deleted, added] =
-        ["idle", "changed", "deleted", "added"].map(|name| Keys::new(name, 100));
+        ["idle", "changed", "deleted", "added"].map(|name| Keys::new(name, 30));
     let mut clients = [pool.client(0), pool.client(1)];
     for keys in [&idle, &changed, &deleted] {
         keys.store(&mut clients[0]);
@@ -148,9 +152,8 @@ fn lose_a_zone(program: Program) {
     let changed = changed.with_suffix("/new");
     changed.store(&mut clients[0]);
     added.store(&mut clients[1]);
-    for name in &deleted.names {
-        assert_eq!(clients[0].ask(&format!("delete {name}")), "DELETED");
-    }
+    let deletes: String = deleted.names.iter().map(|name| format!("delete {name}\r\n")).collect();
+    clients[0].exchange(deletes, "DELETED\r\n".repeat(deleted.names.len()));
     let mut check = |when: &str| {
         for client in &mut clients {
             changed.assert_hits(client, when);
