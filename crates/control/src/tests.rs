@@ -1,10 +1,13 @@
 //! Runs the decisions against a store in memory. Jobs and requests end at once, as each test says.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use cluster::Weight;
 use cluster::transition::{Phase, ResizeRecord, Server};
+use cluster::{Spread, Weight};
+use coordination::contents::Run;
 use coordination::own::table::Table;
 use coordination::records::{OnPartition, PoolShape, Shape, View, Want};
 use coordination::store::{SESSION_TTL, SessionId, Swapped};
@@ -51,7 +54,8 @@ struct Router {
     seen: Observed,
     timers: Timers,
     is_running: bool,
-    /// Its requests never end during `fence`, and it never pauses.
+    /// Simulates a stuck router: its requests never finish during the `fence` phase, and it never pauses for
+    /// a route switch.
     is_stuck: bool,
     delays: BTreeSet<(String, bool)>,
 }
@@ -64,12 +68,15 @@ struct Cluster {
     /// The servers that do not answer, and those that have unknown items.
     silent: BTreeSet<String>,
     full: BTreeSet<String>,
-    /// The phases and the jobs other than probes, in order.
+    /// How often each server has restarted.
+    restarts: BTreeMap<String, u32>,
+    /// A log for tests to assert on: the resize phases entered and the jobs run, except probes, in order.
     story: Vec<String>,
 }
 
 impl Cluster {
-    /// A cluster at rest, whose routers all have the servers `configured`.
+    /// Builds a test cluster with no change in progress, whose routers are all configured with the servers in
+    /// `configured`.
     fn of(routers: usize, mode: Mode, configured: &str) -> Self {
         let mut cluster = Self {
             now: host::clock::now(),
@@ -78,6 +85,7 @@ impl Cluster {
             routers: Vec::new(),
             silent: BTreeSet::new(),
             full: BTreeSet::new(),
+            restarts: BTreeMap::new(),
             story: Vec::new(),
         };
         (0..routers).for_each(|_| cluster.add_router(mode, OnPartition::Serve, configured));
@@ -91,6 +99,7 @@ impl Cluster {
         let pool = Pool {
             hash: String::new(),
             servers: servers(configured),
+            spread: Spread::default(),
             is_discovered: false,
         };
         let mut seen = Observed {
@@ -179,10 +188,14 @@ impl Cluster {
             .map(|delay| (delay.why, delay.needs_force))
             .collect();
         seen.outcomes.retain(|job, _| decision.consulted.contains(job));
-        let is_busy = decision.action.is_some() || !decision.jobs.is_empty();
+        let mut is_busy = decision.action.is_some();
         for job in decision.jobs {
             let outcome = self.outcome(&job);
-            self.routers[at].seen.outcomes.insert(job, (outcome, now));
+            let outcomes = &mut self.routers[at].seen.outcomes;
+            // Servers are watched all the time, so only a new result counts.
+            let is_repeated = outcomes.get(&job).is_some_and(|(before, _)| *before == outcome);
+            is_busy |= !(is_repeated && matches!(job, Job::Watch { .. }));
+            outcomes.insert(job, (outcome, now));
         }
         decision
             .action
@@ -193,13 +206,22 @@ impl Cluster {
 
     fn outcome(&mut self, job: &Job) -> Outcome {
         let (address, told) = match job {
-            Job::Probe { address, .. } => (address, None),
+            Job::Probe { address, .. } | Job::Watch { address, .. } => (address, None),
             Job::Clean(cleaning) if cleaning.of == Items::All => (&cleaning.address, Some("empty")),
             Job::Clean(cleaning) => (&cleaning.address, Some("clean")),
             Job::Copy { source, .. } => (source, Some("copy")),
+            Job::Fill { source, .. } => (source, Some("fill from")),
+            Job::Mend { address, .. } => (address, Some("mend")),
         };
         if self.silent.contains(address) {
             return Outcome::Failed(format!("{address} does not answer"));
+        }
+        if matches!(job, Job::Watch { .. }) {
+            return Outcome::Runs(Run {
+                id: self.restarts.get(address).unwrap_or(&0).to_string(),
+                started: 0,
+                flushes: 0,
+            });
         }
         let Some(told) = told else {
             let count = u64::from(self.full.contains(address));
@@ -215,7 +237,7 @@ impl Cluster {
     fn act(&mut self, at: usize, action: Action, view: &View) {
         let router = &mut self.routers[at];
         let swap = match action {
-            Action::Write(swap) | Action::Found { swap, .. } => Some(swap),
+            Action::Write(swap) | Action::Found { swap, .. } | Action::Refill { swap, .. } => Some(swap),
             Action::Distrust(swap) => swap,
             Action::Want { pool, swap } => {
                 router.seen.wants.remove(&pool);
@@ -305,7 +327,8 @@ fn the_last_list_wins_over_one_that_waits_and_one_that_arrives_late() {
     cluster.want(1, "a b", |_| {});
     cluster.run(1);
     cluster.silent.clear();
-    // This request was made before the last one, at a router that did not reach the store then.
+    // Simulate a server list request that arrives late: it was made before the previous one, at a router that
+    // could not reach the coordination store.
     cluster.want(0, "a b d", |want| want.unix_ms -= 10_000);
     cluster.run(5);
     assert_eq!(cluster.story, [""; 0]);

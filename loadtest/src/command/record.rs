@@ -15,7 +15,7 @@ use crate::number::{count, percent, whole};
 use crate::program;
 use crate::record::{Recording, trace};
 
-/// Everything `record` was asked for.
+/// The arguments of `loadtest record`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RecordArgs {
     /// Servers to record. Example: --nodes 10.0.0.1:11211,10.0.0.2:11211
@@ -61,7 +61,7 @@ pub fn main(args: &RecordArgs) -> Exit {
     }
 }
 
-/// The servers to record, and all servers.
+/// Resolves the addresses of the servers to record (`--nodes`) and of all servers (`--servers`).
 fn resolve(args: &RecordArgs) -> Result<(Vec<Observed>, Vec<Observed>), String> {
     let access = args.access.load()?;
     let nodes = observe::resolve(&args.nodes, &access)?;
@@ -87,7 +87,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     let is_recorded = |server: &Observed| nodes.iter().any(|node| node.name == server.name);
     let mut taken = observe::take(fleet, is_recorded, limits).await?;
     taken.has_requests()?;
-    // A wrong --client must not cost the recording.
+    // Write the trace even if `--client` is wrong, so that the recording is not lost.
     let hash = taken.hash(args.client);
     taken.about.hash = hash.clone().unwrap_or_default();
     let (text, rows) = trace(&taken.recordings);
