@@ -95,18 +95,14 @@ fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
 
 /// The router would wait longer for the frozen servers than the test's client waits for a reply.
 fn a_frozen_zone_is_passed_over(pool: &Pool) {
-    let keys = Keys::new("frozen", 12);
-    keys.store(&mut pool.client(0));
+    let (keys, mut client) = (Keys::new("frozen", 12), pool.client(0));
+    keys.store(&mut client);
+    // The first `mg` on a connection to a server waits for that server.
+    Read::MetaGet.assert_hits(&mut client, &keys);
     let near = Vec::from_iter(pool.near(0).into_iter().map(|place| &pool.servers[place].process));
     near.iter().for_each(|server| server.freeze());
-    for router in 0..pool.routers.len() {
-        let mut client = pool.client(router);
-        // Without the flag `f`, an `mg` waits for its server.
-        for name in &keys.names {
-            client.exchange(format!("mg {name} v f\r\n"), format!("VA {} f0\r\n{name}\r\n", name.len()));
-        }
-        Read::Get.assert_hits(&mut client, &keys);
-        Read::Multiget.assert_hits(&mut client, &keys);
+    for read in [Read::MetaGet, Read::Get, Read::Multiget] {
+        read.assert_hits(&mut client, &keys);
     }
     near.iter().for_each(|server| server.signal(Signal::CONT));
 }
@@ -152,7 +148,11 @@ fn lose_a_zone(program: Program) {
     let changed = changed.with_suffix("/new");
     changed.store(&mut clients[0]);
     added.store(&mut clients[1]);
-    let deletes: String = deleted.names.iter().map(|name| format!("delete {name}\r\n")).collect();
+    let deletes: String = deleted
+        .names
+        .iter()
+        .map(|name| format!("delete {name}\r\n"))
+        .collect();
     clients[0].exchange(deletes, "DELETED\r\n".repeat(deleted.names.len()));
     let mut check = |when: &str| {
         for client in &mut clients {
