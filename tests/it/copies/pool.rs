@@ -35,8 +35,9 @@ pub(super) struct Plan {
     pub program: Program,
     pub layout: Layout,
     pub servers: usize,
-    /// If there are several, the first one is the coordinator.
     pub routers: usize,
+    /// Whether the first of several routers is their coordinator.
+    pub has_coordinator: bool,
     /// Whether servers and routers take the zones `a`, `b` and `c` in turn.
     pub has_zones: bool,
     /// Whether each server is behind a [`FaultProxy`].
@@ -53,6 +54,7 @@ impl Plan {
             layout,
             servers,
             routers: 1,
+            has_coordinator: true,
             has_zones: false,
             has_links: false,
             server_timeout: "8s",
@@ -190,7 +192,8 @@ impl Pool {
         args.extend(match self.plan.routers {
             // With a lease, a router stops reading when a busy machine has paused it for that long.
             1 => ["--replica-read-lease", "0ms"],
-            _ => ["--coordinator", &coordinator],
+            _ if self.plan.has_coordinator => ["--coordinator", &coordinator],
+            _ => ["--replica-read-lease", "60s"],
         });
         args.extend(self.plan.router_args);
         Process::start(Program::Router, &args)

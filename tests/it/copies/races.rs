@@ -115,7 +115,11 @@ fn a_lock_has_one_holder(pool: &Pool) {
 }
 
 fn check(program: Program) {
-    let pool = Plan::three_zones(program).start();
+    let plan = Plan {
+        has_coordinator: false,
+        ..Plan::three_zones(program)
+    };
+    let pool = plan.start();
     raced_adds_have_one_winner(&pool);
     raced_sets_leave_equal_copies(&pool);
     no_count_is_lost(&pool);

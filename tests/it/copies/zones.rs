@@ -110,6 +110,7 @@ fn a_frozen_zone_is_passed_over(pool: &Pool) {
 fn check_reads(program: Program) {
     let plan = Plan {
         server_timeout: "60s",
+        has_coordinator: false,
         ..Plan::three_zones(program)
     };
     let pool = plan.start();
