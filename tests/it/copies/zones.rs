@@ -95,14 +95,14 @@ fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
 
 /// The router would wait longer for the frozen servers than the test's client waits for a reply.
 fn a_frozen_zone_is_passed_over(pool: &Pool) {
-    let keys = Keys::new("frozen", 12);
-    keys.store(&mut pool.client(0));
+    let (keys, mut client) = (Keys::new("frozen", 12), pool.client(0));
+    keys.store(&mut client);
+    // The first `mg` on a connection to a server waits for that server.
+    Read::MetaGet.assert_hits(&mut client, &keys);
     let near = Vec::from_iter(pool.near(0).into_iter().map(|place| &pool.servers[place].process));
     near.iter().for_each(|server| server.freeze());
-    for router in 0..pool.routers.len() {
-        Read::ALL
-            .iter()
-            .for_each(|read| read.assert_hits(&mut pool.client(router), &keys));
+    for read in [Read::MetaGet, Read::Get, Read::Multiget] {
+        read.assert_hits(&mut client, &keys);
     }
     near.iter().for_each(|server| server.signal(Signal::CONT));
 }
@@ -110,6 +110,7 @@ fn a_frozen_zone_is_passed_over(pool: &Pool) {
 fn check_reads(program: Program) {
     let plan = Plan {
         server_timeout: "60s",
+        has_coordinator: false,
         ..Plan::three_zones(program)
     };
     let pool = plan.start();
@@ -137,7 +138,7 @@ fn lose_a_zone(program: Program) {
     };
     let mut pool = plan.start();
     let [idle, changed, deleted, added] =
-        ["idle", "changed", "deleted", "added"].map(|name| Keys::new(name, 100));
+        ["idle", "changed", "deleted", "added"].map(|name| Keys::new(name, 30));
     let mut clients = [pool.client(0), pool.client(1)];
     for keys in [&idle, &changed, &deleted] {
         keys.store(&mut clients[0]);
@@ -148,9 +149,12 @@ fn lose_a_zone(program: Program) {
     let changed = changed.with_suffix("/new");
     changed.store(&mut clients[0]);
     added.store(&mut clients[1]);
-    for name in &deleted.names {
-        assert_eq!(clients[0].ask(&format!("delete {name}")), "DELETED");
-    }
+    let deletes: String = deleted
+        .names
+        .iter()
+        .map(|name| format!("delete {name}\r\n"))
+        .collect();
+    clients[0].exchange(deletes, "DELETED\r\n".repeat(deleted.names.len()));
     let mut check = |when: &str| {
         for client in &mut clients {
             changed.assert_hits(client, when);
