@@ -155,6 +155,11 @@ fn lasting(outcome: &Outcome) -> Option<[f64; 2]> {
     changes(outcome).last()?.after.effect?.lasting
 }
 
+/// Whether a server has left. Any other loss may still end after the run, for example when a cold server is warm.
+fn has_shrunk(outcome: &Outcome) -> bool {
+    changes(outcome).iter().any(|event| event.action == "remove_node")
+}
+
 fn costliest(outcome: &Outcome) -> Option<&EventSummary> {
     changes(outcome)
         .into_iter()
@@ -354,7 +359,7 @@ fn extra_reads(outcome: &Outcome) -> String {
         None => match event
             .after
             .effect
-            .filter(|effect| effect.passing >= 1.0 && effect.lasting.is_some())
+            .filter(|effect| effect.passing >= 1.0 && effect.lasting.is_some() && has_shrunk(outcome))
         {
             Some(effect) => format!(
                 "{} of {them} were a passing cost. The others do not stop.",
@@ -463,7 +468,7 @@ fn plan(outcome: &Outcome) -> Option<String> {
         false => times_words(times),
     };
     let event = costliest(outcome)?;
-    let for_good = lasting(outcome).filter(|[with, without]| with < without);
+    let for_good = lasting(outcome).filter(|[with, without]| with < without && has_shrunk(outcome));
     let for_good = for_good.map(|[with, without]| (1.0 - with) / (1.0 - without).max(1e-6));
     let (times, long) = match (worst(event), for_good) {
         (None, None) => return None,
@@ -598,6 +603,11 @@ mod tests {
         };
         let mut outcome = Outcome::default();
         outcome.measured.events = vec![event(-2_000.0, 0.0), event(5_000.0, 133.0)];
+        assert!(
+            !texts(&outcome).concat().contains("for good"),
+            "no server has left"
+        );
+        outcome.measured.events[1].action = "remove_node".to_owned();
         let database = &texts(&outcome)[1];
         for fact in ["3,000 extra", "2,000 fewer", "133 of the 5,000"] {
             assert!(database.contains(fact), "{database}");
