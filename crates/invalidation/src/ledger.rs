@@ -40,7 +40,7 @@ const FIRST_LOOK_MAX: Duration = Duration::from_millis(500);
 /// The settings for storing and applying pending deletes.
 #[derive(Debug, Clone)]
 pub struct BacklogConfig {
-    /// The size of the pending deletes of all servers together.
+    /// The most bytes that the pending deletes of all servers may take together.
     pub limit_bytes: u64,
     /// Deletes per second and server.
     pub replay_rate: u32,

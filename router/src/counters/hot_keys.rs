@@ -24,8 +24,16 @@ const COUNT_MIN: u64 = 4;
 /// The share of all requests above which a key is hot in a pool of `servers` servers: 3 % of one server's
 /// load.
 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
+#[inline]
 pub(crate) fn share_of_load(servers: usize) -> f64 {
     0.03 / servers.max(1) as f64
+}
+
+/// A number below 256 that depends on the end of the key, where keys usually differ.
+#[inline]
+fn group(key: &[u8]) -> usize {
+    let end = key.last_chunk().map_or(0, |end| u32::from_le_bytes(*end));
+    usize::from(end.wrapping_mul(0x9E37_79B1).to_be_bytes()[0])
 }
 
 /// Samples one worker's requests to find hot keys. A request that is not sampled costs only a counter
@@ -34,6 +42,9 @@ pub(crate) fn share_of_load(servers: usize) -> f64 {
 pub(crate) struct HotKeys {
     until_next: Cell<u32>,
     random: Cell<u32>,
+    /// For each [`group`] of keys, the largest share that one of them has had since the counts were halved. Most
+    /// keys are thus known not to be hot without a lookup.
+    peaks: [[Cell<f64>; 16]; 16],
     top: Arc<Mutex<TopKeys>>,
 }
 
@@ -57,7 +68,20 @@ impl HotKeys {
         random ^= random << 5;
         self.random.set(random);
         self.until_next.set(random % (2 * SAMPLE_EVERY - 1));
-        self.top.lock().count(key);
+        let mut top = self.top.lock();
+        let total = top.total;
+        top.count(key);
+        if top.total <= total {
+            self.peaks.as_flattened().iter().for_each(|peak| peak.set(0.0));
+        }
+        let peak = &self.peaks.as_flattened()[group(key)];
+        peak.set(peak.get().max(top.share(key)));
+    }
+
+    /// Whether at least `share` of the worker's requests are for `key`.
+    #[inline]
+    pub(crate) fn has_share(&self, key: &[u8], share: f64) -> bool {
+        self.peaks.as_flattened()[group(key)].get() >= share && self.share(key) >= share
     }
 
     /// A lower bound on the share of the worker's requests that are for `key`. 0 for keys that are not hot.

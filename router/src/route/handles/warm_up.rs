@@ -101,7 +101,8 @@ impl WarmUpRoute {
         }
     }
 
-    /// Continues a get after the cold pool returned a miss, an error or a possible claim.
+    /// Continues a get after the cold pool returned a miss, an error, or what may be the empty
+    /// placeholder of a copy in progress.
     async fn read(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let cold = tried.last.unwrap_or_else(|| Reply::nothing(&request));
         let cold = without_claim(cold, &self.cold, &request, &cx).await;

@@ -49,6 +49,7 @@ impl Side {
         owners.map(|place| self.members[place])
     }
 
+    #[inline]
     fn leader(&self, key: &[u8], hashed: &[u8]) -> usize {
         self.members[self.ring.leader(key, hashed)]
     }
@@ -147,7 +148,7 @@ impl Owners {
     /// The owner of the key in this router's zone.
     #[inline]
     pub(super) fn near(&self, request: &RequestRef<'_>) -> Option<&Member> {
-        let side = self.warm();
+        let side = Some(self.warm()).filter(|side| !side.near.is_empty())?;
         let place = side.ring.owner_among(request.key, request.hashed, &side.near)?;
         Some(&self.members[side.members[place]])
     }
@@ -165,6 +166,7 @@ impl Owners {
     }
 
     /// How many owners with the items each key has.
+    #[inline]
     pub(super) fn copies(&self) -> usize {
         self.warm().ring.copies()
     }

@@ -83,16 +83,11 @@ impl Search {
         }
     }
 
+    #[inline]
     fn memo(self) -> u64 {
         let ([a, b], [c, d]) = (self.first.to_le_bytes(), self.passed.to_le_bytes());
-        let flags = [
-            self.has_first_missed,
-            self.has_missed,
-            self.was_late,
-            self.is_patient,
-        ];
-        let [e, f, g, h] = flags.map(u8::from);
-        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+        let (e, f) = (self.has_first_missed.into(), self.has_missed.into());
+        u64::from_le_bytes([a, b, c, d, e, f, self.was_late.into(), self.is_patient.into()])
     }
 }
 
@@ -139,15 +134,30 @@ pub(super) struct Reads {
     pool: PoolId,
     /// The patience in milliseconds, and when it last grew.
     patience: Cell<(u8, Micros)>,
+    /// The state of [`Reads::draw`].
+    random: Cell<u64>,
 }
 
 impl Reads {
-    pub(super) const fn new(reading: Reading, pool: PoolId) -> Self {
+    pub(super) fn new(reading: Reading, pool: PoolId) -> Self {
         Self {
             reading,
             pool,
             patience: Cell::new((PATIENCE_MS, Micros(0))),
+            random: Cell::new(host::random::u64()),
         }
+    }
+
+    /// A random number below 1, from Knuth's linear generator. A better one would cost a tenth of a get.
+    #[inline]
+    fn draw(&self) -> f64 {
+        let next = self
+            .random
+            .get()
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        self.random.set(next);
+        f64::from((next >> 32) as u32) / (f64::from(u32::MAX) + 1.0)
     }
 
     #[inline]
@@ -273,17 +283,17 @@ impl Reads {
     #[inline]
     fn first<'o>(&self, owners: &'o Owners, cx: &RouteContext<'_>) -> &'o Member {
         let request = cx.request;
-        let is_hot =
-            || cx.worker.hot_keys.share(request.key) >= hot_keys::share_of_load(owners.members.len());
+        let hot_share = hot_keys::share_of_load(owners.members.len());
+        let is_hot = || cx.worker.hot_keys.has_share(request.key, hot_share);
         let (usual, goes_elsewhere) = match owners.near(request) {
             Some(near) => {
                 let share = self.reading.others;
-                (near, share.is_some_and(|share| host::random::unit() < share))
+                (near, share.is_some_and(|share| self.draw() < share))
             }
             None if self.reading.from == ReadFrom::Nearest => return nearest(owners, request, is_hot()),
             None => {
                 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
-                let (drawn, copies) = (host::random::unit(), owners.copies() as f64);
+                let (drawn, copies) = (self.draw(), owners.copies() as f64);
                 let is_drawn = drawn < self.reading.others.unwrap_or(READ_OTHERS);
                 (
                     owners.first_warm(request),

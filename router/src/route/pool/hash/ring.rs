@@ -150,6 +150,7 @@ impl KeyRing {
     }
 
     /// How many servers hold each key.
+    #[inline]
     pub(crate) fn copies(&self) -> usize {
         match self.copies {
             Copies::One => 1,
