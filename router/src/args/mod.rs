@@ -523,8 +523,9 @@ pub struct Options {
     pub lost_router_after: Duration,
     /// How often routers without a coordinator check each other's pending deletes
     ///
-    /// This applies to replicated pools. The first write of an outage waits for up to this time. Use the same value for
-    /// all routers of a pool. 0ms means that there is only one router.
+    /// This applies to pools with copies. The first write of an outage waits for up to this time. While most servers
+    /// answer more slowly, gets miss. Use the same value for all routers of a pool. 0ms means that there is only one
+    /// router.
     ///
     /// Example: --replica-read-lease 0ms
     #[arg(long = "replica-read-lease", alias = "read-lease", default_value = "300ms", value_parser = amount::time, value_name = "TIME")]

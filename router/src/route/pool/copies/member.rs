@@ -132,6 +132,14 @@ impl<'m> Missed<'m> {
         }
     }
 
+    /// Like [`Missed::record`], before the leader is written. The next call records the same servers again, because
+    /// they may get a copy of the leader's old value in between.
+    pub(super) async fn record_early(&mut self, request: &OwnedRequest, cx: &TaskContext) {
+        let members = self.waiting.clone();
+        self.record(request, cx).await;
+        self.waiting = members;
+    }
+
     /// Forgets the servers that were added, because the request has changed nothing.
     pub(super) fn forget(&mut self) {
         self.waiting.clear();

@@ -74,7 +74,7 @@ fn a_server_that_misses_a_set_gets_a_pending_delete() {
         (
             "set k 0 0 1~x~",
             [&["STORED~"], &["timeout"], &["HD c9~", "timeout"]],
-            "f: claim | g: claim | f is owed k | l: set k 0 0 1~x~ | g: ms k 1 C9 F0 T0~x~ | g is owed k \
+            "f: claim | g: claim | f is owed k | l: set k 0 0 1~x~ | f is owed k | g: ms k 1 C9 F0 T0~x~ | g is owed k \
              | => STORED~",
         ),
         (
@@ -86,7 +86,8 @@ fn a_server_that_misses_a_set_gets_a_pending_delete() {
         (
             "set k 0 0 1~x~",
             [&["timeout"], &["timeout"], &["timeout"]],
-            "f: claim | g: claim | f is owed k | g is owed k | l: set k 0 0 1~x~ | l is owed k | => timeout",
+            "f: claim | g: claim | f is owed k | g is owed k | l: set k 0 0 1~x~ | f is owed k | g is owed k \
+             | l is owed k | => timeout",
         ),
     ]);
 }
@@ -194,7 +195,8 @@ fn the_next_owner_decides_if_the_leader_fails() {
     check(&[(
         "cas k 1 2 1 5~x~",
         [&["timeout"], &[ITEM, "STORED~"], &["HD c9~", "HD~"]],
-        "l: look | f: look | g: claim | l is owed k | f: cas k 1 2 1 5~x~ | g: ms k 1 C9 F1 T2~x~ | => STORED~",
+        "l: look | f: look | g: claim | l is owed k | f: cas k 1 2 1 5~x~ | l is owed k \
+         | g: ms k 1 C9 F1 T2~x~ | => STORED~",
     )]);
 }
 

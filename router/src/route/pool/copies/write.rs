@@ -49,7 +49,7 @@ pub(super) async fn write(
     let is_holder = |member: &Member| cleared.iter().all(|other| other.place != member.place);
     let mut others = claims::claim(&holders, request, &mut missed, cx).await;
     // Otherwise a router could copy the old value from a missed server, if the leader loses the new one.
-    missed.record(request, cx).await;
+    missed.record_early(request, cx).await;
     let (answer, value) = loop {
         if let Some(error) = missed.unrecorded.clone().filter(|_| owners.ledger().survive()) {
             // The request fails anyway, and has waited long enough.
