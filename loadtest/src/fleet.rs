@@ -39,7 +39,8 @@ pub struct Fleet {
 #[derive(Debug)]
 pub struct Holders {
     copies: usize,
-    /// `copies` nodes for each key, or for all keys together if they have the same.
+    /// A flat list with `copies` node indexes per key. If all keys are on the same nodes, those are listed
+    /// once.
     nodes: Vec<u16>,
 }
 
@@ -100,7 +101,7 @@ impl Fleet {
             .collect()
     }
 
-    /// The pool's members, if several of them hold each key.
+    /// Returns the pool's members if each key is stored on several nodes, otherwise `None`.
     #[must_use]
     pub fn replicas(&self) -> Option<Vec<usize>> {
         (self.replicated || self.copies > 1).then(|| self.members())
@@ -111,7 +112,8 @@ impl Fleet {
         zone_name(number % self.zones)
     }
 
-    /// The zone that the router's server list gives a node. Zones matter to a router only with copies.
+    /// Returns a node's zone for the router's server list, or `None` unless there are several zones and
+    /// replicas.
     #[must_use]
     pub fn listed_zone(&self, number: usize) -> Option<&'static str> {
         (self.copies > 1 && self.zones > 1).then(|| self.zone(number))

@@ -17,7 +17,7 @@ impl Cluster {
         self.logs.join("router.json")
     }
 
-    /// A node as a server list has it: `NAME=HOST:PORT`, and `@ZONE` if zones matter.
+    /// Formats a node for the router's server list: `NAME=HOST:PORT`, plus `@ZONE` if replicas span zones.
     fn listed(&self, fleet: &Fleet, number: usize) -> String {
         let node = &self.nodes[number];
         let zone = fleet

@@ -22,17 +22,17 @@ use crate::record::{Names, Recording, prefix_of};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
 const LINE_LEN_MAX: u64 = 4096;
-/// Rows between progress bar updates.
+/// The progress bar is updated each time this many more requests have been recorded.
 const TOLD_ROWS: usize = 1_000;
 /// A hash counts as the clients' hash if it predicts the server of at least this fraction of the sampled
 /// keys.
 const PLACED_MIN: f64 = 0.95;
-/// Limits of the items and of the prefixes that are read from a key list.
+/// Maximum numbers of items and of distinct key prefixes to read when listing a server's keys.
 const LISTED_MAX: u32 = 1_000_000;
 const PREFIXES_MAX: usize = 1_000;
 const BEHIND: &str = "Name the servers behind it instead";
 
-/// A server of the command line.
+/// A server to observe, as named on the command line.
 #[derive(Debug, Clone)]
 pub(super) struct Observed {
     pub(super) name: String,
@@ -76,7 +76,7 @@ impl Stats {
             .filter(|number: &f64| number.is_finite())
     }
 
-    /// The bytes of all chunks that `stats slabs` counts under `name`.
+    /// Sums the `stats slabs` chunk counter `name`, such as `used_chunks`, over all slab classes, in bytes.
     fn chunks(&self, name: &str) -> Option<f64> {
         let classes = self.0.keys().filter_map(|key| key.strip_suffix(":chunk_size"));
         let of = |class| {
@@ -85,7 +85,7 @@ impl Stats {
         classes.map(of).sum::<Option<f64>>().filter(|bytes| *bytes > 0.0)
     }
 
-    /// Describes the server, with what it has counted since `before`.
+    /// Summarizes a server's statistics, with its counters as increases since the earlier snapshot `before`.
     pub(super) fn since(&self, before: &Self, name: &str) -> Server {
         let now = |name| self.number(name).unwrap_or(0.0);
         let grown = |name| (now(name) - before.number(name).unwrap_or(0.0)).max(0.0);
@@ -94,7 +94,8 @@ impl Stats {
             name: name.to_owned(),
             is_cache_node: self.is_cache_node(),
             is_recorded: false,
-            // A memcached that evicts has all the chunks that it will ever have.
+            // Once memcached evicts, it has allocated all its slab chunks, so their total is its usable
+            // memory.
             memory: (self.chunks("total_chunks").filter(|_| evictions > 0.0))
                 .unwrap_or(now("limit_maxbytes")),
             used: self.chunks("used_chunks").unwrap_or(now("bytes")) + now("extstore_bytes_used"),
@@ -175,7 +176,7 @@ impl Observed {
         }
     }
 
-    /// Sums the items of the server's key list by their prefix.
+    /// Lists the server's keys and sums the sizes of their items per key prefix.
     pub(super) async fn contents(&self) -> Result<Contents, String> {
         let listed = async {
             let mut list = KeyList::begin(self.endpoint.connect(PATIENCE).await?).await?;
@@ -199,9 +200,10 @@ impl Observed {
 /// The bytes of a server's items, and of those that were read since they were stored.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// By prefix. The empty one stands for all other keys.
+    /// For each key prefix: bytes stored, and bytes read since being stored. The empty prefix covers all
+    /// other keys.
     pub(super) prefixes: HashMap<String, (f64, f64)>,
-    /// False if the list was too long to read.
+    /// False if the server has more keys than the listing limit, so that only some were counted.
     pub(super) is_whole: bool,
 }
 
@@ -232,7 +234,7 @@ pub(super) async fn stats(servers: &[Observed]) -> Result<Vec<Stats>, String> {
     try_join_all(servers.iter().map(Observed::stats)).await
 }
 
-/// Describes the servers, with what they count during `length`.
+/// Reads each server's statistics twice, `length` apart, and returns its state and the counters' increases.
 pub(super) async fn look(servers: &[Observed], length: Duration) -> Result<Vec<Server>, String> {
     let before = stats(servers).await?;
     tokio::time::sleep(length).await;
@@ -242,24 +244,24 @@ pub(super) async fn look(servers: &[Observed], length: Duration) -> Result<Vec<S
         .collect())
 }
 
-/// What to record.
+/// Limits of a recording: its duration, its number of requests and the fraction of keys that it covers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub(super) length: Duration,
     pub(super) rows: usize,
-    /// The share of the keys.
+    /// The fraction of the keys whose requests are recorded.
     pub(super) keep: f64,
 }
 
 /// The events and statistics collected from a fleet.
 pub(super) struct Capture {
-    /// One for each server of `about`. Those of servers that were not watched are empty.
+    /// One recording per server, in the order of `about.servers`. It is empty if the server was not watched.
     pub(super) recordings: Vec<Recording>,
     pub(super) about: About,
 }
 
-/// Watches the servers that `is_watched` selects, until the time has passed or one of them has delivered its
-/// share of the rows. The others only report their statistics.
+/// Records the servers that `is_watched` selects, until the time limit or until one has logged its share of
+/// the request limit. The others only report statistics.
 pub(super) async fn take(
     servers: &[Observed],
     is_watched: impl Fn(&Observed) -> bool,
@@ -321,8 +323,8 @@ impl Capture {
         }
     }
 
-    /// Verifies the clients' hash against the servers of the sampled keys, or detects it from them. `None`
-    /// if the keys do not show it.
+    /// Checks that the hash function `client` explains which servers the sampled keys were seen on, or
+    /// detects one that does. Returns `None` if it stays unknown.
     pub(super) fn hash(&self, client: Option<HashKind>) -> Result<Option<HashKind>, String> {
         let keys: usize = self
             .recordings
@@ -369,13 +371,13 @@ struct Watched {
     deletions: bool,
 }
 
-/// Why a recording ends before its time.
+/// Why a recording stops before its time limit: it has enough requests, or a server closed the connection.
 enum End<'a> {
     Full,
     Closed(&'a str),
 }
 
-/// Reads `watch` events until the connection closes or the row limit is reached.
+/// Reads `watch` events until the connection closes or `rows` requests are recorded.
 async fn follow<'a>(
     recording: &mut Recording,
     mut stream: BufReader<Box<dyn Stream>>,

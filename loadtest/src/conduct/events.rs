@@ -234,7 +234,8 @@ impl<W: World> Run<'_, W> {
         for &number in numbers {
             self.schedule_step(down, Step::Return(number, memory)).await?;
             if !self.world.core().is_open_loop() {
-                // A closed loop has waited here, so the other nodes are due too.
+                // With closed-loop load, the call above has already waited out the downtime. Restart the
+                // other nodes at once.
                 down = Duration::ZERO;
             }
         }

@@ -224,11 +224,12 @@ impl Servers {
         self.up[owner].then_some(owner)
     }
 
-    /// Whether a get hits. Behind a warm-up route, an item of the earlier owner is copied.
+    /// Returns whether a simulated get hits. During warm-up, a miss copies the item from the key's previous
+    /// node.
     fn find(&mut self, key: u32, name: &[u8], now: Nanos) -> bool {
         let at = seconds(now);
         if self.holders.is_some() {
-            // A miss asks the next copy, and is repaired from there.
+            // After a miss on the first replica, try the others and copy the item back to the first.
             let nodes = self.nodes_of(key);
             return nodes.split_first().is_some_and(|(&first, others)| {
                 self.caches[first].get(name, at)
@@ -302,7 +303,8 @@ impl Servers {
         self.reached(key, &nodes)
     }
 
-    /// Whether a write reached any node. Routers queue a pending delete for each node that it missed.
+    /// Returns whether a write reached any node. Queues a pending delete for each of the key's nodes that is
+    /// down.
     fn reached(&mut self, key: u32, nodes: &[usize]) -> bool {
         if let Some(holders) = &self.holders {
             let away = holders.of(key).filter(|node| !self.up[*node]);
@@ -322,7 +324,8 @@ impl Servers {
         self.refill(number, None, now);
     }
 
-    /// Gives a node the items that it should hold and lacks, from their other holders or those `before` a change.
+    /// Copies to a node the items that it should hold but lacks. They come from the other replicas, or from
+    /// the replicas `before` a pool change.
     fn refill(&mut self, node: usize, before: Option<&Holders>, now: Nanos) {
         let Some(holders) = self.holders.take() else {
             return;
@@ -332,7 +335,7 @@ impl Servers {
         for key in (0..keys.len()).filter(|key| holds(&holders, *key)) {
             let name = keys.text(key, &mut scratch);
             if before.is_some_and(|before| !holds(before, key)) {
-                // The node may have held the key earlier, and missed its writes since.
+                // The node has just become a replica of this key. Any item left from earlier may be stale.
                 self.caches[node].delete(name, at);
             }
             if !self.caches[node].get(name, at) {
@@ -343,7 +346,7 @@ impl Servers {
         self.holders = Some(holders);
     }
 
-    /// Assigns the keys to new nodes. A router that copies moves all their items at once.
+    /// Sets the node that owns each key. If the router copies items, all moved items are copied instantly.
     fn assign(&mut self, owners: Arc<[u16]>, now: Nanos) {
         let old = std::mem::replace(&mut self.owners, owners);
         if !self.warm {
@@ -352,7 +355,8 @@ impl Servers {
         let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
         let moved = (0..keys.len()).filter(|key| old[*key as usize] != self.owners[*key as usize]);
         let mut moved: Vec<u32> = moved.collect();
-        // A server lists its keys in no particular order, while key numbers follow the popularity.
+        // Shuffle the keys: their numbers follow popularity, but a real server lists them in no particular
+        // order.
         moved.sort_unstable_by_key(|key| mix(u64::from(*key)));
         for key in moved {
             let name = keys.text(key, &mut scratch);

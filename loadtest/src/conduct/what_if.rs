@@ -1,5 +1,5 @@
-//! Simulates a finished run again in other ways: without its changes, to learn what they cost, and with each
-//! remedy that its figures suggest, to learn whether it helps.
+//! Simulates variants of a finished load test: without its cluster changes, to learn their cost, and with
+//! possible remedies such as more memory, to see which help.
 
 use std::time::Duration;
 
@@ -8,17 +8,21 @@ use crate::measure::effect::{Pair, Stretch};
 use crate::measure::outcome::{EventSummary, Figures, Outcome, Remedy, Totals, ratio};
 use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
 
-/// A remedy is tried if evictions or expiry make more than this share of the reads miss.
+/// More memory or longer TTLs are simulated as a remedy if evictions or expiry make more than this fraction
+/// of reads miss.
 const AVOIDABLE: f64 = 0.02;
-/// A change needs a remedy if it costs more than this share of the run's database reads.
+/// Remedies for cluster changes are simulated if the changes cause more than this fraction of the run's
+/// misses.
 const COSTLY: f64 = 0.01;
-/// A remedy helps if it saves this share of the change's cost, or without a change, of the database's reads.
+/// The fraction of database reads that a remedy must save to be recommended: first, of a cluster change's
+/// cost or of the peak; second, of all reads.
 const HELPS: (f64, f64) = (0.25, 0.05);
-/// The jitter that is tried for keys that expire together.
+/// The TTL jitter that is simulated as a remedy for keys that all expire together.
 const JITTER: f64 = 0.3;
 
-/// Adds the effects of the changes and the remedies to the outcome. `stretches` are those of its run, and
-/// `predicted` those of its prediction.
+/// Adds the cost of each cluster change, and the remedies that help, to a run's outcome.
+///
+/// `stretches` holds the real run's hit rate series, and `predicted` the simulated one.
 pub(super) fn examine(
     scenario: &Scenario,
     prepared: &Prepared,
@@ -45,8 +49,10 @@ fn is_change(action: &str) -> bool {
     !matches!(action, "load" | "backend" | "mark")
 }
 
-/// Simulates the same requests without the changes. Returns `None` if the reasons of the misses already say
-/// what the changes cost: keys have moved, and nothing was evicted.
+/// Simulates the same requests without the cluster changes, as a baseline.
+///
+/// Returns `None` if no baseline is needed: nodes were only added or removed and nothing was evicted, so the
+/// counted miss reasons already give the cost.
 fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> Option<Vec<Stretch>> {
     let mut changes = run.events.iter().filter(|event| is_change(&event.action));
     let only_moves = |event: &EventSummary| matches!(event.action.as_str(), "add_node" | "remove_node");
@@ -68,7 +74,8 @@ fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> O
     Some(stretches)
 }
 
-/// Each change gets the difference up to the next change. Together, they have that of the whole run.
+/// Compares the runs with and without cluster changes. Each change is charged the hits lost from its start
+/// until the next change.
 fn judge(run: &mut Figures, with: &[Stretch], without: &[Stretch]) {
     let changes = run
         .events
@@ -135,7 +142,7 @@ fn remedies(scenario: &Scenario, prepared: &Prepared, outcome: &Outcome) -> Vec<
     helping.collect()
 }
 
-/// What a remedy is to reduce.
+/// Which database reads a remedy should reduce: those caused by a cluster change, the peak, or all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Aim {
     Change,
@@ -152,7 +159,7 @@ fn with(scenario: &Scenario, change: impl FnOnce(&mut Scenario)) -> Scenario {
     other
 }
 
-/// The remedies for the scenario's changes that it does not use yet.
+/// Lists remedies for the scenario's cluster changes, such as copying items, that it does not already use.
 fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
     let any = |is: fn(&Action) -> bool| scenario.events.iter().any(|event| is(&event.action));
     let cluster = &scenario.cluster;
@@ -271,7 +278,7 @@ mod tests {
     use crate::report::end_card;
     use crate::scenario::{Overrides, from_text};
 
-    /// Simulates two or three servers of 1 MiB for 4 MB of items.
+    /// Simulates `event` on a full cache: `nodes` servers of 1 MiB each, for 4 MB of items.
     fn full(nodes: u32, warm: bool, event: &str) -> Outcome {
         let text = format!(
             r#"

@@ -25,7 +25,7 @@ pub(super) const NODE_JITTER: f64 = 0.1;
 
 /// The real or simulated cluster that a run executes on.
 pub(super) trait World {
-    /// Whether requests take the time of real servers.
+    /// True for a real cluster, where requests take wall-clock time. False for a simulated one.
     const IS_REAL: bool;
 
     /// Returns the nanoseconds since the start of the run.

@@ -26,12 +26,12 @@ pub enum Capacity {
     Items(f64),
     /// A cache-node with this memory limit (`-m`), in bytes.
     Bytes(f64),
-    /// Stock memcached with this many bytes for its chunks.
+    /// Stock memcached with this many bytes of slab memory for items.
     Slabs(f64),
 }
 
 impl Capacity {
-    /// The number of items or bytes.
+    /// The server's capacity as a plain number: items for `Items`, otherwise bytes.
     #[must_use]
     pub fn amount(self) -> f64 {
         let (Self::Items(amount) | Self::Bytes(amount) | Self::Slabs(amount)) = self;

@@ -4,12 +4,13 @@
 use super::gaps::Survival;
 use super::traffic::Traffic;
 
-/// The curves reach this multiple of the recording's length: ten weeks for a recording of one minute.
+/// Key reuse times are extrapolated up to this multiple of the recording's length: ten weeks for one minute.
 const HORIZON: f64 = 1e5;
-/// Gaps that end later than all but this share of the requests do not matter.
+/// The fraction of requests with the longest key reuse times, which is ignored when sizing a simulation.
 const NEGLIGIBLE: f64 = 0.001;
 
-/// The gaps of each kind and of all keys, extended beyond the recording.
+/// Distributions of the time between requests for the same key, per group of similar keys and overall. They
+/// are extrapolated beyond the recording.
 #[derive(Debug, Clone)]
 pub(super) struct Footprint {
     pub(super) kinds: Vec<Survival>,
@@ -19,7 +20,8 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
-    /// `steepness` is that of [`Gaps::until`](super::gaps::Gaps::until).
+    /// Extrapolates the recorded key reuse times. A higher `steepness` makes keys come back sooner: see
+    /// [`Gaps::until`](super::gaps::Gaps::until).
     pub(super) fn new(traffic: &Traffic, steepness: f64) -> Self {
         let kinds = traffic.kinds.iter();
         let kinds: Vec<Survival> = kinds
@@ -42,7 +44,7 @@ impl Footprint {
         self.all.area_until(time) / self.recorded
     }
 
-    /// The time after which no key comes back any more.
+    /// The idle time, in recorded requests, after which a key is almost never requested again.
     pub(super) fn last_return(&self) -> f64 {
         let never = self.all.at(f64::INFINITY);
         self.all.time_of(never + NEGLIGIBLE).unwrap_or(1.0)

@@ -5,17 +5,20 @@
 
 /// The growth factor of the bins in the histogram of gaps between accesses to the same key.
 const BIN_GROWTH: f64 = 1.12;
-/// The curve ends at the first bin with fewer samples than this.
+/// The measured distribution of key reuse times ends at the first histogram bin with fewer samples than this.
 const GAPS_MIN: f64 = 500.0;
-/// The lowest share of a curve. It keeps the logarithms finite.
+/// Lower bound for the fractions in the distribution of key reuse times. It keeps their logarithms finite.
 const SHARE_MIN: f64 = 1e-9;
-/// Limits of the bend. No mix of key rates gives a steeper tail than 1.
+/// Limits of `bend`, the rate at which the tail of the key reuse time distribution steepens. No mix of
+/// per-key request rates gives more than 1.
 const BENDS: (f64, f64) = (-1.0, 1.0);
-/// The slope that a flat curve starts from when it must get steeper.
+/// A small slope added to the tail of the key reuse time distribution, so that even a flat tail can be
+/// steepened.
 const SLOPE_MIN: f64 = 0.02;
 /// The tail slope is estimated from two segments of the curve, each spanning this factor in time.
 const STRETCH: f64 = 4.0;
-/// A peak has this share of all gaps more than the ranges before and after it together.
+/// A range of key reuse times counts as a peak if its fraction of all reuses exceeds that of both neighboring
+/// ranges together by this much.
 const PEAK_MIN: f64 = 0.02;
 
 /// Returns the lower edges of the gap histogram's bins, measured in accesses.
@@ -92,14 +95,17 @@ impl Gaps {
         })
     }
 
-    /// Returns the longest gap that the recording covers, measured in accesses.
+    /// Returns the longest time between accesses to one key that the recording can measure, counted in
+    /// accesses.
     pub(super) fn observed(&self) -> f64 {
         self.curve.last().map_or(1.0, |(time, _)| *time)
     }
 
-    /// The survival curve up to `horizon`. Beyond the observed range it continues with its last slope and
-    /// bend. A positive `steepness` adds to the bend, so that keys come back sooner. Beyond the limits of the
-    /// bend, it changes the slope.
+    /// Returns the distribution of key reuse times, extrapolated up to `horizon` with its last slope and
+    /// bend.
+    ///
+    /// A positive `steepness` adds to the bend, so that keys come back sooner. Any part of it that exceeds
+    /// the limits of the bend changes the slope instead.
     pub(super) fn until(&self, horizon: f64, steepness: f64) -> Survival {
         let (end, at_end) = *self.curve.last().expect("it begins with one touch");
         let bend = (self.bend + steepness).clamp(BENDS.0, BENDS.1);
@@ -118,12 +124,13 @@ impl Gaps {
     }
 }
 
-/// Pairs of a gap length and the share of gaps that are at least that long. The share never rises.
+/// A distribution of key reuse times: pairs of a time and the fraction of reuses that take at least that
+/// long.
 #[derive(Debug, Clone)]
 pub(super) struct Survival(Vec<(f64, f64)>);
 
 impl Survival {
-    /// The sum of curves with the same horizon, each with its weight.
+    /// Returns the weighted sum of several reuse time distributions, which must cover the same times.
     pub(super) fn mixed<'a>(curves: impl Iterator<Item = (&'a Self, f64)>) -> Self {
         let mut sum: Vec<(f64, f64)> = Vec::new();
         for (Self(curve), weight) in curves {
@@ -144,15 +151,16 @@ impl Survival {
         }
     }
 
-    /// The time at which the curve falls below `share`, if it does.
+    /// Returns the reuse time that only the fraction `share` of requests exceeds, or `None` if more always
+    /// do.
     pub(super) fn time_of(&self, share: f64) -> Option<f64> {
         let next = self.0.partition_point(|point| point.1 >= share).checked_sub(1)?;
         let ((from, before), &(to, after)) = (self.0[next], self.0.get(next + 1)?);
         Some(from + (to - from) * (before - share) / (before - after))
     }
 
-    /// The lengths at which many gaps end, each with its share of all gaps. A peak is two bins wide, because
-    /// it may lie on an edge.
+    /// Returns the unusually frequent key reuse times, each with its fraction of all reuses. A peak spans two
+    /// histogram bins, because it may lie on their boundary.
     pub(super) fn peaks(&self) -> impl Iterator<Item = (f64, f64)> {
         self.0.windows(7).filter_map(|points| {
             let ended = |from: usize| points[from].1 - points[from + 2].1;
@@ -163,7 +171,7 @@ impl Survival {
         })
     }
 
-    /// The area under the curve up to `time`.
+    /// Integrates the reuse time distribution up to `time`, which gives the distinct keys used in that time.
     pub(super) fn area_until(&self, time: f64) -> f64 {
         let slices = self.0.windows(2).take_while(|pair| pair[0].0 < time);
         slices
@@ -171,7 +179,8 @@ impl Survival {
             .sum()
     }
 
-    /// The time at which the area under the curve reaches `area`, or else the horizon.
+    /// Returns the time in which `area` distinct keys are used, or the distribution's last time if that is
+    /// too few.
     pub(super) fn time_of_area(&self, mut area: f64) -> f64 {
         for pair in self.0.windows(2) {
             let height = f64::midpoint(pair[0].1, pair[1].1);

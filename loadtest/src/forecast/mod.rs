@@ -4,9 +4,9 @@
 //! recording ─▶ Traffic (keys, gaps) ─▶ Stream (the recording, many times over) ─▶ Simulation ─▶ hit rate
 //! ```
 //!
-//! A recording is often shorter than the time that items stay cached. The gaps beyond its end are then
-//! extrapolated, as steeply as the measured hit rate requires. [`Model::guess`] says when a figure depends
-//! on them.
+//! A recording is often shorter than the time that items stay cached. Longer gaps between requests for a key
+//! are then extrapolated, with a "steepness" that is fitted to the measured hit rate. [`Model::guess`] says
+//! when a figure depends on them. A "round" is one simulated replay of the recording.
 
 mod cache;
 mod footprint;
@@ -32,9 +32,9 @@ use stream::{Rests, Sample, Stream};
 const ITEMS: f64 = 40_000.0;
 /// Minimum memory of a simulated cache-node. A much smaller store uses a different memory layout.
 const NODE_BYTES: f64 = (2 << 20) as f64;
-/// The smallest store that there is.
+/// The smallest memory limit of a simulated server's item store, in bytes.
 const STORE_BYTES_MIN: f64 = (1 << 20) as f64;
-/// Limit of the recorded requests that one simulation stands for, and of its rounds.
+/// Limits of one simulation: how many requests it covers, and how often it replays the recording.
 const REQUESTS_MAX: f64 = 6e6;
 const ROUNDS_MAX: f64 = 100_000.0;
 /// A steady hit rate is measured over at least this many simulated requests.
@@ -43,31 +43,36 @@ const MEASURED_MIN: f64 = 50_000.0;
 const MET: f64 = 0.003;
 const ATTEMPTS: u32 = 6;
 const STEP: f64 = 0.5;
-/// Each unit of steepness must bring the hit rate this much closer. Otherwise the fit would answer a small error of
-/// the simulation with a wrong curve.
+/// Each unit of steepness added to the key reuse curve must cut the hit rate error by this much.
+/// Otherwise the fit would distort the curve to hide small simulation errors.
 const STEEPNESS_PRICE: f64 = 0.02;
-/// The range of the steepness for servers that do not evict. Their memory may hold keys that no client uses
-/// any more, so a flatter curve is not believed.
+/// Allowed steepness of the extrapolated key reuse curve, for servers that do not evict.
+///
+/// Such servers may hold keys that no client uses any more, which makes the curve look too flat.
 const STEEPNESS: (f64, f64) = (-0.5, 6.0);
-/// Gaps are known up to this multiple of the longest observed one.
+/// Times between requests for a key count as known up to this multiple of the longest recorded one.
 const NEARLY: f64 = 1.25;
-/// A figure is a guess if this share of the requests has gaps that are not known.
+/// A forecast is marked as a guess if more than this fraction of requests reuse their key after a longer time
+/// than the recording shows.
 const UNKNOWN_MAX: f64 = 0.015;
-/// A loop is tight if its keys need between these multiples of the memory.
+/// If clients cycle through keys that need between these multiples of the cache's memory, the forecast warns
+/// that it is unreliable.
 const TIGHT: std::ops::Range<f64> = 0.85..4.0;
-/// Warm-up length, as a multiple of the fleet's retention time.
+/// Length of a simulation's warm-up, as a multiple of the time that an unused item stays cached.
 const SETTLED: f64 = 3.0;
-/// Servers that evict have run for at least this multiple of the retention time.
+/// Servers that evict are assumed to have run at least this many times as long as an unused item stays
+/// cached.
 const FILLED: f64 = 1.5;
-/// Full servers still learn which items are popular. That takes this multiple of the retention time. At most
-/// `LEARNING_REQUESTS_MAX` simulated requests are spent on it.
+/// A full cache keeps improving its hit rate for this many times as long as an unused item stays cached. At
+/// most `LEARNING_REQUESTS_MAX` simulated requests are spent on that period.
 const LEARNED: f64 = 15.0;
 const LEARNING_REQUESTS_MAX: f64 = 400_000.0;
-/// A store may evict a new item after this share of its retention time.
+/// A server may evict a new item as early as this fraction of the usual time that unused items stay cached.
 const EARLIEST_EVICTION: f64 = 1.0 / 16.0;
-/// End points of the reported windows after a change, in multiples of a unit.
+/// Where the reported hit rate windows end, in gets after the change. Each value is multiplied by the length
+/// of the first window.
 const WINDOWS: [f64; 7] = [1.0, 2.0, 5.0, 10.0, 20.0, 40.0, 70.0];
-/// The smallest such unit, in gets.
+/// Minimum length, in gets, of the first hit rate window that is reported after a change.
 const UNIT_GETS_MIN: f64 = 10_000.0;
 
 /// The measured state of a running fleet.
@@ -90,7 +95,7 @@ pub struct Fleet {
 pub enum Change {
     /// Replaces the fleet's server list with these members.
     Members(Vec<Member>),
-    /// The same, and a router copies the items whose keys move.
+    /// Replaces the fleet's server list, and a router copies the items whose keys move to another server.
     Copied(Vec<Member>),
     /// The member with this index restarts empty.
     Restart(usize),
@@ -109,21 +114,21 @@ pub struct Forecast {
     pub for_good: f64,
 }
 
-/// Why a figure is a guess: items stay in the cache for longer than the recording lasted.
+/// Marks a forecast as uncertain, because items stay cached for longer than the recording lasted.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Guess {
-    /// About how long an item stays without being used.
+    /// About how long an unused item stays cached before it is evicted.
     pub retention_seconds: f64,
 }
 
 /// Keys that clients use again and again in the same order.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Loop {
-    /// The loop's share of the requests.
+    /// The fraction of all requests that belong to this repeating sequence of keys.
     pub share: f64,
-    /// The time of one round.
+    /// How long clients take for one pass through the repeating sequence of keys.
     pub seconds: f64,
-    /// The memory for all keys that clients use in one round, as a multiple of the fleet's memory.
+    /// The memory for all keys used during one pass of the loop, as a multiple of the fleet's memory.
     pub memory: f64,
 }
 
@@ -131,12 +136,13 @@ pub struct Loop {
 pub struct Model<'a> {
     fleet: &'a Fleet,
     footprint: Footprint,
-    /// The largest multiple of the fleet's memory that `stream` is long enough for.
+    /// The largest memory size, as a multiple of today's, for which `stream` has enough requests to warm up.
     reach: f64,
     stream: Stream,
     /// The measured hit rate minus the simulated one.
     missing: f64,
-    /// The requests around a change, and the misses of each window if nothing changes.
+    /// Cached baseline for forecasts: the simulated requests, and the misses per window with no server
+    /// change.
     unchanged: OnceLock<(Stream, Result<Vec<f64>, PlacementError>)>,
 }
 
@@ -150,7 +156,8 @@ impl Fleet {
         self.items * memory / self.filled.unwrap_or(1.0).max(1e-6)
     }
 
-    /// The share of the keys to simulate, so that each of `stores` stores gets `bytes`.
+    /// The fraction of the keys to simulate: a sample, but large enough that each of the `stores` simulated
+    /// servers has at least `bytes` of memory.
     fn kept(&self, stores: usize, bytes: f64) -> f64 {
         let least = match self.members[0].capacity {
             Capacity::Items(_) => 0.0,
@@ -160,8 +167,10 @@ impl Fleet {
         if kept > 0.5 { 1.0 } else { kept }
     }
 
-    /// For servers that do not evict: the steepness at which their items are just those that were used in
-    /// some time, and the keys that rest longer are just those that missed.
+    /// Fits the steepness of the key reuse curve for servers that do not evict.
+    ///
+    /// It assumes that they hold exactly the keys used within some period. The fraction of requests whose key
+    /// was idle for longer must then match the observed misses.
     fn steepness_of_contents(&self) -> f64 {
         let new = self
             .traffic
@@ -201,11 +210,12 @@ impl<'a> Model<'a> {
         if fleet.filled.is_some() {
             return with(fleet.steepness_of_contents(), reach);
         }
-        // If the recording covers the retention time, the hit rate says nothing about longer gaps.
+        // If items are evicted sooner than the longest recorded reuse time, there is nothing to extrapolate.
         if Footprint::new(&fleet.traffic, 0.0).retention(fleet.items) < fleet.traffic.observed {
             return with(0.0, reach);
         }
-        // A steeper curve raises the hit rate.
+        // Search for the steepness that matches the measured hit rate. With a steeper reuse curve, keys are
+        // requested again sooner and hit more often.
         let cost = |(steepness, missing): (f64, f64)| missing.abs() + STEEPNESS_PRICE * steepness.abs();
         let (mut best, mut step) = ((0.0, with(0.0, 1.0)?.missing), STEP);
         for _ in 0..ATTEMPTS {
@@ -231,7 +241,7 @@ impl<'a> Model<'a> {
             missing: 0.0,
             unchanged: OnceLock::new(),
         };
-        // A quarter of the memory must still make a store.
+        // Sample enough keys that a simulated server is still large enough at a quarter of its memory.
         let kept = fleet.kept(1, 4.0 * NODE_BYTES);
         let kept = match fleet.members[0].capacity {
             Capacity::Items(_) => kept,
@@ -258,12 +268,12 @@ impl<'a> Model<'a> {
         STORE_BYTES_MIN / (total(&self.fleet.members) * self.stream.kept)
     }
 
-    /// The time for which `memory` times the fleet's memory keeps an unused item.
+    /// How long an unused item stays cached with `memory` times the fleet's memory, in recorded requests.
     fn retention(&self, memory: f64) -> f64 {
         self.footprint.retention(self.fleet.items_in(memory))
     }
 
-    /// For servers that do not evict: the longest time for which any of their items has rested.
+    /// The longest time since any cached item was last used, in recorded requests. `None` if servers evict.
     fn longest_rest(&self) -> Option<f64> {
         let rest = self
             .footprint
@@ -272,7 +282,7 @@ impl<'a> Model<'a> {
         (self.fleet.filled).map(|_| rest.max(NEARLY * self.fleet.traffic.length()))
     }
 
-    /// The rounds after which `memory` times the fleet's memory is warm.
+    /// How many replays of the recording it takes to warm up a cache with `memory` times the fleet's memory.
     fn warm_up(&self, memory: f64, sample: Sample) -> f64 {
         let last_return = self
             .longest_rest()
@@ -288,8 +298,10 @@ impl<'a> Model<'a> {
         (time / length).min(most).ceil().max(1.0)
     }
 
-    /// The rounds after which `memory` times the fleet's memory has learned as much as the fleet has today. A young
-    /// fleet must not be compared with an old one, which hits more with the same memory.
+    /// How many replays of the recording make a simulated cache of `memory` times today's size as mature as
+    /// the real fleet.
+    ///
+    /// Ages must match, because a cache that has run for longer hits more often with the same memory.
     fn age(&self, memory: f64, sample: Sample) -> f64 {
         let (warm, length) = (self.warm_up(memory, sample), self.fleet.traffic.length());
         if self.fleet.filled.is_some_and(|filled| memory >= filled) {
@@ -302,13 +314,14 @@ impl<'a> Model<'a> {
             return learned;
         };
         let slower = (self.retention(memory) / self.retention(1.0)).max(1.0);
-        // The items may be older than the counters.
+        // The servers' get counters may understate how long the items have been cached, so apply a minimum
+        // age.
         (gets / self.gets_per_round() * slower)
             .max(FILLED * retention)
             .min(learned)
     }
 
-    /// The rounds over which a steady hit rate is measured.
+    /// How many replays of the recording a simulation needs to measure a steady hit rate.
     fn measured(&self, sample: Sample) -> f64 {
         (MEASURED_MIN / (self.fleet.traffic.length() * sample.multiple())).ceil()
     }
@@ -318,7 +331,8 @@ impl<'a> Model<'a> {
             kinds: self.footprint.kinds.clone(),
             longest: self.longest_rest(),
         };
-        // Even a small part of the memory keeps an item from one close get to the next.
+        // A get that repeats a key within this time always hits: even 1/200 of the memory keeps items so
+        // long.
         let close = self.footprint.retention(self.fleet.items / 200.0);
         #[expect(
             clippy::cast_possible_truncation,
@@ -329,14 +343,15 @@ impl<'a> Model<'a> {
         Stream::new(&self.fleet.traffic, &rests, sample, rounds, close)
     }
 
-    /// The gets that the whole fleet receives in one round.
+    /// The number of gets that the whole fleet receives in the duration of the recording.
     fn gets_per_round(&self) -> f64 {
         self.fleet.traffic.gets_per_second() * self.fleet.traffic.seconds
     }
 
     fn simulated_level(&self, members: &[Member]) -> Result<f64, PlacementError> {
         let (fleet, stream) = (self.fleet, &self.stream);
-        // Servers that would be too small are simulated as one.
+        // If sampling leaves any server too small to simulate, merge all servers into one with their total
+        // memory.
         let is_small = |member: &Member| {
             let least = if stream.kept < 0.9 {
                 NODE_BYTES
@@ -357,7 +372,7 @@ impl<'a> Model<'a> {
             members
         };
         let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated)?;
-        // All simulations measure the same rounds, so that their difference has little noise.
+        // All memory sizes are measured on the same final requests, so that comparing them adds little noise.
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
         let memory = (total(members) / total(&fleet.members)).min(self.reach);
         simulation.skip_to((end - measured - self.age(memory, stream.sample)).max(0.0));
@@ -373,7 +388,8 @@ impl<'a> Model<'a> {
         Ok((self.simulated_level(members)? + self.missing).clamp(0.0, 1.0))
     }
 
-    /// Whether the hit rate with `memory` times the fleet's memory depends on gaps that were not recorded.
+    /// Returns a `Guess` if the hit rate with `memory` times the fleet's memory depends on key reuse times
+    /// that are longer than the recording.
     #[must_use]
     pub fn guess(&self, memory: f64) -> Option<Guess> {
         let (traffic, gaps) = (&self.fleet.traffic, &self.footprint.all);
@@ -389,8 +405,11 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// A loop that barely fits into `memory` times the fleet's memory, or does not quite fit. A server keeps the part
-    /// of such a loop that it happens to hold, so a simulation cannot tell its hit rate.
+    /// Finds a repeating sequence of keys that barely fits, or does not fit, into `memory` times the fleet's
+    /// memory.
+    ///
+    /// The hit rate of such keys depends on which of them a server happens to hold, so it cannot be
+    /// simulated.
     #[must_use]
     pub fn tight_loop(&self, memory: f64) -> Option<Loop> {
         let traffic = &self.fleet.traffic;
@@ -415,7 +434,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Predicts the hit rate after a change, from the difference to the same requests without the change.
+    /// Predicts the hit rate in successive windows after a change, by simulating the same requests with and
+    /// without the change.
     pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
         let fleet = self.fleet;
         let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);

@@ -22,7 +22,7 @@ pub struct Member {
 /// What happens to the items whose keys move to another server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moved {
-    /// They stay where they are, and nobody reads them.
+    /// Items stay on their old server, where clients no longer look for them.
     Left,
     Copied,
 }
@@ -41,10 +41,12 @@ pub(super) struct Simulation<'a> {
     hash: HashKind,
     members: Vec<Member>,
     caches: Vec<Cache>,
-    /// The owners of the [`PLACES`] sample keys. Every simulated key maps to one of those samples.
+    /// The index of the server that owns each of the [`PLACES`] sample keys. Every simulated key is placed
+    /// like one of those samples.
     owners: Vec<usize>,
     stored: Vec<Stored>,
-    /// The next step: its round, and its place in that round.
+    /// The next request to simulate: which replay of the recording it is in, and its index within that
+    /// replay.
     next: (usize, usize),
     now: f64,
 }
@@ -114,7 +116,7 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// Removes the items that get another server, and returns their keys in no particular order.
+    /// Removes the items whose keys move to another server, and returns those keys in shuffled order.
     fn take_moving(&mut self, members: &[Member], owners: &[usize]) -> Vec<u32> {
         let mut moving = Vec::new();
         for identity in 0..self.stream.identities {
@@ -135,7 +137,7 @@ impl<'a> Simulation<'a> {
         self.caches[number] = Cache::empty(self.members[number].capacity.times(self.stream.kept));
     }
 
-    /// Leaves out the requests before `start`, in rounds.
+    /// Skips ahead to `start` without simulating requests. `start` is measured in replays of the recording.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -147,7 +149,8 @@ impl<'a> Simulation<'a> {
         self.next = (round, steps.partition_point(|step| f64::from(step.row) < row));
     }
 
-    /// Runs until `end`, in rounds since the start. Returns the misses that the whole fleet would have had.
+    /// Simulates requests up to `end`, measured in replays of the recording. Returns their misses, scaled
+    /// from the sampled keys to the whole fleet.
     pub(super) fn run_until(&mut self, end: f64) -> f64 {
         let mut misses = 0_u32;
         while let Some(round) = self.stream.rounds.get(self.next.0) {

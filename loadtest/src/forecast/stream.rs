@@ -1,9 +1,10 @@
-//! Extends a recording to as many rounds as a simulation needs.
+//! Builds a long request stream for a simulation by replaying a short recording in many "rounds".
 //!
-//! Each round repeats the recorded requests, so bursts, loops, sizes and TTLs stay as they were. Only one
-//! thing is not recorded: when a key was last used before its first request. So in each round, each recorded
-//! key draws such a gap, and takes the identity of a key that has rested that long. If the gap is endless,
-//! it becomes a new key. Popular keys take the identities that were popular, because servers keep such items.
+//! Each round repeats the recorded requests, so bursts, loops, sizes and TTLs stay as they were. The
+//! recording does not show how long a key was idle before its first request. So each round draws a random
+//! idle time for each recorded key, and maps it to a simulated key (an "identity") that has been idle that
+//! long. An infinite idle time creates a new key. Popular keys map to identities that were popular, because
+//! servers keep such items.
 //!
 //! ```text
 //! recording   a b a c d b
@@ -22,24 +23,26 @@ use super::traffic::{Key, Traffic};
 use crate::workload::seed::{Random, mix, stream};
 use crate::workload::trace::Op;
 
-/// Keys that begin or end in the same of these parts of a round count as simultaneous.
+/// Each replay of the recording is divided into this many time slots. A key's first and last use are rounded
+/// to a slot.
 const MOMENTS: f64 = 64.0;
-/// Of a key's gets that follow each other closely, this many are simulated. The others hit in any case.
+/// Maximum number of gets simulated from a quick burst of gets for one key. The rest would hit anyway.
 const CLOSE_GETS_MAX: u8 = 4;
-/// A key that the server had at its first request is this much more likely to have rested only briefly.
+/// If a key's first recorded request was a hit, its odds of drawing a short idle time grow by this factor.
 const WAS_THERE_ODDS: f64 = 3.0;
 
-/// How long keys rest, for each kind of the traffic.
+/// Distributions of how long keys stay idle between requests, one for each group of similar keys.
 #[derive(Debug, Clone)]
 pub(super) struct Rests {
     pub(super) kinds: Vec<Survival>,
-    /// For servers that do not evict: the longest rest of any item. A key that such a server had has rested
-    /// at most this long, and every other key is new.
+    /// The longest idle time of any cached item, if the servers do not evict. A key whose first recorded
+    /// request hit was idle at most this long, and one that missed is new.
     pub(super) longest: Option<f64>,
 }
 
 impl Rests {
-    /// Draws the gap before a key's first request. `None` makes it a new key.
+    /// Draws at random how long a key was idle before its first recorded request. `None` means never used
+    /// before.
     fn draw(&self, key: &Key, random: &mut Random) -> Option<f64> {
         let (curve, first, drawn) = (
             &self.kinds[key.kind],
@@ -61,17 +64,18 @@ impl Rests {
     }
 }
 
-/// The recorded keys that take part in each round.
+/// How the set of recorded keys is scaled up or down to the number of keys that a simulation needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Sample {
-    /// Each key takes part this many times, if the recording holds too few keys.
+    /// The number of simulated keys per recorded key. More than 1 if the recording holds too few keys.
     copies: u32,
-    /// The keys are divided into this many parts, which take turns.
+    /// The recorded keys are split into this many subsets, and each replay of the recording uses the next
+    /// one.
     parts: u32,
 }
 
 impl Sample {
-    /// The sample that is nearest to this multiple of the recorded keys.
+    /// Chooses the scaling that simulates about `multiple` times as many keys as were recorded.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -89,7 +93,7 @@ impl Sample {
     }
 }
 
-/// One request of the stream: a recorded request, for another key.
+/// One simulated request: the recorded request with index `row`, applied to the simulated key `identity`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Step {
     pub(super) identity: u32,
@@ -107,29 +111,30 @@ pub(super) struct Stream {
     pub(super) kept: f64,
 }
 
-/// The keys and the rows of one part of a [`Sample`].
+/// One subset of the recorded keys in a [`Sample`], with the indexes of their recorded requests.
 #[derive(Debug, Clone, Default)]
 struct Part {
     keys: Vec<u32>,
     rows: Vec<u32>,
 }
 
-/// How often an identity was used since its first round.
+/// A simulated key's request count, and the replay of the recording in which it first appeared.
 #[derive(Debug, Clone, Copy)]
 struct Use {
     requests: u32,
     born: usize,
 }
 
-/// The identities that no recorded key has at the moment.
+/// The idle simulated keys, which a later replay of the recording can reuse.
 struct Resting {
-    /// For each kind and moment: identities with their turn, the next one last.
+    /// Idle simulated keys with their priority, by key group and time slot of last use. The last is reused
+    /// first.
     kinds: Vec<BTreeMap<i64, Vec<(f64, u32)>>>,
     uses: Vec<Use>,
 }
 
 impl Resting {
-    /// Takes the identity whose last use is nearest to `moment`.
+    /// Removes and returns the idle key of group `kind` whose last use is nearest to the time slot `moment`.
     fn take(&mut self, kind: usize, moment: i64) -> Option<u32> {
         let moments = &mut self.kinds[kind];
         let around = [
@@ -153,7 +158,8 @@ impl Resting {
 }
 
 impl Stream {
-    /// Builds `rounds` rounds. Gets of one key count as close within `close` requests.
+    /// Builds a stream that replays the recording `rounds` times. Gets of one key within `close` requests
+    /// count as a burst, of which only the first few are simulated.
     pub(super) fn new(traffic: &Traffic, rests: &Rests, sample: Sample, rounds: usize, close: f64) -> Self {
         let parts = parts(traffic, sample, close);
         let copies = sample.copies as usize;
@@ -191,11 +197,12 @@ impl Stream {
     }
 }
 
-/// Divides the keys and the rows into the parts of the sample, and leaves out gets that hit in any case.
+/// Splits the recorded keys and their requests into `sample.parts` subsets. Drops the later gets of a burst
+/// for one key, which would hit anyway.
 fn parts(traffic: &Traffic, sample: Sample, close: f64) -> Vec<Part> {
     let mut parts = vec![Part::default(); sample.parts as usize];
     let part_of = |key: u32| usize::try_from(mix(u64::from(key)) % u64::from(sample.parts)).unwrap_or(0);
-    // For each key: the row at which its close gets began, and their number.
+    // For each key: the index of the request that began its current burst of gets, and the burst's length.
     let mut runs = vec![(0, 0_u8); traffic.keys.len()];
     for (row, request) in (0_u32..).zip(&traffic.requests) {
         let (key, part) = (
@@ -218,7 +225,7 @@ fn parts(traffic: &Traffic, sample: Sample, close: f64) -> Vec<Part> {
     parts
 }
 
-/// One round. A place is one copy of a recorded key.
+/// One replay of the recording. Each entry of `places` stands for one copy of a recorded key.
 struct Round<'a> {
     traffic: &'a Traffic,
     number: usize,
@@ -231,15 +238,17 @@ impl Round<'_> {
         &self.traffic.keys[place / self.copies]
     }
 
-    /// The moment of a row of this round. Negative rows lie in earlier rounds.
+    /// Converts a request's index in this replay to a time slot of the whole simulation. A negative index
+    /// lies in an earlier replay.
     #[expect(clippy::cast_possible_truncation, reason = "saturating")]
     fn moment(&self, row: f64) -> i64 {
         ((self.number as f64 + row / self.traffic.length()) * MOMENTS).floor() as i64
     }
 
-    /// Gives each place an identity.
+    /// Maps each copy of a recorded key to a simulated key for this replay: an idle one or a new one.
     fn begin(&self, rests: &Rests, resting: &mut Resting, identities: &mut [u32], random: &mut Random) {
-        // Among keys that begin together, those that are likely to have had more requests rested more briefly.
+        // Among keys first requested in the same time slot, the more popular ones tend to get the shorter
+        // idle times.
         let mut together: BTreeMap<_, (Vec<_>, Vec<f64>)> = BTreeMap::new();
         for &place in self.places {
             let key = self.key(place);
@@ -269,7 +278,8 @@ impl Round<'_> {
         }
     }
 
-    /// Lets the identities of this round rest. Those that are likely to get more requests tend to be taken first.
+    /// Marks the simulated keys of this replay as idle. Those likely to be requested again tend to be reused
+    /// first.
     fn end(&self, resting: &mut Resting, identities: &[u32], random: &mut Random) {
         for &place in self.places {
             let (key, identity) = (self.key(place), identities[place]);
@@ -277,7 +287,8 @@ impl Round<'_> {
             used.requests = used.requests.saturating_add(key.requests);
             let odds = self.traffic.kinds[key.kind].odds_of_more(used.requests);
             let rate = odds / ((self.number - used.born) as f64 + 1.0).sqrt();
-            // The more requests an identity had, the less its rate is a matter of chance.
+            // Randomize a key's priority for reuse less if it has had many requests, as its rate is better
+            // known.
             let chance = random
                 .sample::<f64, _>(Exp1)
                 .powf(f64::from(used.requests).sqrt().recip());

@@ -1,4 +1,4 @@
-//! A recording as a forecast needs it: its requests, its keys, and the kinds into which the keys fall.
+//! Prepares a recording for a forecast: its requests, its keys, and groups of similar keys ("kinds").
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,19 @@ use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
 use crate::workload::trace::{Op, Row, Trace};
 
-/// Length of a key in a recording. The size of an item is this plus the row's value length.
+/// Length of a key in a recording, in bytes. An item's size is this plus its recorded value length.
 const NAME_LEN: u32 = 16;
-/// Keys of one prefix and size are a kind of their own if they have this many requests.
+/// Keys with the same prefix and a similar size are modeled as a separate group if together they have at
+/// least this many requests.
 const KIND_ROWS_MIN: usize = 5_000;
-/// Above this number of requests, a key's odds of one more grow in proportion.
+/// The odds that a key is requested again are measured for keys with up to this many requests. Above that,
+/// they are assumed to grow in proportion to the request count.
 const COUNTS: usize = 4;
-/// Clients of a kind do not store after a miss if they did so for less than this share of its keys.
+/// If clients set a group's keys but refill less than this fraction of those that missed, the group is
+/// simulated without a store after a miss.
 const FILLED_MIN: f64 = 0.05;
 
-/// The part of a fleet's traffic that a recording holds.
+/// The fractions of a fleet's keys and gets that a recording holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Share {
     pub keys: f64,
@@ -27,11 +30,11 @@ pub struct Share {
 /// One key of the recording.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Key {
-    /// The rows of its first and last request.
+    /// The indexes of this key's first and last request in the recording.
     pub(super) first: u32,
     pub(super) last: u32,
     pub(super) requests: u32,
-    /// Whether the server had the key at its first request.
+    /// Whether the key's first recorded request was a hit. `None` if the recording does not say.
     pub(super) was_there: Option<bool>,
     pub(super) ttl: Option<u32>,
     /// Whether a client stores the key after a miss.
@@ -53,9 +56,9 @@ pub(super) struct Request {
 #[derive(Debug, Clone)]
 pub(super) struct Kind {
     pub(super) gaps: Gaps,
-    /// The kind's share of the requests.
+    /// The fraction of all recorded requests that go to this group of keys.
     pub(super) share: f64,
-    /// For keys with 1, 2, 3, … requests: the odds of one more.
+    /// The odds that a key is requested again after 1, 2, 3, … requests.
     odds: [f64; COUNTS],
 }
 
@@ -68,11 +71,11 @@ impl Kind {
     }
 }
 
-/// The odds of [`Kind`], from the number of requests of each key.
+/// Computes the odds that a key is requested again after 1, 2, 3, … requests, from each key's request count.
 fn odds(requests: impl Iterator<Item = u32>) -> [f64; COUNTS] {
     let mut keys = [0.0; COUNTS + 1];
     requests.for_each(|requests| keys[(requests as usize).clamp(1, COUNTS + 1) - 1] += 1.0);
-    // A few made-up keys keep the odds finite.
+    // Add small pseudo-counts, so that the odds are never zero or infinite.
     std::array::from_fn(|at| (keys[at + 1..].iter().sum::<f64>() + at as f64 + 1.0) / (keys[at] + 1.0))
 }
 
@@ -90,7 +93,7 @@ pub struct Traffic {
     pub(super) requests: Vec<Request>,
     pub(super) keys: Vec<Key>,
     pub(super) kinds: Vec<Kind>,
-    /// The longest gap that the recording shows, in requests.
+    /// The longest time between requests for one key that the recording can measure, counted in requests.
     pub(super) observed: f64,
 }
 
@@ -106,7 +109,7 @@ impl Traffic {
         Self::seen(trace, &[], deletes, share)
     }
 
-    /// Like [`Traffic::of`], with what the servers answered to each row. `seen` may be empty.
+    /// Like [`Traffic::of`], but also uses whether each recorded request hit or missed. `seen` may be empty.
     #[must_use]
     pub fn seen(trace: &Trace, seen: &[Seen], deletes: f64, share: Share) -> Option<Self> {
         let rows = &trace.rows;
@@ -156,20 +159,21 @@ impl Traffic {
         stored.any(|request| chunk(request.size) == chunk(0))
     }
 
-    /// The number of recorded requests. The model counts time in these.
+    /// The number of recorded requests. The forecast measures time in requests, so this is also the duration.
     pub(super) fn length(&self) -> f64 {
         self.requests.len() as f64
     }
 }
 
-/// What the recording shows of a key, beside [`Key`].
+/// Observations about a recorded key that are needed only to derive its group, TTL and refill behavior.
 #[derive(Debug, Clone, Copy, Default)]
 struct Facts {
     size: u32,
     group: u8,
-    /// The TTL of its last store. 0 means that it never expires.
+    /// The TTL with which the key was last stored. 0 means that it never expires.
     ttl: Option<u32>,
-    /// Seconds for which the key was seen without being stored. Its TTL is longer.
+    /// Seconds from the start of the recording to the key's last request. If no store was recorded, its TTL
+    /// is assumed to be longer.
     lived: u32,
     was_hit: bool,
     was_set: bool,
@@ -178,7 +182,7 @@ struct Facts {
 }
 
 impl Facts {
-    /// Clients ask for the key, and nobody stores it.
+    /// Whether the key only ever missed, and no client stored it.
     fn is_absent(&self) -> bool {
         self.was_unfilled && !(self.was_hit || self.was_set || self.was_filled)
     }
@@ -208,7 +212,7 @@ fn keys(trace: &Trace, seen: &[Seen]) -> (Vec<Key>, Vec<Facts>) {
     (keys, all)
 }
 
-/// Sorts the keys into kinds. Kind 0 takes all keys whose own kind would be too small.
+/// Groups the keys by prefix and size. Group 0 collects the keys of all groups with too few requests.
 fn kinds(keys: &mut [Key], facts: &[Facts], rows: &[Row], all: &Gaps) -> Vec<Kind> {
     let class = |facts: &Facts| match facts.is_absent() {
         true => None,
@@ -239,8 +243,8 @@ fn kinds(keys: &mut [Key], facts: &[Facts], rows: &[Row], all: &Gaps) -> Vec<Kin
     touches.into_iter().enumerate().map(kind).collect()
 }
 
-/// A key that was never stored during the recording takes the TTL of another key of its kind. That TTL is
-/// longer than the key was seen.
+/// Sets each key's TTL. A key with no recorded store borrows a TTL from its group, choosing one that outlasts
+/// the key's last recorded request.
 fn borrow_ttls(keys: &mut [Key], facts: &[Facts]) {
     let forever = |ttl: u32| if ttl == 0 { u32::MAX } else { ttl };
     let mut known: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
@@ -260,9 +264,10 @@ fn borrow_ttls(keys: &mut [Key], facts: &[Facts]) {
     }
 }
 
-/// Decides for each key whether clients store it after a miss. A key that never missed is like its kind.
+/// Decides for each key whether clients store it after a miss. A key that never missed follows the other keys
+/// of its group.
 fn decide_fills(keys: &mut [Key], facts: &[Facts], kinds: usize) {
-    // For each kind: keys that were filled, keys that missed, and whether clients set any key.
+    // For each key group: how many keys were stored after a miss, how many missed, and whether any was set.
     let mut counts = vec![(0.0, 0.0, false); kinds];
     for (key, facts) in keys.iter().zip(facts) {
         let (filled, missed, is_set) = &mut counts[key.kind];

@@ -1,4 +1,4 @@
-//! What a recording says about the fleet that it was made of. It stands in comment lines below the header:
+//! Describes the servers from which a recording was made. It is stored as comment lines below the CSV header:
 //!
 //! ```text
 //! # recording keep=1 hash=ketama
@@ -18,7 +18,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b',').add(b'"').add(b'%').add
 /// The state of one server, and its counters while it was observed.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Server {
-    /// The name that clients hash.
+    /// The server's name as clients use it for hashing keys to servers.
     pub name: String,
     pub is_cache_node: bool,
     /// Whether the recording holds this server's requests.
@@ -31,7 +31,7 @@ pub struct Server {
     pub gets: f64,
     pub hits: f64,
     pub evictions: f64,
-    /// Deletes that the server logged like gets.
+    /// The number of deletes that `watch` reported as gets, as old memcached versions do.
     pub hidden_deletes: f64,
     /// Events that the server dropped from its log.
     pub lost: f64,
@@ -39,10 +39,10 @@ pub struct Server {
     pub earlier_gets: Option<f64>,
 }
 
-/// The fleet of a recording.
+/// The servers from which a recording was made, with their hash function and the fraction of keys recorded.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct About {
-    /// All known servers, in the order of the clients.
+    /// All known servers, in the order of the clients' server list.
     pub servers: Vec<Server>,
     /// The hash that places the keys, if it is known.
     pub hash: Option<HashKind>,
@@ -114,18 +114,18 @@ fn fields(line: &str) -> HashMap<&str, String> {
 }
 
 impl About {
-    /// The sum of a figure over all servers.
+    /// Sums a per-server statistic, selected by `of`, over all servers.
     pub fn sum(&self, of: impl Fn(&Server) -> f64) -> f64 {
         self.servers.iter().map(of).sum()
     }
 
-    /// The share of a figure that belongs to the recorded servers.
+    /// Returns the fraction of a statistic's total, such as gets, that comes from the recorded servers.
     pub fn recorded_share(&self, of: impl Fn(&Server) -> f64) -> f64 {
         let recorded = self.servers.iter().filter(|server| server.is_recorded);
         recorded.map(&of).sum::<f64>() / self.sum(&of)
     }
 
-    /// Inserts the comment lines into a text of [`trace`](super::trace()).
+    /// Inserts the comment lines that describe the servers into the CSV text from [`trace`](super::trace()).
     #[must_use]
     pub fn added_to(&self, trace: &str) -> String {
         let hash = self

@@ -139,7 +139,7 @@ pub(super) fn extra(event: &EventSummary) -> f64 {
         .unwrap_or(0.0)
 }
 
-/// The hits that all changes lost together. Negative if they gained hits.
+/// The total hits lost because of all cluster changes in the run. Negative if the changes gained hits.
 pub(super) fn balance(outcome: &Outcome) -> f64 {
     let lost = |event: &EventSummary| {
         event
@@ -155,7 +155,8 @@ fn lasting(outcome: &Outcome) -> Option<[f64; 2]> {
     changes(outcome).last()?.after.effect?.lasting
 }
 
-/// Whether a server has left. Any other loss may still end after the run, for example when a cold server is warm.
+/// Whether the run removed a server. Only then is a drop in hit rate known to be permanent: a cold server,
+/// for example, may still warm up.
 fn has_shrunk(outcome: &Outcome) -> bool {
     changes(outcome).iter().any(|event| event.action == "remove_node")
 }
@@ -254,7 +255,7 @@ fn hit_rate(outcome: &Outcome) -> String {
     }
 }
 
-/// What happened to the hit rate if the changes have no lasting effect.
+/// Describes in words what happened to the hit rate, for cluster changes without a lasting effect.
 fn passing(outcome: &Outcome, event: &EventSummary) -> String {
     let (before, when, changes) = (percent(event.baseline), happened(event), changes(outcome));
     if worst(event).is_none() {
@@ -461,7 +462,7 @@ fn improvement(outcome: &Outcome) -> Option<String> {
     (!advice.is_empty()).then(|| advice.join(" "))
 }
 
-/// What the database must be able to answer because of the changes.
+/// Returns advice on how much read capacity the database needs to absorb the cluster changes.
 fn plan(outcome: &Outcome) -> Option<String> {
     let amount = |times: f64| match times > TIMES_MAX {
         true => "many times".to_owned(),
@@ -504,7 +505,7 @@ fn remedy(remedy: &Remedy) -> String {
     )
 }
 
-/// Advice from the reasons of the misses, for a run that cannot be simulated.
+/// Returns advice based on why reads missed, such as eviction or expiry, for a run that cannot be simulated.
 fn by_reasons(outcome: &Outcome) -> Option<String> {
     let totals = outcome.measured.measured_totals();
     let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);

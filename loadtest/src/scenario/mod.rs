@@ -201,18 +201,18 @@ pub enum Popularity {
     Histogram {
         buckets: Vec<Bucket>,
     },
-    /// Rows of a trace replayed in order.
+    /// The requests of a recorded trace, replayed in order.
     Trace {
         /// The trace to replay: `builtin:twitter-c52` or a file path.
         file: String,
-        /// Maximum number of trace rows to replay.
+        /// Maximum number of requests to replay from the trace.
         limit: Option<u64>,
         /// Whether to replay the trace from the beginning again when it ends.
         #[serde(default, rename = "loop")]
         repeat: bool,
         /// Replay by the trace's timestamps in an open loop, sped up by this factor.
         speed: Option<f64>,
-        /// Repeat every row this many times, each with a distinct key.
+        /// Repeat every request of the trace this many times, each with a distinct key.
         #[serde(default = "one", deserialize_with = "count::<_, 1, 10_000>")]
         amplify: u64,
     },
@@ -358,7 +358,7 @@ pub enum Length {
     Requests(u64),
     /// The phase ends when the hit rate is steady, or at the latest after this duration.
     Steady(Duration),
-    /// The phase ends when the trace has no more rows.
+    /// The phase ends when all requests of the trace have been replayed.
     TraceEnd,
 }
 

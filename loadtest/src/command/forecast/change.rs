@@ -1,4 +1,4 @@
-//! The answer for one change: the hit rate right after it, and for good.
+//! Formats the forecast for one planned server change: the hit rate right after it and in the long run.
 
 use cluster::{HashKind, PlacementError};
 
@@ -14,7 +14,7 @@ use crate::table;
 const MEMORY: [(f64, &str); 3] = [(0.5, "half"), (1.0, "as now"), (2.0, "double")];
 /// Width of the longest bar, in characters.
 const BAR: u32 = 16;
-/// The unit in which memcached gives memory to an item size.
+/// Size of a memcached slab page, the unit in which it assigns memory to a slab class.
 const PAGE_BYTES: f64 = (1 << 20) as f64;
 
 /// The change requested on the command line.
@@ -59,8 +59,8 @@ impl Planned {
         members
     }
 
-    /// A fleet of `count` servers. It is the planned one if that has as many, so that the table agrees with the
-    /// headline.
+    /// Returns `count` servers for the comparison table. Uses the planned server list if it has that many, so
+    /// that the table agrees with the forecast's headline.
     fn with_count(&self, fleet: &Fleet, count: usize) -> Vec<Member> {
         let mut members = self.members(fleet);
         if !self.moves_keys() || members.len() != count {
@@ -95,7 +95,7 @@ fn memory(members: &[Member]) -> f64 {
     members.iter().map(|member| member.capacity.amount()).sum()
 }
 
-/// A new server like the first one, with the mean memory of all.
+/// Describes a server to add: it runs the same program as the first server and has the fleet's mean memory.
 fn typical(fleet: &Fleet, name: &str) -> Member {
     let (first, mean) = (
         fleet.members[0].capacity,
@@ -161,7 +161,8 @@ fn behind_router(
     members: &[Member],
     plain: &Forecast,
 ) -> Result<Forecast, PlacementError> {
-    // The router checks each server with a tiny item. A memcached with free pages gives one to that size for good.
+    // The router probes each server by storing a tiny item. A memcached with free memory permanently assigns
+    // a slab page to that size.
     let takes_page = fleet.filled.is_some() && !fleet.traffic.has_tiny_items();
     let mut left = members.to_vec();
     for member in left.iter_mut().filter(|_| takes_page) {
@@ -222,7 +223,8 @@ fn summary(
     out
 }
 
-/// Says that the hash is not known, and what the worst kind of hash would cost.
+/// Builds the warning that the clients' hash function is unknown, with the database load under modulo
+/// hashing.
 fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementError> {
     let modulo = Fleet {
         hash: "modulo".parse::<HashKind>().expect("a known hash"),
@@ -272,7 +274,8 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> Strin
     format!("\n{}", table::lines(&rows))
 }
 
-/// The table of fleets with a server more or less, and with other memory. `~` marks a guess.
+/// Formats a table of hit rates with one server more or fewer, and with half or double the memory. `~` marks
+/// extrapolated values.
 fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<String, PlacementError> {
     let today = fleet.members.len();
     let counts: Vec<usize> = (today.saturating_sub(1).max(1)..=today + 1).collect();

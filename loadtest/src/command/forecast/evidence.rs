@@ -16,34 +16,37 @@ use crate::workload::trace::{Op, Trace};
 
 /// Maximum ratio of lost events to recorded rows. Losing more makes keys look less popular than they are.
 const LOST_MAX: f64 = 1e-3;
-/// How long the servers' counters are read to learn their request rate, and to complete a recording.
+/// How long to sample the servers' counters: `GLANCE` for their request rate, and `LOOK` for statistics that
+/// a recording lacks.
 const GLANCE: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_secs(10);
-/// Rows of each server that show the hash of the clients.
+/// How many requests to watch per server to detect which hash function the clients use.
 const HASH_ROWS: usize = 400;
-/// A sample of the keys must stand for at least this many items.
+/// If only a sample of the keys is recorded, it must cover at least this many of the cached items.
 const SAMPLE_ITEMS_MIN: f64 = 50_000.0;
-/// The hit rate has not settled if the halves of the recording differ by the first figure, or its quarters
-/// by the second.
+/// The forecast warns of an unstable hit rate if it differs by more than the first value between the
+/// recording's halves, or the second between its quarters.
 const DRIFT_MAX: (f64, f64) = (0.015, 0.03);
-/// A smaller memcached has so few pages that a single one changes its hit rate.
+/// Below this memory size, the forecast warns that a single 1 MiB slab page can change memcached's hit rate.
 const PAGES_BYTES_MIN: f64 = (16 << 20) as f64;
-/// Fewer requests give a forecast with more than a point of noise.
+/// With fewer recorded requests than this, a forecast has over one percentage point of noise and gets a
+/// warning.
 const ROWS_MIN: usize = 10_000;
 
-/// A fleet and its requests.
+/// The input of a forecast: the servers' statistics and their recorded requests.
 pub(super) struct Evidence {
     pub(super) about: About,
     pub(super) trace: Trace,
-    /// What the servers answered to each row. Empty for the trace of another program or an older release.
+    /// Whether each recorded request hit or missed. Empty for a trace from another program or an older
+    /// release.
     pub(super) seen: Vec<Seen>,
-    /// The names of the groups of `seen`. A file has none.
+    /// The key prefixes that the group numbers in `seen` refer to. Empty if the recording came from a file.
     pub(super) prefixes: Vec<String>,
-    /// Sentences about what is not known.
+    /// Warnings to print with the forecast, about missing or unreliable input.
     pub(super) warnings: Vec<String>,
 }
 
-/// Watches the servers.
+/// Records requests and statistics from the running servers, as the input of a forecast.
 pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Evidence, String> {
     let limits = Limits {
         length: args.length,
@@ -71,7 +74,8 @@ pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Ev
     })
 }
 
-/// A busy fleet delivers the requests in a moment. A share of its keys over the whole time says more.
+/// Chooses the fraction of keys to record. Recording all keys of a busy fleet would reach the request limit
+/// almost at once, and a longer sample gives a better forecast.
 async fn share_to_keep(args: &ForecastArgs, servers: &[Observed]) -> Result<f64, String> {
     let sum = |servers: &[Server], of: fn(&Server) -> f64| servers.iter().map(of).sum::<f64>();
     let items = sum(&observe::look(servers, Duration::ZERO).await?, |server| {
@@ -81,7 +85,8 @@ async fn share_to_keep(args: &ForecastArgs, servers: &[Observed]) -> Result<f64,
         return Ok(1.0);
     }
     let rate = sum(&observe::look(servers, GLANCE).await?, |server| server.gets) / GLANCE.as_secs_f64();
-    // Writes take rows too, and so does the lookup inside each fill.
+    // Allow 1.5 recorded requests per get: writes are logged too, as is the lookup inside a store after a
+    // miss.
     let fitting = args.requests as f64 / (1.5 * rate * args.length.as_secs_f64());
     Ok(fitting.max(SAMPLE_ITEMS_MIN / items).min(1.0))
 }
@@ -104,7 +109,8 @@ pub(super) fn read(file: &Path) -> Result<(Trace, Option<About>, Vec<Seen>), Str
     Ok((trace, about, seen))
 }
 
-/// Completes a recording with what the running servers report, where it does not describe them all.
+/// Builds a forecast's input from a recording. Queries the running servers if the file does not describe them
+/// all.
 pub(super) async fn recorded(
     args: &ForecastArgs,
     servers: &[Observed],
@@ -142,7 +148,7 @@ pub(super) async fn recorded(
     })
 }
 
-/// The servers' figures, and the hash that a few of their requests show.
+/// Reads the servers' current statistics, and watches a few requests to detect the clients' hash function.
 async fn fleet_today(client: Option<HashKind>, servers: &[Observed]) -> Result<About, String> {
     let limits = Limits {
         length: LOOK,
@@ -161,7 +167,8 @@ async fn fleet_today(client: Option<HashKind>, servers: &[Observed]) -> Result<A
     });
     Ok(About {
         servers: today.collect(),
-        // Servers that refuse `watch` leave the hash unknown, and the answer says so.
+        // If servers refuse `watch`, the clients' hash function may stay unknown, and the forecast warns of
+        // that.
         hash: watched.map_or(Ok(client), |watched| watched.hash(client))?,
         keep: 1.0,
     })
@@ -187,7 +194,8 @@ fn mark_recorded(fleet: &mut About, recording: &About) -> Result<(), String> {
 }
 
 impl Evidence {
-    /// Builds the fleet for the model, and adds the warnings that concern every figure.
+    /// Converts the statistics and requests into the forecast model's `Fleet`, and adds warnings about their
+    /// quality.
     pub(super) fn fleet(&mut self) -> Result<Fleet, String> {
         let (about, rows) = (&self.about, self.trace.rows.len());
         let lost = about.sum(|server| if server.is_recorded { server.lost } else { 0.0 });
@@ -265,8 +273,8 @@ impl Evidence {
             keys: about.keep * about.recorded_share(|server| server.items),
             gets: servers_gets * about.keep,
         };
-        // A sample has a popular key or lacks it, so its share of the gets is not its share of the keys. Its
-        // misses are those of many keys, and show how many gets it stands for.
+        // One popular key can skew how many of the fleet's gets a sample of keys holds. Misses are spread
+        // over many keys, so estimate the sample's fraction of the gets from its misses.
         let gets = self
             .trace
             .rows

@@ -1,4 +1,4 @@
-//! The answer when no change is named: how large the fleet is, and how large it needs to be.
+//! Formats the output of `loadtest forecast` when no change is given: the fleet's size and the size it needs.
 
 use cluster::PlacementError;
 
@@ -12,15 +12,17 @@ use crate::record::Found;
 use crate::table;
 use crate::workload::trace::Op;
 
-/// The multiples of the memory in the chart.
+/// The memory sizes in the hit rate chart, as multiples of today's memory.
 const MEMORIES: [f64; 8] = [0.25, 0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0];
-/// A smaller fleet may have this multiple of today's misses, or this share of the gets more.
+/// Less memory counts as enough if misses grow by at most the factor `MARGIN`, or by `NEGLIGIBLE` of all
+/// gets.
 const MARGIN: f64 = 1.05;
 const NEGLIGIBLE: f64 = 0.001;
-/// The smallest multiple of the memory that is tried, and the steps of the search.
+/// Bounds of the search for the least sufficient memory: the smallest fraction of today's, and the bisection
+/// steps.
 const SHRINK_MAX: f64 = 1.0 / 32.0;
 const SHRINK_STEPS: u32 = 3;
-/// Memory and flash together, as a multiple of the memory.
+/// The capacity assumed for servers with flash: memory plus flash, as a multiple of today's memory.
 const WITH_FLASH: f64 = 4.0;
 const PREFIXES_SHOWN: usize = 8;
 const PREFIX_LEN_SHOWN: usize = 40;
@@ -35,7 +37,7 @@ fn bytes(amount: f64) -> String {
     number::bytes(amount as u64)
 }
 
-/// A fleet and its model.
+/// The inputs of the sizing report: a fleet's measurements and the simulation model fitted to them.
 struct Sizing<'a> {
     evidence: &'a Evidence,
     fleet: &'a Fleet,
@@ -44,7 +46,9 @@ struct Sizing<'a> {
     memory: f64,
 }
 
-/// Answers five questions. `contents` are those of the first server, or the reason why they are not known.
+/// Formats the sizing report: memory use, other memory sizes, loss of a server, key prefixes and cache-node.
+///
+/// `contents` holds the first server's bytes per key prefix, or the reason why they are not known.
 pub(super) fn answer(
     evidence: &Evidence,
     fleet: &Fleet,
@@ -160,7 +164,7 @@ impl Sizing<'_> {
         )
     }
 
-    /// The smallest multiple of the memory within the margin.
+    /// Finds the smallest fraction of today's memory that causes at most 5 % more misses, or negligibly more.
     fn least_memory(&self, curve: &[(f64, f64)]) -> Result<f64, PlacementError> {
         let misses = 1.0 - self.fleet.hit_rate;
         let is_enough = |hit_rate: f64| 1.0 - hit_rate <= (MARGIN * misses).max(misses + NEGLIGIBLE);
@@ -224,7 +228,8 @@ impl Sizing<'_> {
         format!("\n{}", indented(&rows))
     }
 
-    /// `half` is the hit rate with half the memory, which is what two copies leave.
+    /// Describes what losing the busiest server costs. `half` is the hit rate with half the memory, which
+    /// equals that of storing each item twice.
     fn loss(&self, half: f64) -> Result<String, PlacementError> {
         let (fleet, about) = (self.fleet, &self.evidence.about);
         let servers = about.servers.iter().enumerate();
@@ -259,7 +264,7 @@ impl Sizing<'_> {
             prefixes,
             ..
         } = self.evidence;
-        // Gets and hits of each group.
+        // Count the gets and hits for each key prefix.
         let mut groups = [(0.0, 0.0); 256];
         for (_, seen) in trace.rows.iter().zip(seen).filter(|(row, _)| row.op == Op::Get) {
             groups[usize::from(seen.group)].0 += 1.0;
@@ -351,7 +356,8 @@ impl Sizing<'_> {
                         .collect::<Vec<_>>(),
                 )
             })?;
-            // It fits more items into the memory, so it is a guess where a little more memory is.
+            // A cache-node fits more items than memcached, so mark its hit rate as extrapolated if that of 10
+            // % more memory is.
             let (mark, rate) = (self.mark(1.1), percent(Some(rates[0])));
             let same = format!(
                 "With the same memory, {mark}{rate}: the database gets {}.",

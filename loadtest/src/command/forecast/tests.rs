@@ -46,7 +46,7 @@ fn evidence() -> Evidence {
     }
 }
 
-/// The percentages in the first line that begins with `start`.
+/// Extracts the percentages from the first line of the forecast's output that begins with `start`.
 fn percentages<'a>(answer: &'a str, start: &str) -> Vec<&'a str> {
     let line = answer.lines().find(|line| line.trim_start().starts_with(start));
     let words: Vec<&str> = line.expect(answer).split_whitespace().collect();

@@ -1,13 +1,16 @@
-//! Sentences and figures that both kinds of answer use.
+//! Formatting and warnings shared by both outputs of `loadtest forecast`: fleet sizing and the cost of a
+//! change.
 
 use crate::forecast::{Fleet, Member, Model};
 use crate::number::{factor, seconds, three_digits, whole};
 use crate::report::table::wrapped;
 
 const WIDTH: usize = 80;
-/// Below this miss rate, a multiple of the database's reads says nothing.
+/// If today's miss rate is below this, database load is shown in reads per second, not as a multiple of
+/// today's.
 const MISSES_MIN: f64 = 0.0005;
-/// The model does not explain a fleet whose hit rate it misses by more than this.
+/// The forecast warns if the simulated hit rate of today's fleet differs from the measured one by more than
+/// this.
 const MISSING_MAX: f64 = 0.015;
 /// Maximum number of simulations at a time.
 const THREADS_MAX: usize = 4;
@@ -18,7 +21,8 @@ pub(super) fn paragraph(text: &str, indent: &str) -> String {
     lines.iter().map(|line| format!("{indent}{line}\n")).collect()
 }
 
-/// The database's reads for a table: a multiple of today's, or reads per second if there are hardly any today.
+/// Formats the database load at `hit_rate` for a table: as a multiple of today's, or in reads per second if
+/// there are hardly any today.
 pub(super) fn reads(fleet: &Fleet, hit_rate: f64) -> String {
     match 1.0 - fleet.hit_rate {
         today if today < MISSES_MIN => {
@@ -28,7 +32,7 @@ pub(super) fn reads(fleet: &Fleet, hit_rate: f64) -> String {
     }
 }
 
-/// The same for a sentence: `1.20× its reads`.
+/// Formats the database load at `hit_rate` for use in a sentence, such as `1.20× its reads`.
 pub(super) fn its_reads(fleet: &Fleet, hit_rate: f64) -> String {
     let reads = reads(fleet, hit_rate);
     match reads.strip_suffix("/s") {
@@ -37,13 +41,13 @@ pub(super) fn its_reads(fleet: &Fleet, hit_rate: f64) -> String {
     }
 }
 
-/// A bar of `share` times `width` characters.
+/// Draws a bar for a text chart that fills the fraction `share` of `width` characters.
 pub(super) fn bar(share: f64, width: u32) -> String {
     let cells = (0..width).take_while(|cell| f64::from(*cell) + 0.5 < share * f64::from(width));
     "█".repeat(cells.count())
 }
 
-/// The same servers with `memory` times their memory.
+/// Returns a copy of the server list with each server's memory multiplied by `memory`.
 pub(super) fn resized(members: &[Member], memory: f64) -> Vec<Member> {
     let resized = |member: &Member| Member {
         name: member.name.clone(),
@@ -62,7 +66,8 @@ pub(super) fn unexplained(model: &Model<'_>) -> Option<String> {
     })
 }
 
-/// Warns if a figure for one of these multiples of the memory is a guess. `which` names those figures.
+/// Warns if the hit rate for any of the memory factors in `memories` is extrapolated beyond the recording.
+/// `which` starts the warning's sentence.
 pub(super) fn guessed(
     fleet: &Fleet,
     model: &Model<'_>,
@@ -79,7 +84,7 @@ pub(super) fn guessed(
     ))
 }
 
-/// Warns if clients loop over about as many keys as one of these multiples of the memory holds, or a few times more.
+/// Warns if clients cycle through keys that barely fit, or do not fit, at any memory factor in `memories`.
 pub(super) fn looped(model: &Model<'_>, memories: impl IntoIterator<Item = f64>) -> Option<String> {
     let found = memories.into_iter().find_map(|memory| model.tight_loop(memory))?;
     Some(format!(
