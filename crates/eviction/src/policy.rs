@@ -5,54 +5,72 @@
 
 use crate::{Queue, Verdict, verdict};
 
-/// The policy adapts each time one part in this many of the memory has been evicted. Older counts fade by as much.
+/// The policy adapts each time `1 / STEPS` of the memory has been evicted. Its counters then decay by the
+/// same fraction.
 const STEPS: u32 = 32;
 const STEP: f64 = 1.0 / STEPS as f64;
-/// The bounds of the small queue's share: a little less than in S3-FIFO, and nearly LRU.
+/// The lowest and highest share of memory for the small queue. The lowest is a little less than in S3-FIFO,
+/// and the highest behaves nearly like LRU.
 const SMALL_SHARE: (f64, f64) = (0.08, 0.9);
-/// The small queue grows when it loses this many times the hits per byte of the main queue, and shrinks below the
-/// second factor. An item that it loses misses only once, because it returns to the main queue.
+/// The small queue grows when its evictions cost this many times more hits per byte than the main queue's. It
+/// shrinks below `SHRINKS_BELOW`.
+///
+/// The factors exceed 1 because a key that the small queue evicts misses only once: it then enters the main
+/// queue.
 const GROWS_ABOVE: f64 = 3.0;
 const SHRINKS_BELOW: f64 = 2.0;
-/// The small queue grows by one step if it loses this many more hits per evicted item. Growth costs the main queue
-/// its items, so a weaker signal counts with its square: a scan that is partly read again must not empty the queue.
+/// The excess of lost hits per evicted item, compared with the main queue, at which the small queue grows by
+/// one step.
+///
+/// Growth evicts items from the main queue, so the excess is squared to damp weak signals. A scan that is
+/// partly read again must not empty the main queue.
 const LOST_PER_STEP: f64 = 1.0 / 3.0;
 const GROWTH_STEPS_MAX: f64 = 2.0;
-/// The chance of an item that was read once to reach the main queue: at the start, and at most later. Some are
-/// always evicted. Otherwise the policy could not learn what that costs.
+/// The probability that an item read once moves from the small to the main queue: the initial value, and the
+/// later maximum.
+///
+/// The maximum is below 1, because the policy must evict some of these items to learn how many hits that
+/// costs.
 const ONCE_CHANCE: (f64, f64) = (1.0, 0.875);
-/// That chance rises while such items lose this many times the hits per byte of the main queue.
+/// Items read once are promoted more often while evicting them costs this many times more hits per byte than
+/// evicting from the main queue.
 const ONCE_RISES_ABOVE: f64 = 1.5;
-/// Lost hits per evicted item that mean nothing: a ghost is only a fingerprint, which other keys may have too.
+/// Lost hits per evicted item that are treated as noise. The eviction history stores only fingerprints, which
+/// other keys can match by chance.
 const LOST_BY_CHANCE: f64 = 0.005;
-/// The highest chance of an unread small item to stay.
+/// The highest probability that an unread item is spared from eviction because it is smaller than the mean.
 const SMALL_ITEM_CHANCE_MAX: f64 = 0.95;
-/// A read of a ghost is a lost hit until this share of the memory has been evicted after it.
+/// A miss on an evicted key counts as a lost hit only until this share of the memory has been evicted after
+/// the key.
 const LOST_WITHIN: f64 = 0.25;
-/// A ghost returns to the main queue until this share of the memory has been evicted after it. A later one would
-/// probably be evicted again before its next read.
+/// An evicted key that is stored again enters the main queue, unless this share of the memory was evicted in
+/// between.
+///
+/// A key that returns later would probably be evicted again before its next read.
 const RETURNS_WITHIN: f64 = 1.25;
-/// If more of the items that the main queue evicts are read again, clients loop over more keys than fit.
+/// If more than this share of the main queue's evicted items is read again, the policy assumes that clients
+/// loop over more keys than fit.
 const LOOP_ABOVE: f64 = 0.6;
 /// Added to each item's size, for its entry in the index.
 const INDEX_BYTES: u64 = 14;
 
-/// The number of ages of a [`Ghost`]. It passes them all while as many items are evicted as the cache holds.
+/// The number of age steps of a remembered evicted key ([`Ghost`]). A key passes all steps while the cache
+/// evicts as many items as it holds.
 pub const GHOST_AGES: u32 = 8;
 
-/// Where an item was evicted.
+/// The queue that an item was evicted from and, for the small queue, whether the item had been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// From the small queue, without a read.
+    /// The item was evicted from the small queue without having been read.
     Unread,
-    /// From the small queue, after a read.
+    /// The item was evicted from the small queue although it had been read.
     ReadOnce,
-    /// From the main queue.
+    /// The item was evicted from the main queue.
     Main,
 }
 
 impl Exit {
-    /// The exit of an item that is evicted from `queue` with this read count.
+    /// Classifies the eviction of an item from `queue` with this read count.
     #[must_use]
     pub const fn of(queue: Queue, reads: u8) -> Self {
         match (queue, reads) {
@@ -63,7 +81,7 @@ impl Exit {
     }
 }
 
-/// The oldest item of a queue.
+/// A candidate for eviction: the oldest item of a queue.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate {
     /// The queue that the item is in.
@@ -72,34 +90,35 @@ pub struct Candidate {
     pub reads: u8,
     /// The item's size, and the mean size of all items.
     pub bytes: (u64, u64),
-    /// A random number.
+    /// A random number for the eviction decisions that are made by chance.
     pub draw: u32,
 }
 
 /// A key that was evicted lately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ghost {
-    /// Where its item was evicted.
+    /// The queue that the key's item was evicted from, and whether it had been read there.
     pub exit: Exit,
-    /// Below [`GHOST_AGES`]. The youngest have age 0.
+    /// How long ago the key was evicted, in steps from 0 (most recent) to just below [`GHOST_AGES`].
     pub age: u32,
 }
 
-/// What one cache has learned about its traffic.
+/// The adaptive eviction policy of one cache: its current parameters, and the recent counts that tune them.
 #[derive(Debug, Clone)]
 pub struct Policy {
     /// The small queue's share of the memory.
     small_share: f64,
     /// The chance of an item that was read once in the small queue to reach the main queue.
     once_chance: f64,
-    /// For each exit, the recent lost hits and evicted bytes.
+    /// The recent lost hits and evicted bytes, for each kind of eviction (`Exit`).
     lost_hits: [f64; 3],
     evicted_bytes: [f64; 3],
     evicted_items: f64,
     /// The items that the main queue has evicted recently, and how many such items were read again.
     main_evicted: f64,
     main_missed: f64,
-    /// The share of the memory that is evicted during one age of a ghost. It is high if mostly large items leave.
+    /// The share of the memory that is evicted while an evicted key ages by one step. It is high if mostly
+    /// large items are evicted.
     share_per_age: f64,
     bytes_since_step: u64,
 }
@@ -135,8 +154,9 @@ impl Policy {
 
     /// Returns the queue and the read count of a new item.
     ///
-    /// In a loop, a key that the main queue has evicted starts again. Otherwise the whole loop would pass through
-    /// the main queue, which would evict each key just before its read.
+    /// If clients loop over more keys than fit, a key that the main queue has evicted restarts in the small
+    /// queue. Otherwise the whole loop would pass through the main queue, which would evict each key just
+    /// before its read.
     #[inline]
     #[must_use]
     pub fn place(&self, ghost: Option<Ghost>) -> (Queue, u8) {
@@ -148,15 +168,16 @@ impl Policy {
         }
     }
 
-    /// Whether less than `share` of the memory was evicted after this ghost. That holds for the youngest in any case.
+    /// Whether less than `share` of the memory has been evicted since this key was evicted. Always true at
+    /// age 0.
     fn is_within(&self, ghost: Ghost, share: f64) -> bool {
         ghost.age == 0 || (f64::from(ghost.age) + 0.5) * self.share_per_age < share
     }
 
     /// Decides whether the oldest item of a queue is kept or evicted.
     ///
-    /// An item that S3-FIFO would evict stays by lot if it is smaller than the mean: a hit is worth the same for any
-    /// size, and a small item costs less.
+    /// An item that S3-FIFO would evict has a random chance to stay if it is smaller than the mean. A hit is
+    /// worth the same for any size, and a small item costs less memory.
     #[inline]
     #[must_use]
     pub fn verdict(&self, item: Candidate) -> Verdict {
@@ -191,7 +212,8 @@ impl Policy {
         }
     }
 
-    /// Notes an eviction from a cache that has `all_items` in `all_bytes`.
+    /// Records an eviction, and adapts the policy when that is due. The cache holds `all_items` items in
+    /// `all_bytes` of memory.
     #[inline]
     pub fn note_eviction(&mut self, exit: Exit, bytes: u64, (all_items, all_bytes): (u64, u64)) {
         self.evicted_bytes[exit as usize] += (bytes + INDEX_BYTES) as f64;
@@ -208,7 +230,8 @@ impl Policy {
         let ([unread, once, main], bytes) = (self.lost_hits, self.evicted_bytes);
         let mean_evicted = bytes.iter().sum::<f64>() / self.evicted_items;
         self.share_per_age = (mean_evicted * all_items / all_bytes).max(1.0) / f64::from(GHOST_AGES);
-        // With these extra bytes, an exit that was hardly used seems to lose nothing, and is tried.
+        // Pad the evicted bytes, so that a queue with few evictions appears to lose almost no hits. The
+        // policy then tries evicting more from it.
         let extra = all_bytes / 200.0;
         let small = (unread + once) / (bytes[0] + bytes[1] + extra);
         let (once, main) = (once / (bytes[1] + extra / 8.0), main / (bytes[2] + extra));
@@ -242,7 +265,7 @@ impl Policy {
 mod tests {
     use super::*;
 
-    /// How many of 1,000 such items stay.
+    /// Returns how many of 1,000 eviction candidates with this queue, read count and size the policy keeps.
     fn kept(policy: &Policy, queue: Queue, reads: u8, bytes: u64) -> usize {
         let item = |number: u32| Candidate {
             queue,
@@ -255,7 +278,8 @@ mod tests {
             .count()
     }
 
-    /// Evicts the memory twice through all exits. Only those of `lost` are read again.
+    /// Trains the policy with 4,000 evictions of all three kinds. Only the keys of the kind `lost` are read
+    /// again.
     fn teach(policy: &mut Policy, lost: Exit) {
         for exit in [Exit::Unread, Exit::ReadOnce, Exit::Main]
             .into_iter()
@@ -296,7 +320,8 @@ mod tests {
             age: 5,
         });
         assert_eq!(queue(&policy, Exit::Main, 0), Queue::Small);
-        // The evicted items have four times the mean size, so each age stands for half of the memory.
+        // The evicted items have four times the mean size, so one age step of an evicted key equals evicting
+        // half of the memory.
         (0..100).for_each(|_item| policy.note_eviction(Exit::Unread, 4_000, (1_000, 1_000_000)));
         assert_eq!(
             [1, 3].map(|age| queue(&policy, Exit::Unread, age)),

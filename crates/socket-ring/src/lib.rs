@@ -1,7 +1,8 @@
 //! Receives from or sends to many sockets in one system call, with io_uring.
 //!
-//! No transfer waits for its socket, and all have ended when a call returns. So the caller keeps its own event loop,
-//! and its buffers are only borrowed. Decision 8 has the measurements.
+//! No transfer waits for its socket, and all have ended when a call returns. So the caller keeps its own
+//! event loop, and its buffers are only borrowed. The measurements are in
+//! `docs/decisions/0008-sockets-are-served-by-epoll.md`.
 
 #[cfg(not(target_os = "linux"))]
 mod elsewhere;
@@ -15,10 +16,10 @@ pub use elsewhere::Ring;
 #[cfg(target_os = "linux")]
 pub use linux::Ring;
 
-/// The most transfers of one call. Further ones are not tried.
+/// The maximum number of socket reads or writes in one batch. Further ones are not tried.
 pub const TRANSFERS_MAX: usize = 32;
 
-/// The result of each transfer of one call: a number of bytes, or a negated error number.
+/// The result of each socket read or write of one batch: a number of bytes, or a negated `errno`.
 #[derive(Debug, Clone, Copy)]
 pub struct Results([i32; TRANSFERS_MAX]);
 
@@ -39,7 +40,8 @@ impl Results {
         usize::try_from(*self.0.get(index)?).ok()
     }
 
-    /// Like [`Self::bytes`], with the error.
+    /// Returns the byte count of transfer number `index` like [`Self::bytes`], but with the error if it
+    /// failed.
     ///
     /// # Errors
     /// Those of `recv` or `send`. A transfer that was not tried has the kind `WouldBlock`.

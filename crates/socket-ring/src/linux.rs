@@ -1,4 +1,4 @@
-//! The ring of the Linux kernel.
+//! Batched socket reads and writes with Linux's io_uring.
 
 #![expect(unsafe_code, reason = "the kernel gets pointers to the caller's buffers")]
 
@@ -13,7 +13,8 @@ use rustix::net::{RecvFlags, SendFlags};
 
 use crate::{Results, TRANSFERS_MAX};
 
-/// One thread's ring. If the kernel ever refuses a call, the ring is closed and tries nothing more.
+/// One thread's io_uring instance. If the kernel ever refuses a call, it is closed and attempts no more
+/// transfers.
 pub struct Ring(Option<IoUring>);
 
 impl Ring {
@@ -29,7 +30,7 @@ impl Ring {
         {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        // A filter of system calls may allow the setup and forbid the use.
+        // A system call filter such as seccomp may allow creating an io_uring but forbid using it.
         ring.submit()?;
         Ok(Self(Some(ring)))
     }

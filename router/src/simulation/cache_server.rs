@@ -18,7 +18,7 @@ use super::plan::ServerKind;
 
 pub(super) const PORT: u16 = 11211;
 
-/// The process of a server, once it runs.
+/// A handle to a simulated cache server's process. It is empty until the process has started.
 #[derive(Clone, Default)]
 pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>);
 
@@ -26,9 +26,9 @@ struct Running {
     server: CacheServer,
     kind: ServerKind,
     pid: usize,
-    /// A `hearth` command may have fenced other connections.
+    /// Wakes all connections after a `hearth` command, so that each notices if the command has fenced it off.
     fenced: Notify,
-    /// The items that a list of keys has met, by key and cas unique.
+    /// The items, by key and cas unique, that `lru_crawler metadump` has already come across.
     listed: RefCell<BTreeSet<String>>,
 }
 
@@ -46,7 +46,8 @@ impl CacheServer {
             let running = Rc::new(Running {
                 server: own,
                 kind,
-                // In a container, each process has the same id.
+                // Use process id 1 half of the time: in a container, a restarted server has the same id as
+                // before.
                 pid: [1, 2 + random::below(30_000)][random::below(2)],
                 fenced: Notify::new(),
                 listed: RefCell::default(),
@@ -69,7 +70,8 @@ impl Running {
         let (mut connection, mut input, mut out) = (Connection::default(), BytesMut::new(), BytesMut::new());
         loop {
             let served = self.execute(&mut connection, &mut input, &mut out);
-            // A real server has several threads, so other connections get in between.
+            // Sometimes yield between pipelined requests. A real server has several threads, so other
+            // connections' requests can run in between.
             if served == Served::More && !input.is_empty() {
                 if random::below(8) == 0 {
                     yield_now().await;
@@ -95,7 +97,8 @@ impl Running {
     fn execute(&self, connection: &mut Connection, input: &mut BytesMut, out: &mut BytesMut) -> Served {
         if input.starts_with(b"hearth ") {
             match self.kind {
-                // It becomes a command that no server knows.
+                // memcached has no `hearth` commands. Change the first letter, so that the node replies as to
+                // an unknown command.
                 ServerKind::Memcached => input[0] = b'H',
                 _ if input.contains(&b'\n') => self.fenced.notify_waiters(),
                 ServerKind::Node | ServerKind::SavingNode => {}
@@ -121,14 +124,18 @@ impl Running {
         served
     }
 
-    /// memcached's list leaves out an item that moves between its queues. Here, only its first list can.
+    /// Whether to omit this item from `lru_crawler metadump`, as memcached does while an item moves between
+    /// LRU queues.
+    ///
+    /// The simulation can omit an item only the first time that it is listed.
     fn is_moving(&self, line: &str) -> bool {
         let is_name = |word: &&str| word.starts_with("key=") || word.starts_with("cas=");
         let item: String = line.split(' ').filter(is_name).collect();
         !item.is_empty() && self.listed.borrow_mut().insert(item) && random::below(4) == 0
     }
 
-    /// Keeps the lines that describe the server and its items. Some others describe the process of the test.
+    /// Filters a `stats` reply down to the lines about the simulated server and its items. Some other lines
+    /// would describe the real test process.
     fn own_stats(&self, stats: &str) -> String {
         let mut own = String::new();
         for line in stats.split_inclusive('\n') {

@@ -1,4 +1,5 @@
-//! A client of one router. Everything that it writes and reads goes into the history.
+//! A simulated client of one router. All its writes and reads are recorded, to check that it never reads an
+//! outdated value.
 
 use std::io;
 use std::rc::Rc;
@@ -48,7 +49,8 @@ impl Client {
         }
     }
 
-    /// Sends a request and reads its reply. `None` if the router is away.
+    /// Sends a request and reads its reply. Returns `None` if there is no connection, or it fails or times
+    /// out.
     async fn ask<T>(
         &mut self,
         request: &str,
@@ -123,7 +125,7 @@ impl Client {
         self.ask(&format!("{command} {}\r\n", keys.join(" ")), read).await
     }
 
-    /// Sends `mg`. A value that is marked as stale may be old.
+    /// Sends `mg`, and checks that the value is current. A value with the stale flag `X` is not checked.
     pub(super) async fn meta_get(&mut self, key: &str) {
         self.is_connected().await;
         let read = async |mut exchange: Exchange<'_>| {
@@ -139,7 +141,7 @@ impl Client {
         self.ask(&format!("mg {key} v\r\n"), read).await;
     }
 
-    /// Returns whether the write was acknowledged, or `None` if the router is away.
+    /// Sends a write. Returns whether it was acknowledged, or `None` if the router gave no reply.
     pub(super) async fn write(&mut self, write: Write, key: &str) -> Option<bool> {
         if !self.is_connected().await {
             return None;

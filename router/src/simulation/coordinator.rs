@@ -1,5 +1,7 @@
-//! The real store of records behind simulated connections. Only the number of a call crosses the network, so
-//! calls and replies are lost and delayed as real ones are.
+//! Serves the real coordination store over simulated connections.
+//!
+//! Only the id of a call crosses the simulated network. That suffices to lose and delay calls and replies
+//! like real ones.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -15,12 +17,12 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 const PORT: u16 = 2379;
-/// As long as the real clients wait.
+/// The timeout for a call to the coordination store. It is the same as in the real clients.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
 
 type Call = Box<dyn FnOnce(Arc<dyn Store>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// The calls that were sent, by number.
+/// The calls that routers have sent to the coordination store, indexed by the id that crosses the network.
 #[derive(Clone, Default)]
 pub(super) struct Calls(Arc<Mutex<Vec<Option<Call>>>>);
 

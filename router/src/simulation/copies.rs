@@ -1,4 +1,5 @@
-//! Gives some seeds copies and zones. It has dice of its own, so the other events of a seed stay as they are.
+//! Adds replication (`copies`) and zones to some simulated clusters. It uses a separate random generator, so
+//! that a seed's other events stay the same.
 
 use host::simulation::Dice;
 
@@ -54,7 +55,7 @@ impl Cluster {
         Some(format!("zone{}", number.checked_rem(self.zones)?))
     }
 
-    /// The entries of a list of servers, each with its zone.
+    /// Appends `@zone` to each server entry, if the simulated cluster has zones.
     pub(super) fn in_zones(&self, servers: &[String]) -> Vec<String> {
         let in_zone = |server: &String| match self.zone_of(server) {
             Some(zone) => format!("{server}@{zone}"),

@@ -1,4 +1,5 @@
-//! Carries out the faults of a plan, and notes when they make an impossible situation.
+//! Injects the faults of a simulation plan. Records the periods in which they make it impossible for a router
+//! to detect an outdated value.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,27 +14,29 @@ use super::plan::{End, Folder, Process, Request, ServerKind, Weather};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
-/// How often a fault looks whether a process has ended, and how long it waits for that.
+/// How often the simulation checks whether a process has ended. The next two constants limit the wait after a
+/// kill and after an orderly stop.
 const TICK: Duration = Duration::from_millis(10);
 const KILL_WITHIN: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
-/// A router that starts has greeted its servers within this time.
+/// A starting router has made first contact with its servers within this time.
 const GREETS_WITHIN: Duration = Duration::from_millis(100);
-/// How long a fault waits for its request.
+/// How long a fault that delays a certain request waits for a router to send that request.
 const SENT_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct Faults {
     world: Rc<World>,
     /// The processes that are paused or restarting.
     away: RefCell<BTreeSet<Process>>,
-    /// The faults of each link. The newest counts.
+    /// The active faults of each network link. Only the newest one takes effect.
     links: RefCell<BTreeMap<(Process, Process), Vec<Link>>>,
-    /// The routers' folders before the first event.
+    /// A copy of each router's disk from before the first event, for restarts with an outdated state folder.
     older_folders: Vec<DiskImage>,
     /// The routers whose disks have been slow or full.
     bad_disks: RefCell<BTreeSet<usize>>,
     apart_since: Cell<Option<Duration>>,
-    /// When a router last restarted, and when a server last ended that returns from a snapshot.
+    /// When a router last restarted, and when a server last stopped in order to restart from an older
+    /// snapshot.
     router_started: Cell<Option<Duration>>,
     snapshot_ended: Cell<Option<Duration>>,
 }
@@ -56,7 +59,8 @@ impl Faults {
         }
     }
 
-    /// Runs `fault`, unless the process has one already. In calm weather, only one router is away at a time.
+    /// Runs `fault`, unless the process is already paused or restarting. With `Weather::Calm`, also skips it
+    /// if any other process is.
     async fn while_away(&self, process: Process, fault: impl Future<Output = ()>) {
         let is_calm = self.world.cluster.weather == Weather::Calm;
         if is_calm && !self.away.borrow().is_empty() || !self.away.borrow_mut().insert(process) {
@@ -136,7 +140,10 @@ impl Faults {
         self.while_away(process, restart).await;
     }
 
-    /// A router with a coordinator does not save which contents it has seen.
+    /// Excuses outdated reads if a router restarted around or after a server's rollback to an older snapshot.
+    ///
+    /// A router with a coordinator does not save which server contents it has seen, so it cannot detect the
+    /// rollback.
     fn note_unseen_snapshot(&self) {
         let cluster = &self.world.cluster;
         if let (Some(started), Some(ended)) = (self.router_started.get(), self.snapshot_ended.get())
@@ -234,7 +241,8 @@ impl Faults {
         false
     }
 
-    /// Gives each server a new machine. Returns false if one of them has another fault.
+    /// Restarts all servers empty on machines with new addresses. Does nothing and returns `false` if a
+    /// server has another fault.
     pub(super) fn move_servers(&self) -> bool {
         let is_server = |process: &Process| matches!(process, Process::Server(_));
         let has_bad_link = |((from, to), faults): (&(Process, Process), &Vec<Link>)| {
@@ -266,7 +274,8 @@ impl Faults {
             || works((router, peer)) && works((peer, router)) && !self.away.borrow().contains(&peer)
     }
 
-    /// Looks at who reaches whom.
+    /// Tracks the periods in which two routers can reach neither a common server nor both the coordinator.
+    /// Outdated reads are excused then.
     fn take_stock(&self) {
         let cluster = &self.world.cluster;
         let channels = || (0..cluster.servers).map(Process::Server).chain(cluster.keeper());

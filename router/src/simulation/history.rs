@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use host::simulation::elapsed;
 
-/// A point in the order of all events. Many share one virtual time.
+/// A timestamp with a sequence number, which orders events that happen at the same simulated time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Moment {
     order: u64,
@@ -28,7 +28,7 @@ pub(super) struct Write {
     first_read: Option<Moment>,
 }
 
-/// A read that returned an old value.
+/// A read that returned a value which an acknowledged write should already have replaced.
 #[derive(Debug, Clone)]
 pub(super) struct OldRead {
     pub router: usize,
@@ -41,7 +41,8 @@ pub(super) struct OldRead {
 #[derive(Default)]
 pub(super) struct History {
     order: u64,
-    /// A write's place in this list is part of its value.
+    /// All writes so far. Each stored value contains its write's index in this list, so a read can be traced
+    /// to its write.
     writes: Vec<Write>,
     acknowledged: BTreeMap<String, Vec<usize>>,
     pub old_reads: Vec<OldRead>,
@@ -61,7 +62,7 @@ impl History {
         }
     }
 
-    /// Returns the number of the write.
+    /// Records the start of a client's write, and returns the write's index in the history.
     pub(super) fn begin_write(&mut self, key: &str, command: &'static str, router: usize) -> usize {
         let began = self.now();
         self.writes.push(Write {
@@ -167,8 +168,8 @@ impl fmt::Display for OldRead {
 
 #[test]
 fn a_value_is_old_only_if_its_write_had_settled_before_the_newer_one_began() {
-    // `w` begins the write of the value, `a` acknowledges it, and `e` refuses it. `d` and `D` begin and acknowledge a
-    // delete. `r` begins a read, and `R` finds the value.
+    // Each letter is one step of a test case. `w` begins the write of the value, `a` acknowledges it, and `e`
+    // refuses it. `d` and `D` begin and acknowledge a delete. `r` begins a read, and `R` finds the value.
     for (story, is_old) in [
         ("wadDrR", true),
         ("wedDrR", true),

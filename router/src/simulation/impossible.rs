@@ -1,5 +1,5 @@
-//! The situations in which no router can know that a value is old. The manual lists the same ones. Nothing else is
-//! excused.
+//! The situations in which no router can know that a value is outdated. The manual lists the same ones. Any
+//! other outdated read fails the simulation.
 
 use std::time::Duration;
 
@@ -9,17 +9,19 @@ use super::router::NEAR_CACHE_TTL;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
-    /// A router that is alone, or is the coordinator, lost what it had saved or could not save it.
+    /// A router that has no coordinator, or is the coordinator, lost its saved state or could not save it.
     StateLost,
     /// Two routers reached neither the coordinator nor a common server.
     NoCommonChannel,
-    /// A server returned from a snapshot, and a router with a coordinator has not run since it had newer contents.
+    /// A server restarted from an older snapshot. A router with a coordinator restarted too, and so forgot
+    /// that the server had newer contents.
     SnapshotUnseen,
-    /// Another router's near cache had the value, for at most its time to live.
+    /// The value came from the near cache of a router other than the one that took the newer write, within
+    /// the near cache's TTL.
     NearCacheOfAnotherRouter,
 }
 
-/// When each situation last held.
+/// The periods in which outdated reads were unavoidable, each with its cause, start and end.
 #[derive(Debug, Default)]
 pub(super) struct Situations(Vec<(Situation, Duration, Duration)>);
 
@@ -32,7 +34,8 @@ impl Situations {
         self.0.iter().any(|(noted, ..)| *noted == situation)
     }
 
-    /// A situation excuses only values that were written before it ended, and reads after it began.
+    /// Returns the situation that made this outdated read unavoidable, if any. The value must have been
+    /// written before the situation ended, and read after it began.
     pub(super) fn excuse(&self, cluster: &Cluster, old: &OldRead) -> Option<Situation> {
         let replaced = old
             .newer

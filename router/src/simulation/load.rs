@@ -1,4 +1,5 @@
-//! The clients of a seed: some write and read at random, and one for each router watches its hits.
+//! The simulated clients. Some write and read at random, and one per router checks that the router keeps
+//! serving hits.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,19 +17,22 @@ use super::world::{Broken, World};
 use crate::database::Durability;
 use crate::upstream::connection::AdminState;
 
-/// How many keys there are of each kind. Most writes go to the first few rows, so that the others stay as they are.
+/// How many test keys there are of each kind. Most writes go to the first `HOT_ROWS` of the `row:N` keys, so
+/// that the others rarely change.
 const ROWS: usize = 24;
 const HOT_ROWS: usize = 6;
 const MARKED: usize = 4;
 const ANCHORS: usize = 12;
-/// The pause between two probes of a router.
+/// The pause between two checks that a router still serves hits.
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a healthy router may miss an item, or refuse a write, because of a fault elsewhere.
 pub(super) const GAP_MAX: Duration = Duration::from_secs(3);
-/// While a replica and the coordinator are away, writes may take longer than this only for the first seconds.
+/// While a replica and the coordinator are down, writes may be slower than `SLOW_WRITE` for at most
+/// `SLOW_FOR_MAX`.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 const SLOW_FOR_MAX: Duration = Duration::from_secs(6);
-/// Clients slow down after this time, because long faults are rare and virtual seconds cost time.
+/// Simulated clients slow down after this time, because long faults are rare and simulating traffic costs
+/// real time.
 const BUSY_FOR: Duration = Duration::from_secs(10);
 
 fn keys(prefix: &str, count: usize) -> Vec<String> {
@@ -45,12 +49,12 @@ pub(super) fn marked() -> Vec<String> {
     keys("marked", MARKED)
 }
 
-/// The keys that are written only once.
+/// The anchor keys. They are written only once, so a miss on one shows that the cluster lost a hit.
 pub(super) fn anchors() -> Vec<String> {
     keys("anchor", ANCHORS)
 }
 
-/// Writes and reads until the seed is over.
+/// Runs a client that sends random writes and reads to one router until the simulation ends.
 pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
     let (mut client, rows, marked, began) = (Client::new(&world, router), rows(), marked(), elapsed());
     while !world.is_over.get() {
@@ -62,7 +66,8 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
             0..8 => Write::Set,
             8 => Write::MetaSet,
             9..11 => Write::Add,
-            // A limit on deletes answers them without sending them.
+            // Send no deletes if the route rate-limits them: it would acknowledge some without forwarding
+            // them.
             11..16 if world.cluster.extra != Extra::RowsAndRateLimit => Write::Delete,
             16 => match client.get("gets", key).await.as_deref() {
                 Some([(_, unique)]) => Write::Cas(*unique),
@@ -94,7 +99,8 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
     }
 }
 
-/// Reports a changed row to a router, as `POST /changes` does. Without a row, the table was truncated.
+/// Reports a changed database row to a router, as `POST /changes` does. If `row` is `None`, reports a
+/// truncated table.
 async fn change_rows(world: &World, router: usize, row: Option<usize>) {
     let table = Table::new(["public", "rows"]);
     let (command, keys, change) = match row {
@@ -137,8 +143,9 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) {
     }
 }
 
-/// Reads the anchors at a router until the seed is over, if the weather promises hits there. Returns the longest
-/// time for which one of them was missed, or a write was refused.
+/// Keeps reading the write-once keys through a router, if the scenario promises hits there.
+///
+/// Returns the longest time for which one of those keys was missed, or a write was refused.
 pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     let weather = world.cluster.weather;
     if matches!(weather, Weather::Storm | Weather::Bumpy | Weather::ServerAway)
@@ -186,7 +193,8 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     longest
 }
 
-/// Lets a new client of each router read all rows. The other clients may all be waiting for a server.
+/// Starts a new client on each router that reads all `row:N` keys. The existing clients may all be blocked on
+/// a server.
 pub(super) fn visit(world: &Rc<World>) {
     for router in 0..world.cluster.routers {
         let mut client = Client::new(world, router);
@@ -213,7 +221,8 @@ pub(super) async fn drain(world: &Rc<World>, router: usize, server: usize, lasts
         sleep(PROBE_PAUSE).await;
         client.get("get", &keys("drained", 8)).await;
     }
-    // A drain is not saved, so a restart ends it.
+    // A router does not save that a server is drained, so check the drain only if the router has not
+    // restarted.
     if trap.has_sprung()
         && world
             .running(router)

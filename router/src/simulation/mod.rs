@@ -1,5 +1,7 @@
-//! Runs whole clusters in one thread from a seed, and checks Hearth's promises. Routers, the store of records and
-//! the nodes' sessions are the code that ships. Only network, disks and clocks are simulated, by the crate `host`.
+//! Simulates whole clusters in one thread from a random seed, and checks Hearth's guarantees.
+//!
+//! Routers, the coordination store and the nodes' sessions are the production code. Only network, disks and
+//! clocks are simulated, by the crate `host`.
 //!
 //! `docs/how-it-works/simulation.md` says how to run it, and how to read a failure.
 

@@ -1,4 +1,5 @@
-//! The operator of a seed, who changes servers and routes and remembers the last wish.
+//! A simulated operator, who changes server lists and routes, and remembers which servers the cluster should
+//! end up with.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,11 +16,14 @@ use super::world::World;
 use crate::control::ListChange;
 use crate::route::config::definition::ServerList;
 
-/// How long the admin port waits for a change. It then answers 202, and the change is still due.
+/// How long the admin port waits for a change to finish. It then answers HTTP 202, and the change stays
+/// pending.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// A list that has no answer yet comes before those that are requested this much later.
+/// An unanswered server list request is assumed to take effect before any request that is made at least this
+/// much later.
 const WAITS_IN_LINE: Duration = Duration::from_secs(2);
-/// Lists that are requested within this time have no order, because clocks differ and messages take time.
+/// Server list requests within this time of each other may take effect in either order, because clocks differ
+/// and messages take time.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
 pub(super) struct Operator {
@@ -27,16 +31,20 @@ pub(super) struct Operator {
     /// The newest version of the configuration file.
     file: Rc<RefCell<File>>,
     last: RefCell<LastWish>,
-    /// The kind of the pool changes at several routers. `force` would make one of them switch without the others.
+    /// Whether server lists must be changed through configuration files, because several routers switch
+    /// between a sharded and a replicated pool.
+    ///
+    /// An API request with `force` would make one router switch without the others.
     needs_files: bool,
 }
 
 #[derive(Default)]
 struct LastWish {
     number: u64,
-    /// When all earlier requests had reached their routers.
+    /// The time by which all earlier change requests have reached their routers.
     quiet_from: Duration,
-    /// The requests without an answer, and from when each comes before a new one.
+    /// The unanswered change requests, each with the time after which a new request is sure to be ordered
+    /// behind it.
     open: BTreeMap<u64, Duration>,
     /// The servers that the cluster must end with, if that is certain.
     servers: Option<Vec<String>>,
@@ -62,13 +70,15 @@ impl Operator {
         self.last.borrow().servers.clone()
     }
 
-    /// The cluster may rightly have lost or dropped the last wish.
+    /// Stops expecting a particular final server list, because the cluster may legitimately have lost or
+    /// dropped the last request.
     pub(super) fn doubt(&self) {
         let mut last = self.last.borrow_mut();
         (last.number, last.servers) = (last.number + 1, None);
     }
 
-    /// Runs a request that reaches the routers within `spread`. If it is accepted and has no rival, its servers count.
+    /// Runs a change request that reaches the routers within `spread`. If it is accepted and races with no
+    /// other request, the cluster must end with `servers`.
     async fn wish(&self, servers: &[String], spread: Duration, request: impl Future<Output = bool>) {
         self.doubt();
         let (number, has_rival) = {
@@ -126,7 +136,8 @@ impl Operator {
         }
     }
 
-    /// Gives all routers a file with all servers, if they need one. An abort may have taken back the last.
+    /// If server lists are changed through files, gives every router a file that lists all servers. An abort
+    /// may have undone the previous file.
     pub(super) async fn restore_files(&self) {
         if self.needs_files {
             let mut file = self.file.borrow().clone();
@@ -136,7 +147,7 @@ impl Operator {
         }
     }
 
-    /// Asks for all servers, after the faults. Returns whether the request was accepted.
+    /// Requests the full server list once the faults have ended. Returns whether the request was accepted.
     pub(super) async fn restore(&self) -> bool {
         let (world, servers) = (&self.world, self.world.list(None));
         let is_replicated = self.file.borrow().pool == Pool::Replicated;
@@ -152,7 +163,8 @@ impl Operator {
         self.wanted().is_some()
     }
 
-    /// Requests a number of copies. It keeps the servers, but may overtake or replace a request for others.
+    /// Requests a new number of copies per key. This may overtake or replace a pending server list request,
+    /// so the final list becomes uncertain.
     pub(super) async fn copies(&self, router: usize, copies: usize) {
         let change = ListChange {
             copies: Some(copies),
@@ -203,7 +215,8 @@ impl Operator {
             (Edit::OtherKindOfPool, Pool::Sharded) => self.file.borrow_mut().pool = Pool::Replicated,
             (Edit::OtherKindOfPool, Pool::Replicated) => self.file.borrow_mut().pool = Pool::Sharded,
         }
-        // An edited file also brings back its own list of servers.
+        // Reloading the edited file also reapplies the file's server list, so the final list becomes
+        // uncertain.
         let no_list = async {
             self.roll_out(spread, dice).await;
             false
@@ -211,7 +224,8 @@ impl Operator {
         self.wish(&[], spread, no_list).await;
     }
 
-    /// Gives each router the newest file, at some time within `spread`. Returns whether all have taken it.
+    /// Gives each router the newest configuration file, at a random time within `spread`. Returns whether all
+    /// have loaded it.
     async fn roll_out(&self, spread: Duration, mut dice: Dice) -> bool {
         let mut copies = JoinSet::new();
         for router in 0..self.world.cluster.routers {
@@ -227,7 +241,7 @@ impl Operator {
     }
 }
 
-/// Replaces a router's file. A router that is starting or paused reads it as soon as it can.
+/// Replaces a router's configuration file. A router that is starting or paused loads it as soon as it can.
 async fn copy_file(world: &World, router: usize, file: File) -> bool {
     world.routers[router].file.replace(file);
     while world.running(router).is_none() && world.routers[router].machine.is_alive() {

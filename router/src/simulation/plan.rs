@@ -1,5 +1,5 @@
-//! What a seed means: a cluster, and the events that happen to it. A plan is plain data, so it can be printed and
-//! shrunk.
+//! The plan that a random seed generates: a cluster, and the events that happen to it. A plan is plain data,
+//! so it can be printed and minimized.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use host::simulation::{Dice, Direction, DiskState, Link};
 
 use crate::{OnPartition, SyncPolicy};
 
-/// Events begin within this many milliseconds.
+/// A plan's random events begin within this many milliseconds of its start.
 pub(super) const EVENTS_MS: u64 = 6000;
 
 #[derive(Debug, Clone)]
@@ -18,29 +18,31 @@ pub(super) struct Plan {
     pub events: Vec<Event>,
 }
 
-/// Which events a seed has. The milder they are, the more the cluster must achieve.
+/// The kind of faults in a simulation run. The milder the faults, the stronger the guarantees that are
+/// checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Weather {
     /// Only planned changes. No hit may be lost.
     Calm,
-    /// Changes of servers, while connections break and routers crash. No item may be lost for good.
+    /// The server list changes while connections break and routers crash. No item may be lost permanently.
     Bumpy,
     /// Only this router has faults. The others must keep their hits.
     SickRouter(usize),
     /// One replica and the coordinator are away. Reads and writes must go on.
     ReplicaAway,
-    /// One server is away with its items, while routers stop or crash. No item may be lost for good.
+    /// One server is unreachable but keeps its items, while routers stop or crash. No item may be lost
+    /// permanently.
     ServerAway,
     /// The servers of a pool with copies restart empty, one at a time. No item may be lost.
     Rolling,
-    /// Anything. No old value may be read.
+    /// Any fault can happen. Items may be lost, but no client may read an outdated value.
     Storm,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Coordinator {
     None,
-    /// The store of records runs on a machine of its own, as etcd does.
+    /// The coordination store runs on a machine of its own, as etcd does.
     Separate,
     FirstRouter,
 }
@@ -50,7 +52,7 @@ pub(super) enum ServerKind {
     Node,
     /// A node that saves its items at an orderly stop.
     SavingNode,
-    /// A server without `hearth` commands and without a contents id.
+    /// A plain memcached: it has no `hearth` commands, and reports no id for its contents.
     Memcached,
 }
 
@@ -60,17 +62,17 @@ pub(super) enum Pool {
     Replicated,
 }
 
-/// What the route has beside its pool.
+/// An optional feature that the simulated route uses in addition to its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extra {
     Nothing,
     NearCache,
-    /// The last server is a failover pool.
+    /// The cluster's last server forms a separate pool that requests fail over to.
     Failover,
     Ejection,
-    /// Rows of a database change, and a route changes their keys.
+    /// Database row changes invalidate keys, and a route rewrites those keys.
     Rows,
-    /// Rows of a database change, and a route limits deletes.
+    /// Database row changes invalidate keys, and a route rate-limits deletes.
     RowsAndRateLimit,
 }
 
@@ -82,7 +84,7 @@ pub(super) struct Cluster {
     pub coordinator: Coordinator,
     pub on_partition: OnPartition,
     pub pool: Pool,
-    /// The copies of a sharded pool, and the number of zones. 0 means that nothing has a zone.
+    /// The number of copies of each key in a sharded pool, and the number of zones (0 for no zones).
     pub copies: usize,
     pub zones: usize,
     pub extra: Extra,
@@ -108,17 +110,17 @@ pub(super) enum Process {
 pub(super) enum End {
     Orderly,
     Kill,
-    /// It is killed after this many more writes to the network or the disk.
+    /// The process is killed after this many more writes to the network or the disk.
     KillAfter(usize),
     PowerFailure,
 }
 
-/// The folder with which a process starts again.
+/// The saved state that a process finds on disk when it restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Folder {
     Same,
     Empty,
-    /// A copy from an earlier time.
+    /// The process restarts with an outdated copy of its saved state.
     Older,
 }
 
@@ -127,29 +129,30 @@ pub(super) enum Folder {
 pub(super) enum Way {
     Api,
     ApiWithForce,
-    /// The same request is sent twice.
+    /// The same server list is sent to the admin API twice.
     ApiTwice,
-    /// The file reaches each router at another time.
+    /// The server list is in the configuration file, which reaches each router at a different time.
     File,
 }
 
-/// An edit of the routes, which reaches each router at another time.
+/// An edit of the routes in the configuration file, which reaches each router at a different time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Edit {
-    /// It moves no keys.
+    /// An edit that moves no keys to other servers.
     Harmless,
     /// A sharded pool becomes replicated, or the other way round.
     OtherKindOfPool,
 }
 
-/// A request of a router that can arrive late.
+/// The kind of request from a router to a server that a fault delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Request {
-    /// The `flush_all` of a cleaning.
+    /// The `flush_all` with which a router clears a server's outdated items during a server list change.
     Flush,
-    /// A cleaning's delete of a key that has moved.
+    /// The delete with which a router removes a key from its former server after a server list change.
     Delete,
-    /// A client's write. A near cache is reloaded while it is on its way.
+    /// A client's `set`. If the routers have a near cache, their configuration is reloaded while the `set` is
+    /// delayed.
     Set,
 }
 
@@ -158,27 +161,29 @@ pub(super) enum What {
     Restart(Process, End, Folder),
     Pause(Process),
     Disk(usize, DiskState),
-    /// The link from a router to a process, and the link back.
+    /// Sets the state of the network link from a router to a process, and of the link back.
     Links(usize, Process, Link, Link),
-    /// A router's links to all servers.
+    /// Disrupts the network links between one router and all servers.
     NoServers(usize, Link),
-    /// All links of a process.
+    /// Disrupts the network links between one process and all others.
     Isolate(Process, Link),
-    /// The bytes of a router's connections are delivered late. The number is a mask that chooses among them.
+    /// Delays the bytes on a router's connections to a process. The `u8` is a bit mask that selects the
+    /// connections.
     Stick(usize, Process, Direction, u8),
-    /// The next such request of each router to this server is delivered late.
+    /// Delays each router's next request of the given kind to this server.
     Late(usize, Request),
     /// A router's connections break after this many bytes.
     Cut(usize, Process, Direction, usize),
-    /// All servers but `without` are requested at a router.
+    /// The operator sends a router a new server list: all servers except `without`.
     List {
         router: usize,
         without: Option<usize>,
         way: Way,
     },
-    /// This number of copies is requested at a router.
+    /// The operator asks a router (first field) for a new number of copies per key (second field).
     Copies(usize, usize),
-    /// A server restarts empty, once all copies are full.
+    /// One step of a rolling restart: a server restarts empty, once the routers have no copying or other work
+    /// pending.
     Roll(usize, End),
     Abort(usize),
     /// A server is drained at a router.
@@ -196,7 +201,8 @@ pub(super) struct Event {
     pub at: Duration,
     pub lasts: Duration,
     pub what: What,
-    /// Decides the details, so that they stay the same when other events are left out.
+    /// The seed for this event's own random choices, so that they stay the same when other events are
+    /// removed.
     pub luck: u64,
 }
 
@@ -211,14 +217,15 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
-    /// Draws a cluster, and events that do not depend on each other.
+    /// Generates a random cluster, and random events that do not depend on each other.
     pub(super) fn draw(seed: u64) -> Self {
         let mut dice = Dice(seed);
         let cluster = Cluster::draw(&mut dice);
         let count = 1 + dice.below(if cluster.weather == Weather::Storm { 12 } else { 6 });
         let mut events: Vec<Event> = Vec::new();
         for _ in 0..count {
-            // Half of the events closely follow another, where the short phases of a change are.
+            // Half of the events closely follow the previous one, so that they hit the short phases of a
+            // server list change.
             let at = match events.last() {
                 Some(last) if dice.one_in(2) => {
                     let gap_ms = dice.pick(&[10, 100, 1500]);
@@ -246,8 +253,10 @@ impl Plan {
 }
 
 impl Cluster {
-    /// Routers without a coordinator share only a replicated pool with a fixed list. Failover pools and ejection
-    /// are for a single router. The manual says so.
+    /// Generates a random cluster of a kind that the manual supports.
+    ///
+    /// Routers without a coordinator share only a replicated pool with a fixed list. Failover pools and
+    /// ejection are for a single router.
     fn draw(dice: &mut Dice) -> Self {
         use {Coordinator as C, Extra as E, Weather as W};
         let weather = [
@@ -313,7 +322,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the seed changes the list of servers and the routes.
+    /// Whether this cluster's simulation may change the server list and the kind of pool.
     pub(super) fn has_changes(&self) -> bool {
         self.extra != Extra::Failover && (self.routers == 1 || self.coordinator != Coordinator::None)
     }
@@ -322,7 +331,7 @@ impl Cluster {
         matches!(self.extra, Extra::Rows | Extra::RowsAndRateLimit)
     }
 
-    /// The process that keeps the records for all routers.
+    /// The process that runs the coordination store for all routers, if there is one.
     pub(super) const fn keeper(&self) -> Option<Process> {
         match self.coordinator {
             Coordinator::None => None,

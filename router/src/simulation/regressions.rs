@@ -1,4 +1,5 @@
-//! The shrunk plans of seeds that once failed. A seed changes its meaning with the code, and a plan does not.
+//! The minimized plans of simulation runs that once failed. Plans are kept instead of seeds, because a seed
+//! generates other events when the code changes.
 
 use std::time::Duration;
 
@@ -36,7 +37,8 @@ fn cluster(weather: Weather, routers: usize) -> Cluster {
     }
 }
 
-/// Each event has its start and its length, in milliseconds.
+/// Runs a plan with several seeds, and asserts that no guarantee is broken. Each event is (start in ms,
+/// duration in ms, action).
 #[track_caller]
 fn keeps_the_promises(cluster: Cluster, events: &[(u64, u64, What)]) {
     for seed in 0..TRIES {

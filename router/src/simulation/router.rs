@@ -33,12 +33,12 @@ pub(super) const POOL: &str = "main";
 pub(super) const STATE: &str = "/dev/null/state";
 pub(super) const NEAR_CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// What a configuration file says.
+/// The contents of a simulated router's configuration file.
 #[derive(Debug, Clone)]
 pub(super) struct File {
     pub servers: Vec<String>,
     pub pool: Pool,
-    /// Counts edits that move no keys.
+    /// A counter that is raised to change the configuration file without moving any keys.
     pub edits: u64,
 }
 
@@ -83,7 +83,7 @@ impl File {
 pub(super) struct Running {
     pub shared: Arc<Shared>,
     pub control: Control,
-    /// Asks for an orderly stop.
+    /// Notifying this asks the router to shut down gracefully.
     pub terminate: Notify,
 }
 
@@ -104,7 +104,8 @@ impl Running {
         servers
     }
 
-    /// What the router still has to do, if anything.
+    /// Describes the router's unfinished work, such as a server list change or pending deletes. `None` if
+    /// there is none.
     pub(super) fn unrest(&self) -> Option<String> {
         let progress = self.shared.change.progress.borrow().clone();
         let pending: u64 = self
@@ -135,7 +136,7 @@ impl Running {
 /// The running router, or why it did not start.
 type Started = Result<Rc<Running>, String>;
 
-/// One process of a router, from the outside.
+/// The test's handle to one process of a simulated router.
 #[derive(Clone, Default)]
 pub(super) struct RouterProcess(pub Rc<RefCell<Option<Started>>>);
 

@@ -1,5 +1,7 @@
-//! The rules that `host::without` can take out, each with the plans in which it can matter. Other plans are skipped,
-//! which only shortens the search.
+//! The safety rules that `host::without` can disable, each with a filter for the plans in which it can
+//! matter.
+//!
+//! The search for a failing plan skips the other plans, only to save time.
 
 use std::time::Duration;
 

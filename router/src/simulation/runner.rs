@@ -1,4 +1,4 @@
-//! Runs plans, catches their panics, and shrinks those that fail.
+//! Runs simulation plans, catches their panics, and minimizes the plans that fail.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
@@ -12,7 +12,8 @@ use super::story::{self, Verdict};
 use super::world::Broken;
 
 thread_local! {
-    /// The first panic of this thread's simulation. Workers and tasks survive their panics.
+    /// The first panic in this thread's simulation. It is recorded here because workers and tasks catch their
+    /// own panics.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -31,7 +32,7 @@ fn record_panics() {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Runner {
-    /// The rule to take out.
+    /// The name of a safety rule to disable, to test that the simulation notices.
     pub without: Option<String>,
 }
 
@@ -78,7 +79,7 @@ impl Runner {
         verdict
     }
 
-    /// Leaves out events as long as the plan still breaks `promise`.
+    /// Minimizes a failing plan: removes events for as long as the plan still breaks the guarantee `promise`.
     pub(super) fn shrink(&self, mut plan: Plan, promise: Broken) -> Plan {
         let without = |plan: &Plan, event: usize| {
             let mut shorter = plan.clone();

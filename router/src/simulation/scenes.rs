@@ -1,5 +1,5 @@
-//! Scenes: a few events that matter only together, and that would seldom meet by chance. One seed in three gets a
-//! scene beside its other events.
+//! Scenes are scripted sequences of events that matter only together and would seldom meet by chance. One
+//! seed in three gets a scene on top of its random events.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use super::plan::{
 };
 
 const FIRST_EVENT_WITHIN: Duration = Duration::from_millis(300);
-/// An event has effects for about this long after its end. Cleanings begin after 2 s.
+/// An event affects the cluster for about this long after its end. For example, routers begin to remove
+/// outdated items from servers after 2 s.
 const AFTERMATH: Duration = Duration::from_millis(2500);
 
-/// Events with their start in the scene and their length, in milliseconds.
+/// A scripted sequence of events, each as (start in ms, duration in ms, action).
 type Scene = Vec<(u64, u64, What)>;
 
 impl Plan {
@@ -40,7 +41,8 @@ impl Plan {
         plan
     }
 
-    /// Moves the events together where none lasts. Idle clusters take time to simulate, and show nothing.
+    /// Shortens the gaps in which no event is active. Idle clusters take time to simulate, and reveal no
+    /// bugs.
     fn skip_idle_time(&mut self) {
         let (mut skipped, mut busy_until) = (Duration::ZERO, FIRST_EVENT_WITHIN);
         for event in &mut self.events {
@@ -51,7 +53,7 @@ impl Plan {
     }
 }
 
-/// The scenes that fit the cluster and its weather.
+/// Returns the scripted event sequences that suit this cluster and its kind of faults.
 fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
     let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
     let (other, link) = (
@@ -70,7 +72,7 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
         .filter(|keeper| *keeper != Process::Router(router));
     let mut scenes = Vec::new();
 
-    // A server leaves and returns, and the request for that is repeated.
+    // A server is removed from the list and added again, and the request to add it is sent twice.
     let [leaves, returns] = [Some(server), None].map(|without| list(router, without, Way::ApiWithForce));
     if moves_keys && matches!(weather, Weather::Calm | Weather::Bumpy) {
         scenes.push(vec![
@@ -79,7 +81,8 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             (dice.pick(&[1100, 1900]), 0, returns),
         ]);
     }
-    // A cleaning arrives after its server has got keys. memcached cannot refuse it, which costs items.
+    // A flush or delete that should remove outdated items arrives late, after the server has received new
+    // ones. memcached cannot refuse the late request, so it loses items.
     if moves_keys && (is_storm || weather == Weather::Bumpy && cluster.server_kind != ServerKind::Memcached) {
         let flush = What::Late(server, Request::Flush);
         scenes.push(vec![(0, 0, leaves), (900, 7000, flush), (1000, 0, returns)]);
@@ -92,12 +95,14 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
         ]);
     }
     if let Some(keeper) = keeper.filter(|_| is_storm && other != router) {
-        // A router learns of another's missed writes only from the servers.
+        // One router cannot reach the coordinator while another cannot reach a server. The first can learn of
+        // the other's missed writes only from the servers.
         scenes.push(vec![
             (0, 4000, cut(router, keeper)),
             (500, 3000, cut(other, Process::Server(server))),
         ]);
-        // A list waits at a router without its coordinator, and a later one is sent to another router.
+        // A server list request waits at a router that cannot reach the coordinator, while a later request is
+        // sent, possibly to another router.
         let (early, late) = (list(router, Some(server), Way::Api), cluster.draw_list(dice));
         scenes.push(vec![
             (0, 4000, cut(router, keeper)),
@@ -105,7 +110,8 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
             (2600, 0, late),
         ]);
     }
-    // A router starts without its folder and its coordinator, and with a list that is out of date.
+    // A router restarts with an empty state folder and an outdated server list, and cannot reach the
+    // coordinator.
     if let Some(keeper) = keeper.filter(|_| is_storm && moves_keys && other != router) {
         let anew = What::Restart(Process::Router(router), end, Folder::Empty);
         scenes.push(vec![
@@ -146,7 +152,7 @@ fn scenes(cluster: &Cluster, dice: &mut Dice) -> Vec<Scene> {
                 (100, 8000, away(Process::Server(0))),
             ]);
         }
-        // A router with a few pending deletes stays away until the others take them over.
+        // A router with a few pending deletes stays down until the other routers take over those deletes.
         (Weather::ServerAway, _) => {
             scenes.push(vec![(0, 4000, away(Process::Server(0))), (3000, 12_000, restart)])
         }

@@ -1,4 +1,5 @@
-//! One run of a plan: the start, the events under load, the recovery, and the verdict.
+//! Runs one simulation plan: starts the cluster, injects the events under load, waits for recovery, and
+//! checks the guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,7 +31,7 @@ const CHECK_PAUSE: Duration = Duration::from_millis(100);
 /// How many clients store keys side by side, so that a seed spends little time on that.
 const STORERS: usize = 4;
 
-/// What a run has shown.
+/// The result of one simulation run: the broken guarantees, and some statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     pub broken: BTreeMap<Broken, String>,
@@ -98,7 +99,8 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
     }
 }
 
-/// Repeats `check` until it has no complaint. After `patience`, the last complaint breaks the promise.
+/// Repeats `check` until it returns no error message. If it still fails after `patience`, records `promise`
+/// as broken, with the last message.
 async fn eventually(
     world: &World,
     promise: Broken,
@@ -119,7 +121,8 @@ async fn eventually(
 /// Starts all processes, and stores all keys.
 async fn start(world: &Rc<World>) -> bool {
     for process in world.processes() {
-        // A router that finds no coordinator at first would be a fault, even in calm weather.
+        // Start the processes in order. A router that started before its coordinator would be an unplanned
+        // fault.
         sleep(Duration::from_millis(1)).await;
         world.start(process, None);
     }
@@ -144,7 +147,8 @@ async fn start(world: &Rc<World>) -> bool {
     has_started
 }
 
-/// A copy of a folder with saved items needs an orderly stop, after which the node starts again at once.
+/// Saves a snapshot of each node's items, for faults that restore it later. Saving needs an orderly stop, so
+/// each node is restarted at once.
 fn take_snapshots(world: &World) {
     if world.cluster.weather != Weather::Storm {
         return;
@@ -156,7 +160,7 @@ fn take_snapshots(world: &World) {
     }
 }
 
-/// Stores keys through a router. Returns what failed.
+/// Stores keys through a router. Returns a description of the first failure, if any.
 async fn store(world: &Rc<World>, router: usize, keys: &[String]) -> Option<String> {
     let store = async |keys: &[String]| {
         let mut client = Client::new(world, router);
@@ -171,7 +175,8 @@ async fn store(world: &Rc<World>, router: usize, keys: &[String]) -> Option<Stri
     failures.into_iter().flatten().next()
 }
 
-/// Stores new keys through each router, and reads them through the next. Returns what failed.
+/// Stores new keys through each router, and reads them through the next router. Returns a description of the
+/// first failure, if any.
 async fn stores_and_finds(world: &Rc<World>) -> Option<String> {
     let routers = world.cluster.routers;
     for router in 0..routers {
@@ -205,7 +210,8 @@ fn unrest(world: &World, router: usize) -> Option<String> {
     Some(format!("router {router}: {unrest}"))
 }
 
-/// Reads all keys at all routers. Unless there was a storm, the anchors must still be there.
+/// Reads all keys through all routers. The write-once keys must still be there, unless the scenario allows
+/// items to be lost.
 async fn read_everything(world: &Rc<World>) {
     for router in 0..world.cluster.routers {
         let (mut client, anchors) = (Client::new(world, router), load::anchors());
@@ -249,7 +255,7 @@ impl Story {
         };
         match what {
             What::Restart(process, end, folder) => {
-                // A request that only waits in a router's memory or folder is lost with it.
+                // A pending server list request may be lost if its router crashes or loses its state folder.
                 let may_forget =
                     matches!(process, Process::Router(_)) && (end, folder) != (End::Orderly, Folder::Same);
                 may_forget.then(|| operator.doubt());
@@ -337,7 +343,8 @@ impl Story {
         load::visit(world);
     }
 
-    /// Waits until the cluster serves and rests by itself, with the servers that were wanted last.
+    /// Waits until the cluster serves requests again, has no pending work, and uses the server list that was
+    /// requested last.
     async fn recover(&self) {
         let world = &self.world;
         let routers = || 0..world.cluster.routers;
@@ -345,7 +352,8 @@ impl Story {
         for router in routers().filter(|router| !world.routers[*router].machine.is_alive()) {
             world.start(Process::Router(router), None);
         }
-        // Without a coordinator, only the operator can end the stale flags of a router that has lost its folder.
+        // Without a coordinator, servers that a router marked as stale stay marked if that router loses its
+        // state folder. Only the operator can fix that, here by restarting the servers empty.
         let has_flags = world.cluster.keeper().is_none() && world.cluster.routers > 1;
         if has_flags && world.situations.borrow().include(Situation::StateLost) {
             (0..world.cluster.servers).for_each(|server| world.start(Process::Server(server), None));
@@ -353,7 +361,8 @@ impl Story {
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
             self.operator.restore_files().await;
-            // Requests at different routers are ordered by their clocks.
+            // Wait out the clock skew, because requests at different routers are ordered by those routers'
+            // clocks.
             sleep(Duration::from_millis(world.cluster.clocks_differ_ms)).await;
             let is_accepted = async || {
                 let unrest = routers().find_map(|router| unrest(world, router));

@@ -1,4 +1,5 @@
-//! The tests that run seeds. `docs/how-it-works/simulation.md` describes their environment variables.
+//! The tests that run cluster simulations from random seeds. `docs/how-it-works/simulation.md` describes
+//! their environment variables.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -10,7 +11,7 @@ use super::rules::RULES;
 use super::runner::Runner;
 use super::story::Verdict;
 
-/// The seeds of every test run.
+/// The simulation seeds that every ordinary test run uses.
 const USUAL_SEEDS: Range<u64> = 0..100;
 
 fn seeds() -> Range<u64> {
@@ -88,7 +89,8 @@ fn a_seed_repeats_exactly() {
     }
 }
 
-/// A seed counts only if it keeps that promise with the rule.
+/// Disables each safety rule in turn, and looks for a seed that then breaks a guarantee. The same seed must
+/// keep that guarantee with the rule enabled.
 #[test]
 #[ignore = "it takes minutes in a release build"]
 fn the_simulation_notices_each_missing_rule() {

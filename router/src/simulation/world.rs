@@ -1,4 +1,4 @@
-//! The machines of one seed, and everything that was seen on them.
+//! The machines of one simulation run, and everything that the run has observed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::impossible::Situations;
 use super::plan::{Cluster, Coordinator, Process};
 use super::router::{self, File, RouterProcess, Running, Start};
 
-/// A promise that a seed can break.
+/// The guarantees of the cluster that a simulation run can find broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Broken {
     Panic,
@@ -47,7 +47,7 @@ pub(super) struct Router {
 pub(super) struct Server {
     pub machine: Cell<Machine>,
     pub process: RefCell<CacheServer>,
-    /// What its orderly stops have saved, oldest first.
+    /// The snapshots of items that this server saved at its orderly stops, oldest first.
     pub saved: RefCell<Vec<Saved>>,
 }
 
@@ -59,9 +59,9 @@ pub(super) struct World {
     calls: Calls,
     pub history: RefCell<History>,
     pub situations: RefCell<Situations>,
-    /// The first breach of each promise.
+    /// A description of the first violation of each guarantee.
     pub broken: RefCell<BTreeMap<Broken, String>>,
-    /// When the last event ends.
+    /// Set once all events and the recovery have ended, which stops the simulated clients.
     pub is_over: Cell<bool>,
 }
 
@@ -164,7 +164,7 @@ impl World {
         answered.await.ok()
     }
 
-    /// All servers but one, as a configuration names them.
+    /// Returns the configuration entries of all servers except `without`.
     pub(super) fn list(&self, without: Option<usize>) -> Vec<String> {
         list(&self.servers, without)
     }

@@ -70,8 +70,10 @@ where
 
 /// The size of one socket read. It is large enough for a deep pipeline of requests.
 const READ_BYTES: usize = 64 << 10;
-/// The size of a read in a round of several connections, and the longest replies that are copied to be sent with
-/// it. With more bytes, the system calls of a connection's own matter little.
+/// Size limits for connections whose reads and writes are batched with io_uring: one read, and the replies
+/// that are copied into the batch.
+///
+/// For larger transfers, batching saves little.
 pub(super) const ROUND_READ_BYTES: usize = 4 << 10;
 const ROUND_REPLY_BYTES: usize = 2 << 10;
 /// A partial request up to this size is copied from the thread's read buffer to the connection. For a longer
@@ -102,7 +104,7 @@ pub(crate) struct Connection<'n, S: Socket> {
     feed: Option<Box<ReplyStream<'n>>>,
     /// Whether the waiting connection has stored buffers that count against the node's connection memory limit.
     is_kept: bool,
-    /// Whether the last input was too long for a round.
+    /// Whether the last input was too long for a batched io_uring read.
     is_bulky: bool,
     doing: AfterFlush,
     /// Number of requests served since the connection last waited or yielded.
@@ -157,7 +159,7 @@ impl<S: Socket> Future for Connection<'_, S> {
     }
 }
 
-/// The steps of a round, which reads and writes for several connections at once.
+/// The steps of a round: one batch of io_uring reads and writes for several connections.
 impl Connection<'_, TcpStream> {
     pub(super) const fn socket(&self) -> &TcpStream {
         &self.stream
@@ -169,8 +171,10 @@ impl Connection<'_, TcpStream> {
         self.doing == AfterFlush::Reading && !self.is_kept && !self.is_bulky
     }
 
-    /// Executes what a read of `ROUND_READ_BYTES` has returned. If it appends to `replies`, the caller must send
-    /// and count them before anything else, or else call [`Self::note_short_send`].
+    /// Executes the requests that a batched read of up to `ROUND_READ_BYTES` has returned.
+    ///
+    /// If this appends to `replies`, the caller must send and count them before it uses the connection again,
+    /// or else call [`Self::note_short_send`].
     #[inline]
     pub(super) fn serve_received(
         &mut self,
@@ -181,11 +185,12 @@ impl Connection<'_, TcpStream> {
         self.with_buffers(|this, scratch| {
             scratch.input.append(received);
             if received.len() < ROUND_READ_BYTES {
-                // The socket is empty now, which the runtime must know.
+                // A short read has emptied the socket. Clear tokio's readiness flag, so that it waits for new
+                // input.
                 let always = this.stream.try_io(Interest::READABLE, || {
                     Err::<(), _>(io::ErrorKind::WouldBlock.into())
                 });
-                // This error owns no memory, and its drop is a call for each request.
+                // Skip the error's destructor: it has no memory to free, and would cost a call per request.
                 std::mem::forget(always);
             } else {
                 this.is_bulky = true;
@@ -209,7 +214,8 @@ impl Connection<'_, TcpStream> {
         })
     }
 
-    /// Takes the result of a send that left some of `replies`. The connection keeps those.
+    /// Handles a batched send that failed or wrote only part of `replies`. The connection keeps the unsent
+    /// bytes.
     #[cold]
     pub(super) fn note_short_send(
         &mut self,
@@ -399,7 +405,8 @@ impl<S: Socket> Connection<'_, S> {
     /// Executes the complete requests in the input.
     #[inline(always)]
     fn serve(&mut self, scratch: &mut Buffers) -> ServeOutcome {
-        // A sample executes one request only, and the records of the others would be read again.
+        // Take no latency sample right after a flash read. A sample executes only one request, so the items
+        // of the other requests would be read from flash again.
         scratch.until_sample -= u16::from(self.doing != AfterFlush::Fetching);
         if scratch.until_sample == 0 {
             return self.serve_timed(scratch);

@@ -30,11 +30,11 @@ use crate::node::Node;
 pub(super) trait Registration: Send {
     fn client(&self) -> &Arc<Client>;
 
-    /// Called if the connection ends by itself.
+    /// Reports why the connection ended. It is not called if the node closes the connection from outside.
     fn leave(&self, end: &ConnectionEnd);
 }
 
-/// The work that waits for the next round.
+/// The new and the woken connections that wait for the worker's next round of reads and writes.
 #[derive(Default)]
 pub(super) struct Agenda(Mutex<Waiting>);
 
@@ -42,7 +42,7 @@ pub(super) struct Agenda(Mutex<Waiting>);
 struct Waiting {
     arrived: Vec<(TcpStream, Box<dyn Registration>)>,
     woken: Vec<Arc<SeatWaker>>,
-    /// The task of the rounds, while it has nothing to do.
+    /// The waker of the task that serves the connections, while that task is idle.
     task: Option<Waker>,
 }
 
@@ -69,7 +69,8 @@ impl Agenda {
         waiting.woken.is_empty() && waiting.arrived.is_empty()
     }
 
-    /// Exchanges the waiting work with the empty lists of `taken`, or registers the task.
+    /// Moves the new and the woken connections into the empty `taken`. If there are none, stores the waker of
+    /// `task`.
     fn poll_take(&self, task: &Context<'_>, taken: &mut Waiting) -> Poll<()> {
         let mut waiting = self.0.lock();
         if waiting.woken.is_empty() && waiting.arrived.is_empty() {
@@ -81,7 +82,7 @@ impl Agenda {
     }
 }
 
-/// Puts one connection on the agenda, at most once.
+/// The waker of one connection. It queues the connection for the next round of I/O, at most once.
 struct SeatWaker {
     agenda: Arc<Agenda>,
     seat: usize,
@@ -107,18 +108,18 @@ struct Seat<'n> {
     connection: Connection<'n, TcpStream>,
     registration: Box<dyn Registration>,
     own: Arc<SeatWaker>,
-    /// The same as `own`.
+    /// The `own` field converted to a `Waker`.
     waker: Waker,
 }
 
 impl Drop for Seat<'_> {
     fn drop(&mut self) {
-        // A later wake-up must not put anything on the agenda.
+        // Mark the closed connection as already woken, so that a late wake-up does not queue it again.
         self.own.is_woken.store(true, Ordering::Release);
     }
 }
 
-/// The connections of a worker, by the number of their seat.
+/// The table of a worker's connections. A connection's index in it is called its seat.
 #[derive(Default)]
 struct Seats<'n> {
     seats: Vec<Option<Box<Seat<'n>>>>,
@@ -143,7 +144,8 @@ impl<'n> Seats<'n> {
         }
     }
 
-    /// Lets a connection do something, and closes it if it ends. A panic closes only this connection.
+    /// Runs `step` on one connection, and closes the connection if it ends. A panic closes only this
+    /// connection.
     #[inline]
     fn run(
         &mut self,
@@ -162,7 +164,8 @@ impl<'n> Seats<'n> {
         self.close(number);
     }
 
-    /// Handles a read that has returned no bytes. The connection finds the end of its stream by itself.
+    /// Handles a batched read that returned no bytes. An error closes the connection. Otherwise the
+    /// connection reads for itself, which detects the end of the stream.
     #[cold]
     fn note_no_input(&mut self, number: usize, read: io::Result<usize>) {
         match read {
@@ -180,11 +183,11 @@ impl<'n> Seats<'n> {
     }
 }
 
-/// The distance between the read buffers of a round. With the extra cache line, they do not compete for the same
-/// sets of the CPU's cache.
+/// The distance in bytes between the buffers of a batched read. The extra cache line keeps the buffers from
+/// competing for the same sets of the CPU's cache.
 const ROOM_BYTES: usize = ROUND_READ_BYTES + 64;
 
-/// The state of the task that serves the rounds.
+/// The state of the task that serves all plain TCP connections of a worker, in batches called rounds.
 pub(super) struct Rounds<'n> {
     node: &'n Node,
     worker: usize,
@@ -193,7 +196,8 @@ pub(super) struct Rounds<'n> {
     ring: Option<Ring>,
     rooms: Vec<u8>,
     replies: Vec<u8>,
-    /// The seats of the present round that have replies, and where those are in `replies`.
+    /// The connections that have replies in the current batch: each one's index, and its byte range in
+    /// `replies`.
     answered: Vec<(usize, Range<usize>)>,
 }
 
@@ -214,7 +218,8 @@ impl<'n> Rounds<'n> {
     /// Serves the connections. It never ends.
     pub(super) async fn run(mut self) {
         let mut taken = Waiting::default();
-        // Tokio's budget is meant for a task with one socket. Each connection limits its own turn.
+        // Turn off tokio's cooperative budget, which is meant for a task with one socket. Each connection
+        // limits its own work per turn.
         tokio::task::coop::unconstrained(async {
             loop {
                 poll_fn(|task| self.agenda.poll_take(task, &mut taken)).await;
@@ -234,7 +239,7 @@ impl<'n> Rounds<'n> {
         }
         let mut round = ArrayVec::<usize, TRANSFERS_MAX>::new();
         for woken in taken.woken.drain(..) {
-            // Another connection may have the seat by now.
+            // Skip the wake-up of a closed connection. A new connection may have reused its index.
             let Some(seat) = self
                 .seats
                 .get(woken.seat)
@@ -286,10 +291,11 @@ impl<'n> Rounds<'n> {
         self.seats.poll(number);
     }
 
-    /// Serves connections that wait for requests.
+    /// Serves a batch of connections that wait for requests: reads from all, executes the requests, and sends
+    /// all replies.
     ///
-    /// The runtime must not look at the sockets between the read and the moment when the connection learns of it.
-    /// Otherwise input that came in between would be forgotten. So nothing here is async.
+    /// This must not be async. If tokio polled the sockets between the read and the clearing of their
+    /// readiness flags, input that arrived in between would never wake its connection.
     fn round(&mut self, numbers: &[usize]) {
         let Self {
             seats,

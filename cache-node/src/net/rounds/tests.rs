@@ -1,4 +1,5 @@
-//! Tests with real sockets. Clients and node share one thread, so the clients' requests meet in the same rounds.
+//! Tests of batched I/O with real sockets. Clients and node share one thread, so several clients' requests
+//! land in the same batch.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ struct Server {
     agenda: Arc<Agenda>,
 }
 
-/// A server with io_uring, if the system allows it, and one without.
+/// Starts two test servers: one with io_uring, if the system allows it, and one without.
 fn servers() -> [Server; 2] {
     [Ring::new().ok(), None].map(|ring| {
         let clock = Clock::manual(UnixSeconds(1_700_000_000));
@@ -63,7 +64,8 @@ impl Server {
     }
 }
 
-/// A set of this key, and the reply to a get of it.
+/// Returns a `set` request for `key` with a value of `len` bytes, and the expected reply to a `get` of that
+/// key.
 fn item(key: usize, len: usize) -> (String, String) {
     let value: String = (key..key + len)
         .map(|at| ["a", "b", "c", "d", "e"][at % 5])
@@ -94,7 +96,8 @@ async fn each_client_gets_its_own_replies_whatever_the_size_of_its_requests() {
         let mut clients = JoinSet::new();
         for (key, mut stream) in streams.into_iter().enumerate() {
             clients.spawn(async move {
-                // One of the clients fills the read buffer of a round exactly.
+                // The lengths vary by client, so that one client's request exactly fills the buffer of a
+                // batched read.
                 for len in [10, ROUND_READ_BYTES - key, 10, 10, 20_000, 10, 300] {
                     let (set, reply) = item(key, len);
                     let request = format!("{set}get {key}\r\n");

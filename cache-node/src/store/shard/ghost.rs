@@ -5,12 +5,15 @@ use eviction::{Exit, GHOST_AGES, Ghost};
 
 use super::arena::Arena;
 
-/// Bytes of eviction history per index bucket. Each lane of 16 bits has a key's fingerprint, its item's exit, and a
-/// bit that is set when a read has missed the key.
+/// Bytes of eviction history per index bucket.
+///
+/// Each 16-bit entry holds an evicted key's fingerprint, the queue that it left (`Exit`), and a bit that is
+/// set once a read has missed the key.
 const GHOST_BYTES: usize = GHOST_AGES as usize * size_of::<u16>();
 const FINGERPRINT_BITS: u32 = 13;
 const FINGERPRINT_MASK: u16 = (1 << FINGERPRINT_BITS) - 1;
-/// The exits by their two bits in a lane. Only images of earlier releases have the fourth number.
+/// Decodes the two bits of an eviction history entry that say where the item was evicted. Only memory saved
+/// by earlier releases has the fourth value.
 const EXITS: [Exit; 4] = [Exit::Unread, Exit::ReadOnce, Exit::Main, Exit::Unread];
 const COUNTED: u128 = 1 << 15;
 
@@ -105,7 +108,8 @@ impl Ghosts {
         self.write(arena, bucket, self.read(arena, bucket) << 16 | lane);
     }
 
-    /// Returns the ghost of a key that a read has missed, once for each eviction.
+    /// Looks up a missed key in the eviction history, and marks its entry as counted. Returns the entry only
+    /// for the first miss after the eviction.
     #[inline]
     pub(super) fn count(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Ghost> {
         let (ghost, ghosts) = (self.find(arena, bucket, hash)?, self.read(arena, bucket));
@@ -114,7 +118,8 @@ impl Ghosts {
         (ghosts & counted == 0).then_some(ghost)
     }
 
-    /// Returns the ghost that has this key's fingerprint. The key was then probably evicted recently.
+    /// Returns the eviction history entry with this key's fingerprint. If there is one, the key was probably
+    /// evicted recently.
     #[inline]
     pub(super) fn find(&self, arena: &Arena, bucket: usize, hash: u64) -> Option<Ghost> {
         let ghosts = self.read(arena, bucket);
@@ -123,7 +128,7 @@ impl Ghosts {
         Some(Ghost { exit, age })
     }
 
-    /// Like [`Self::find`], and removes the ghost.
+    /// Looks up a key in the eviction history like [`Self::find`], and removes its entry.
     #[inline]
     pub(super) fn take(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Ghost> {
         let ghost = self.find(arena, bucket, hash)?;
@@ -141,7 +146,8 @@ impl Ghosts {
         const LOW: u128 = 0x0001_0001_0001_0001_0001_0001_0001_0001;
         const TOP: u128 = LOW << 15;
         let differ = (ghosts & (u128::from(FINGERPRINT_MASK) * LOW)) ^ (u128::from(fingerprint(hash)) * LOW);
-        // A borrow can cause false matches only above a true match, so the lowest match is exact.
+        // One subtraction tests all eight slots for zero. Its borrow can cause false matches only above a
+        // true match, so the lowest match is exact.
         let equal = differ.wrapping_sub(LOW) & !differ & TOP;
         (equal != 0).then(|| equal.trailing_zeros() / 16)
     }

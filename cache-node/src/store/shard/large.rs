@@ -38,7 +38,7 @@ pub(super) struct LargeTable {
     pub(super) bytes: usize,
 }
 
-/// The table row of one large value: its pieces, owner and readers.
+/// The entry of one large value in the shard's table of large values: its pieces, owning item and readers.
 #[derive(Debug)]
 pub(super) struct LargeValue {
     /// The locations of the value's pieces, in order.
@@ -57,7 +57,7 @@ pub(super) struct LargeValue {
 }
 
 impl LargeValue {
-    /// An empty table row that holds no value.
+    /// An unused entry in the table of large values.
     pub(super) const UNUSED: Self = Self {
         pieces: Vec::new(),
         len: 0,

@@ -404,7 +404,7 @@ impl Shard {
         self.flush_at
     }
 
-    /// A cas unique that none of the shard's own has exceeded.
+    /// Returns an upper bound of the cas uniques that this shard has generated.
     pub(super) fn cas_max(&self) -> u64 {
         self.log.cas_max(&self.arena)
     }
@@ -413,14 +413,15 @@ impl Shard {
         self.log.note_cas_sent(cas);
     }
 
-    /// Returns the table row and length of an item's value if it is a large value stored in pieces.
+    /// If the item's value is large and stored in pieces, returns its length and its index in the table of
+    /// large values.
     #[inline]
     pub(super) fn large_value(&self, found: &FoundItem) -> Option<Handle> {
         let is_large = found.header.has(item::LARGE);
         is_large.then(|| Handle::read(self.arena.tail(found.loc.pos()), found.header))
     }
 
-    /// The value's handle, if the value is too long to copy under the lock.
+    /// Returns a handle to the item's value, if the value is too long to copy while holding the shard lock.
     #[inline]
     pub(super) fn is_long(&self, found: &FoundItem) -> Option<Handle> {
         self.large_value(found)

@@ -178,7 +178,8 @@ fn items_that_wait_for_their_only_read_get_the_memory_they_need() {
     let store = store(2 << 20);
     let now = now(&store);
     let mut found = 0;
-    // The items that wait fill a third of the memory.
+    // Each item is read once, 650 writes after it was stored. The items not yet read fill a third of the
+    // memory.
     for n in 0..12_000 {
         set(&store, format!("token{n}").as_bytes(), &[b'v'; 1000], now).unwrap();
         let is_there = get(&store, format!("token{}", n - 650).as_bytes(), now).is_some();

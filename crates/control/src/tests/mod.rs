@@ -1,4 +1,5 @@
-//! Runs the decisions against a store in memory. Jobs and requests end at once, as each test says.
+//! Tests the routers' cluster control logic against an in-memory coordination store. Jobs and requests finish
+//! at once, with the outcome that each test sets.
 
 mod copies;
 
@@ -65,7 +66,7 @@ struct Cluster {
     unix_ms: u64,
     store: Table,
     routers: Vec<Router>,
-    /// The servers that do not answer, and those that have unknown items.
+    /// The servers that do not answer (`silent`), and the servers that hold items of unknown origin (`full`).
     silent: BTreeSet<String>,
     full: BTreeSet<String>,
     /// How often each server has restarted.
@@ -157,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// Makes one decision, and returns whether it changed anything.
+    /// Runs the control logic of router `at` once, and returns whether that changed anything.
     fn step(&mut self, at: usize) -> bool {
         let (view, now) = (self.view(), self.now);
         let router = &mut self.routers[at];
@@ -192,7 +193,8 @@ impl Cluster {
         for job in decision.jobs {
             let outcome = self.outcome(&job);
             let outcomes = &mut self.routers[at].seen.outcomes;
-            // Servers are watched all the time, so only a new result counts.
+            // Jobs that watch a server repeat for ever, so they count as progress only if their result
+            // changes.
             let is_repeated = outcomes.get(&job).is_some_and(|(before, _)| *before == outcome);
             is_busy |= !(is_repeated && matches!(job, Job::Watch { .. }));
             outcomes.insert(job, (outcome, now));

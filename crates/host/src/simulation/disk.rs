@@ -38,7 +38,8 @@ pub async fn without_files<T>(task: impl Future<Output = T>) -> T {
     .await
 }
 
-/// Carries out the jobs of `queue` in a task of the current process, and returns its view of the disk.
+/// Runs the disk jobs of `queue` in a task of the current simulated process. Returns that process's access to
+/// its files.
 pub(crate) fn serve_disk(mut queue: mpsc::Receiver<Job>) -> Arc<dyn Files> {
     let files = Arc::new(with(|world| ProcessFiles {
         machine: world.current,
@@ -65,7 +66,7 @@ struct ProcessFiles {
     locks: Mutex<BTreeMap<PathBuf, Weak<()>>>,
 }
 
-/// What an operation does to a disk.
+/// Whether a file operation only reads the simulated disk, frees space on it, or needs space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
     Read,

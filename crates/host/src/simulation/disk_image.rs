@@ -9,11 +9,11 @@ use atomic_file::Survives;
 
 use super::dice::Dice;
 
-/// How a disk behaves.
+/// The condition of a simulated disk: healthy, slow or full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskState {
     Fine,
-    /// Each job takes this long.
+    /// The disk is slow: each disk job takes this long.
     Slow(Duration),
     /// Nothing can be written. Files can be removed.
     Full,

@@ -59,7 +59,8 @@ impl Machine {
         with(|world| work(&mut world.machines[self.0]))
     }
 
-    /// Starts a process with this task. It kills the former process, and turns on the power.
+    /// Starts a simulated process that runs `main`. Kills the machine's previous process, and turns on the
+    /// power.
     pub fn start(self, main: impl Future<Output = ()> + 'static) {
         self.start_with(|tasks| drop(tasks.spawn_local(main)));
     }
@@ -77,7 +78,7 @@ impl Machine {
         });
     }
 
-    /// Adds a task to the process. Without a process, the task is dropped.
+    /// Adds a task to the machine's process. If the machine runs no process, the task is dropped.
     pub fn spawn(self, task: impl Future<Output = ()> + 'static) {
         if self == Self::current() {
             return drop(tokio::task::spawn_local(task));
@@ -126,7 +127,7 @@ impl Machine {
         self.state(|state| state.is_paused = false);
     }
 
-    /// Sets how far the machine's Unix time is ahead.
+    /// Sets how far the machine's wall clock is ahead of the simulation's time.
     pub fn set_clock_ahead(self, ahead: Duration) {
         self.state(|state| state.clock_ahead = ahead);
     }
@@ -140,7 +141,7 @@ impl Machine {
         self.state(|state| state.disk.clone())
     }
 
-    /// Replaces all files.
+    /// Replaces all files on the simulated machine's disk.
     pub fn set_disk_image(self, image: DiskImage) {
         self.state(|state| state.disk = image);
     }

@@ -46,7 +46,7 @@ const BEGINNING: Duration = Duration::from_secs(1_800_000_000);
 /// loop.
 const TURNS_AT_ONCE_MAX: u32 = 200_000;
 
-/// What stays the same during a simulation.
+/// The fixed settings of one simulation run.
 #[derive(Debug, Clone, Default)]
 pub struct Setup {
     pub seed: u64,

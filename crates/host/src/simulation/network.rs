@@ -8,21 +8,22 @@ use super::machine_state::Machine;
 use super::sockets::{End, Link, Segment, TrapState};
 use super::world::{Event, World, with};
 
-/// One write in this many arrives in two pieces.
+/// The simulated network splits one write in this many into two pieces.
 const SPLIT_ONE_IN: usize = 32;
 
-/// A direction of a connection.
+/// The direction of traffic on a simulated connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     ToServer,
     ToClient,
 }
 
-/// An open connection, as the target of a fault.
+/// A handle to an open simulated connection, used to inject faults into it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connection(usize);
 
-/// A fault that waits for a certain request. Dropping it takes it back.
+/// A pending network fault that triggers when a certain request is sent. Dropping this handle cancels the
+/// fault.
 #[derive(Debug)]
 pub struct Trap(u64);
 
@@ -39,7 +40,8 @@ impl Drop for Trap {
 }
 
 impl Machine {
-    /// Makes the first connection that carries `pattern` to `server` [stick](Connection::stick) for `holds`.
+    /// [Stalls](Connection::stick) the first connection on which this machine sends `pattern` to `server`,
+    /// for the time `holds`.
     pub fn set_trap(self, server: Self, pattern: &str, holds: Duration) -> Trap {
         with(|world| {
             let (number, way, pattern) = (world.next_serial(), (self, server), pattern.into());
@@ -169,7 +171,8 @@ impl World {
         }
     }
 
-    /// Closes an end. One that is aborted, or that has unread bytes, drops what it could not send yet.
+    /// Closes one end of a connection. If it is aborted or has unread bytes, it sends a reset and drops the
+    /// bytes that it could not send yet.
     pub(super) fn close(&mut self, end: End, is_aborted: bool) {
         let is_held = self.link_from(end) == Link::Holds;
         let socket = self.network.socket(end);

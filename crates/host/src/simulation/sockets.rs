@@ -37,7 +37,7 @@ pub(super) enum Segment {
     Reset,
 }
 
-/// The state of one end.
+/// The state of one end of a simulated TCP connection.
 pub(super) struct Socket {
     pub(super) machine: Machine,
     pub(super) is_open: bool,
@@ -45,7 +45,8 @@ pub(super) struct Socket {
     pub(super) is_finished: bool,
     pub(super) is_reset: bool,
     pub(super) reader: Option<Waker>,
-    /// What this end has sent, and when it can arrive.
+    /// The segments that this socket has sent and that are still in transit, each with its earliest arrival
+    /// time.
     pub(super) sent: VecDeque<(Instant, Segment)>,
     pub(super) stuck_until: Option<Instant>,
     pub(super) cut_after_bytes: Option<usize>,
@@ -80,7 +81,7 @@ pub(super) struct Backlog {
     pub(super) acceptor: Option<Waker>,
 }
 
-/// Waits for the first write of certain bytes from one machine to another.
+/// A pending fault that stalls a connection when one machine first sends certain bytes to another.
 pub(super) struct TrapState {
     pub(super) way: (Machine, Machine),
     pub(super) pattern: Vec<u8>,
@@ -89,11 +90,11 @@ pub(super) struct TrapState {
 
 #[derive(Default)]
 pub(super) struct Network {
-    /// The traps that have not sprung, by number.
+    /// The faults that still wait for their byte pattern to be sent, by id.
     pub(super) traps: BTreeMap<u64, TrapState>,
     pub(super) connections: Vec<[Socket; 2]>,
     pub(super) listeners: BTreeMap<(Machine, u16), Backlog>,
-    /// Tasks that wait for a link before they can connect.
+    /// Tasks whose connect waits until a blocked network link opens again.
     pub(super) connecting: Vec<Waker>,
     pub(super) links: BTreeMap<(Machine, Machine), Link>,
     pub(super) traffic: DefaultHasher,

@@ -1,4 +1,4 @@
-//! The faults do what their names say, and a seed repeats.
+//! Tests that each simulated fault has its intended effect, and that the same seed gives the same run.
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -13,7 +13,8 @@ use super::{Direction, Link, Listener, Machine, Setup, Stream, connect, run};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A connection to a new server, and the bytes that the server has read.
+/// Starts a simulated server and connects to it. Returns its machine, the connection, and the bytes that it
+/// has read.
 async fn connected() -> (Machine, Stream, Rc<RefCell<Vec<u8>>>) {
     let (server, read) = (Machine::new("server"), Rc::new(RefCell::new(Vec::new())));
     let own = Rc::clone(&read);

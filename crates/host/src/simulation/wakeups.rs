@@ -8,7 +8,7 @@ use std::task::{Wake, Waker};
 /// main state is borrowed.
 #[derive(Default)]
 pub(super) struct Wakeups {
-    /// The scheduler will look for work before it sleeps.
+    /// Whether the scheduler is awake. It then looks for work before it sleeps, and needs no wake-up.
     pub(super) is_awake: AtomicBool,
     state: Mutex<Woken>,
 }

@@ -44,7 +44,7 @@ pub(super) struct World {
     pub(super) network: Network,
     /// The machine whose process runs, or ran last.
     pub(super) current: Machine,
-    /// The tasks of processes that have ended. The scheduler drops them after the turn.
+    /// The tasks of processes that have ended. The scheduler drops them once the running process has yielded.
     pub(super) ended: Vec<LocalSet>,
     pub(super) wakeups: Arc<Wakeups>,
     began: Instant,
@@ -127,7 +127,8 @@ impl World {
         }
     }
 
-    /// Chooses a process that can run, and takes out its tasks.
+    /// Chooses the next simulated process to run, and moves its tasks out of its machine so that they can be
+    /// polled.
     pub(super) fn next_turn(&mut self) -> Option<(Machine, LocalSet, Waker)> {
         let mut deferred = std::mem::take(&mut self.wakeups.lock().deferred);
         deferred.sort_by_key(|task| task.serial);

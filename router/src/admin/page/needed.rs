@@ -1,7 +1,8 @@
 //! Decides how many servers a sharded pool needs, for the metric `router_pool_servers_needed`.
 //!
-//! The margin is measured from twice the pool's memory, not from today's misses. Otherwise each step of an
-//! autoscaler would add another margin, and the pool would never grow.
+//! A pool is large enough if its misses are within a margin of those that twice its memory would have. The
+//! margin is not measured from today's misses: each step of an autoscaler would then add another margin, and
+//! the pool would never grow.
 //!
 //! A single estimate is noisy, describes the last minute, and is useless after a change of servers. So the figure is
 //! the median of the last estimates, each scaled to the present traffic.
@@ -10,28 +11,34 @@ use std::collections::VecDeque;
 
 use super::forecast::{Answer, Estimate};
 
-/// The pool may have this multiple of the misses that `REFERENCE` times its memory would have.
+/// A pool is large enough if it has at most this multiple of the misses that it would have with `REFERENCE`
+/// times its memory.
 const MARGIN: f64 = 1.05;
 const REFERENCE: u32 = 2;
-/// Misses below this share of the gets are always within the margin. The estimate cannot resolve them.
+/// Extra misses below this share of the gets never justify more servers, because the estimate is not that
+/// precise.
 const NEGLIGIBLE: f64 = 0.001;
-/// After a change of servers, the estimates show the change itself for this many seconds, and are not used.
+/// Miss estimates are ignored for this many seconds after the number of servers changes, because the change
+/// itself distorts them.
 const SETTLE_SECONDS: u64 = 90;
-/// The figure is withdrawn when the servers have given no estimate for this many seconds.
+/// The number of needed servers becomes unknown when the servers have given no miss estimate for this many
+/// seconds.
 const SILENCE_MAX_SECONDS: u64 = 300;
-/// The number of estimates whose median counts.
+/// The number of needed servers is the median of this many recent estimates.
 const ESTIMATES: usize = 9;
-/// A pool with this multiple of the reference's misses is clearly too small. Earlier estimates then do not count.
+/// A pool is clearly too small if it has this multiple of the misses that twice its memory would have.
+/// Earlier estimates are then discarded.
 const SHORTAGE: f64 = 2.0;
-/// Halvings of the range in the search for the fewest servers.
+/// The number of steps in the binary search for the fewest servers that suffice.
 const SEARCH_STEPS: u32 = 16;
-/// The need is multiplied by this, for the traffic that comes until an autoscaler has reacted.
+/// The number of needed servers is multiplied by this, to allow for traffic growth until an autoscaler has
+/// reacted.
 const RESERVE: f64 = 1.02;
 
-/// The result of one round of estimates.
+/// How many servers a pool needs, according to one poll of its servers' miss estimates.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Need {
-    /// The fewest servers within the margin, with a fraction.
+    /// The fewest servers that keep the pool's misses acceptable, not rounded.
     servers: f64,
     is_shortage: bool,
 }
@@ -44,14 +51,17 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// The factor by which the need has changed since `then`. More gets count only as far as the misses have risen
-    /// too, because more gets of the same keys need no memory.
+    /// The factor by which the number of needed servers has changed since the traffic was `then`.
+    ///
+    /// More gets count only as far as the misses have risen too, because more gets of the same keys need no
+    /// memory.
     fn since(self, then: Self) -> f64 {
         (self.gets / then.gets).min((self.misses / then.misses).max(1.0))
     }
 }
 
-/// The fewest servers within the margin, from the last minute. `None` if most servers have no estimate.
+/// Computes the fewest servers that keep the misses acceptable, from the last minute's traffic. `None` if
+/// most servers have no miss estimate.
 pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<Need> {
     let known = servers.iter().filter_map(|(_, answer)| match answer {
         Answer::Estimate(estimate) => Some(estimate).filter(|known| !known.recent_misses.0.is_empty()),
@@ -65,7 +75,7 @@ pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<Need> {
     let gets: f64 = known.iter().map(|server| server.recent_gets_per_second).sum();
     let least = misses(f64::from(REFERENCE));
     let allowed = (MARGIN * least).max(least + NEGLIGIBLE * gets);
-    // The servers say nothing about less memory than their curves begin with.
+    // Start the search at the smallest memory size for which every server has a miss estimate.
     let smallest = known.iter().map(|server| server.recent_misses.0[0].0);
     let (mut too_small, mut enough) = (smallest.fold(0.0, f64::max), f64::from(REFERENCE));
     for _ in 0..SEARCH_STEPS {
@@ -82,23 +92,25 @@ pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<Need> {
     })
 }
 
-/// The published figure of one pool: the highest need of the last minutes.
+/// Tracks how many servers one pool needs. The published number is the highest of the last minutes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Needed {
-    /// The last estimates in servers, each with the traffic at its time.
+    /// The latest estimates of how many servers are needed, each with the traffic at its time.
     estimates: VecDeque<(f64, Traffic)>,
     /// When the servers last had an estimate.
     heard_at: u64,
-    /// Needs and their times. Each is higher than the later ones, so there is at most one for each number of
-    /// servers.
+    /// Recent peaks of the number of needed servers, as (time, servers). Each is higher than all later ones,
+    /// so no number appears twice.
     peaks: VecDeque<(u64, u32)>,
-    /// The number of servers, and the time from which their estimates count.
+    /// The pool's current number of servers, and the time from which their miss estimates are trusted.
     servers: Option<(u32, u64)>,
 }
 
 impl Needed {
-    /// Takes the newest result of [`fewest`]. A need counts for `hold` seconds. So do the pool's `servers` at
-    /// the start, because their earlier need is not known.
+    /// Updates the number of needed servers with the newest result of [`fewest`]. The published number falls
+    /// only after `hold` seconds.
+    ///
+    /// It starts no lower than the pool's current `servers`, because the earlier need is not known.
     pub(super) fn update(
         &mut self,
         fewest: Option<Need>,
@@ -144,7 +156,8 @@ impl Needed {
         self.estimates.push_back((fewest.servers, traffic));
     }
 
-    /// The median of the estimates for this traffic, in whole servers.
+    /// Returns how many whole servers `traffic` needs: the median of the recent estimates, each scaled to
+    /// that traffic.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -175,7 +188,8 @@ mod tests {
         misses: 100.0,
     };
 
-    /// A server with 1,000 gets a second, and these misses with a quarter to twice its memory.
+    /// Builds a server's estimate: 1,000 gets a second, and `misses` per second at 0.25, 0.5, 1 and 2 times
+    /// its memory.
     fn server(misses: [u32; 4]) -> (u64, Answer) {
         let curve = ["0.25", "0.5", "1", "2"].into_iter().zip(misses);
         let curve = curve.map(|(memory, misses)| (format!("recent_misses_per_second:{memory}"), misses));
@@ -191,7 +205,8 @@ mod tests {
         }
     }
 
-    /// A pool of four servers that has needed 3.5 up to the second 300.
+    /// Builds the state of a pool of four servers whose estimated need was 3.5 servers for the first 300
+    /// seconds.
     fn steady() -> Needed {
         let mut needed = Needed::default();
         for now in (0..=300).step_by(30) {

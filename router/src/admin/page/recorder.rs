@@ -127,7 +127,7 @@ impl Recorder {
         servers.map(of).collect()
     }
 
-    /// The number of servers that each pool needs, or NaN.
+    /// The number of servers that each pool needs, or NaN if that is unknown.
     pub(crate) fn servers_needed(&self, shared: &Shared) -> Vec<(String, f64)> {
         let (config, needed) = (shared.config.load(), self.needed.lock());
         let of = |pool: &String| needed.get(pool).and_then(Needed::servers);

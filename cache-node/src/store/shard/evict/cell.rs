@@ -1,4 +1,5 @@
-//! Handles one cell of a segment that is being emptied: drops, moves or evicts it.
+//! Drops, moves or evicts one cell (a stored item, or a piece of a large value) of a log segment that is
+//! being emptied.
 
 use eviction::{Candidate, Exit, Queue, Verdict};
 
@@ -49,11 +50,13 @@ impl Shard {
         }
     }
 
-    /// Asks the policy about an item whose cell, or one of whose pieces, is the oldest of `queue`.
+    /// Asks the eviction policy whether to keep an item. The item, or a piece of its value, is the oldest
+    /// entry of `queue`.
     fn verdict(&self, found: &FoundItem, queue: Queue, hash: u64) -> Verdict {
         let bytes = self.size_of(found) as u64;
-        // All pieces of a large value must get the same verdict. So its draw stays the same, and its size is no reason
-        // to keep it: it would stay for ever.
+        // All pieces of a large value must get the same decision, so its random number depends only on the
+        // key. The rule that favours small items is off for it: with a fixed random number, it could stay for
+        // ever.
         let (turn, mean) = if found.header.has(item::LARGE) {
             (0, 0)
         } else {
@@ -123,7 +126,8 @@ impl Shard {
             }
             let owners_queue = self.log.place(&self.arena, owner.loc.pos()).0;
             if aim == ReclaimReason::Evict && (to, owners_queue) == (Queue::Small, Queue::Main) {
-                // The item's own cell has moved first, and has spent the reads.
+                // The item was already promoted to the main queue, which reset its read count. Move this
+                // piece of its value there too, without asking the policy.
                 to = Queue::Main;
             } else if aim == ReclaimReason::Evict {
                 let Verdict::Keep { queue, .. } = self.verdict(&owner, to, hash) else {

@@ -9,7 +9,7 @@ use super::{Cursor, ReclaimReason};
 
 /// A segment is worth compacting if less than this percentage of its written bytes is still live.
 const GARBAGE_PERCENT: u64 = 85;
-/// The number of segment table rows that one step of a search for expired or compactable segments checks.
+/// How many segments one step of a search for expired or compactable segments checks.
 const ROWS: usize = 512;
 
 impl Shard {
@@ -68,7 +68,8 @@ impl Shard {
         };
         let end = (start + ROWS).min(rows.len());
         self.reclaim.garbage_row = end;
-        // An evicted large value leaves garbage in the next segment. Compacting that would let its items skip the policy.
+        // Do not compact the segment that is next in line for eviction: its items would move on without being
+        // checked by the eviction policy. An evicted large value often leaves garbage in that segment.
         let oldest =
             [Queue::Small, Queue::Main].map(|queue| self.log.oldest(queue).map(|frame| frame as usize));
         let is_next = |frame, live| self.evict && live > 0 && oldest.contains(&Some(frame));
