@@ -114,6 +114,8 @@ impl Running {
             .iter()
             .map(|server| server.depth + u64::from(server.everything))
             .sum();
+        // Another router's write without a reply keeps a memcached from counting as full, for up to 5 minutes.
+        let has_notices = self.shared.pending().iter().any(|server| server.is_stale);
         if progress.phase != Phase::Steady || progress.is_waiting || !progress.delays.is_empty() {
             Some(format!(
                 "a change waits in phase {:?}: {:?}",
@@ -124,7 +126,7 @@ impl Running {
         } else if let Some(copies) = progress
             .copies
             .values()
-            .find(|copies| copies.full < copies.wanted.min(self.servers().len()))
+            .find(|copies| !has_notices && copies.full < copies.wanted.min(self.servers().len()))
         {
             Some(format!("copies are missing: {copies:?}"))
         } else {
