@@ -138,7 +138,12 @@ fn copy(
 ) -> Copied {
     let timer = |what: &str| format!("{what}/{pool}/{}", record.epoch);
     let is_needed = leaving_with_the_only_copy(record);
-    let is_late = round.has_lasted(timer("pull"), round.terms.copy_timeout) && is_needed.is_empty();
+    let targets = copies::targets(record);
+    // Items that are safe now must not come to depend on servers that are down.
+    let is_stranded =
+        had_copies(record) && Copies::of(record, |_| true).full > 0 && !survives(record, &targets.silent);
+    let may_give_up = is_needed.is_empty() && !is_stranded;
+    let is_late = round.has_lasted(timer("pull"), round.terms.copy_timeout) && may_give_up;
     if is_late || want.is_some_and(|want| want.cold) {
         return Copied::Partly;
     }
@@ -148,8 +153,7 @@ fn copy(
     if round.is_unused(pool) {
         return Copied::Partly;
     }
-    let targets = copies::targets(record);
-    if record.is_replicated() && targets.filling.is_empty() && is_needed.is_empty() {
+    if record.is_replicated() && targets.filling.is_empty() && may_give_up {
         return Copied::All;
     }
     let is_awaited = want.is_some_and(|want| differs(want, record));
@@ -195,12 +199,9 @@ fn copy(
             }
         };
     }
-    // Delay the change if the leaving servers hold the only full copy, and all new servers of some key are
-    // down. That key's item would be lost.
-    let is_stranded = !is_needed.is_empty() && !survives(record, &targets.silent);
     if is_stranded {
         round.delay(format!(
-            "a server that leaves holds the only full copy, and other servers do not answer. {GO_ON_COLD}"
+            "some keys would lose their only full copy, because their new servers do not answer. {GO_ON_COLD}"
         ));
         Copied::NotYet
     } else if !is_busy && copies::are_enough(record, &record.old, &done) {
@@ -212,12 +213,16 @@ fn copy(
     }
 }
 
+/// Whether the pool kept several copies of each key before the change.
+fn had_copies(record: &PoolRecord) -> bool {
+    record.is_replicated() || record.old_spread.copies > 1
+}
+
 /// Returns the leaving servers that hold all their items, if the remaining servers lack a copy of some key.
 /// Empty for a pool with one copy per key.
 fn leaving_with_the_only_copy(record: &PoolRecord) -> BTreeSet<String> {
     let staying = addresses(&record.new);
-    let had_copies = record.is_replicated() || record.old_spread.copies > 1;
-    if !had_copies || Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
+    if !had_copies(record) || Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
         return BTreeSet::new();
     }
     let leaving = &addresses(&record.old) - &staying;

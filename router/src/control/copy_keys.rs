@@ -503,6 +503,22 @@ pub(super) async fn mend(sources: Vec<Source>, keys: BTreeSet<Arc<[u8]>>) -> Out
     }
 }
 
+/// Whether the server can take copies, which needs meta commands and cas uniques.
+pub(super) async fn holds_claims(connection: &mut Connection, server: &Server) -> io::Result<bool> {
+    let has_meta = connection
+        .version()
+        .await?
+        .is_some_and(Version::has_meta_commands);
+    learn(server, Lack::MetaCommands, !has_meta);
+    if !has_meta {
+        return Ok(false);
+    }
+    let settings = connection.stats_of(b"settings").await.unwrap_or_default();
+    let has_cas = settings.get("cas_enabled").is_none_or(|enabled| enabled != "no");
+    learn(server, Lack::CasUniques, !has_cas);
+    Ok(has_cas)
+}
+
 /// Why items of a batch were not copied.
 enum Missed {
     NewOwner,
@@ -560,17 +576,7 @@ impl NewOwner {
             .as_ref()
             .map(|(scope, epoch)| (scope.as_str(), *epoch));
         let mut connection = source.shared.invalidations.connect(server, epoch).await?;
-        let has_meta = connection
-            .version()
-            .await?
-            .is_some_and(Version::has_meta_commands);
-        learn(server, Lack::MetaCommands, !has_meta);
-        let mut holds_claims = has_meta;
-        if has_meta {
-            let settings = connection.stats_of(b"settings").await.unwrap_or_default();
-            holds_claims = settings.get("cas_enabled").is_none_or(|enabled| enabled != "no");
-            learn(server, Lack::CasUniques, !holds_claims);
-        }
+        let holds_claims = holds_claims(&mut connection, server).await?;
         Ok(Self {
             connection,
             holds_claims,

@@ -15,6 +15,7 @@ use servers::tls::Tls;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
+use super::copy_keys::holds_claims;
 use super::doubts::Doubt;
 use crate::server_lists::other_routers;
 use crate::shared::Shared;
@@ -76,7 +77,7 @@ async fn has_items_of_clients(server: &Server, tls: &Tls) -> Result<bool, Inspec
 /// state.
 pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome>) -> Outcome {
     match &last {
-        Some(Outcome::Proxy) => sleep(PROXY_TICK).await,
+        Some(Outcome::Proxy | Outcome::Refused(_)) => sleep(PROXY_TICK).await,
         Some(Outcome::Failed(_)) => sleep(SILENT_TICK).await,
         _ => {}
     }
@@ -91,6 +92,9 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
             return Ok(Outcome::Proxy);
         }
         let mut connection = connection(server, &shared.settings.tls, patience).await?;
+        if !holds_claims(&mut connection, server).await? {
+            return Ok(Outcome::Refused(format!("{} cannot take copies", server.name)));
+        }
         loop {
             let stats = connection.stats().await?;
             let text = |name: &str| stats.get(name).map_or("", String::as_str);

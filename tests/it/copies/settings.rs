@@ -11,6 +11,7 @@ use tests::{
 use super::{
     keys::{cas_unique, text},
     pool::{Layout, Plan},
+    with_memcached,
 };
 
 const SERVERS: [&str; 2] = ["127.0.0.1:1", "127.0.0.1:2"];
@@ -98,4 +99,57 @@ fn after_a_cas_through_all_sync_route_no_server_keeps_the_old_value() {
     assert_eq!(client.ask(&format!("cas key 0 0 3 {unique}\r\nnew")), "STORED");
     let values = direct.iter_mut().filter_map(|server| server.get("key").map(text));
     assert_eq!(Vec::from_iter(values), ["new"]);
+}
+
+#[test]
+fn a_server_that_cannot_take_copies_does_not_count_as_full() {
+    with_memcached(|memcached| {
+        let restricted = Process::start(memcached, &["-C"]);
+        let node = Process::start(Program::CacheNode, &["-t", "1"]);
+        let servers = format!("{},{}", node.addr(), restricted.addr());
+        let router = Process::start(Program::Router, &["-t", "1", "--replicated", &servers]);
+        crate::operator_mistakes::says(&router, r#""wanted":2,"full":1,"filling":[]"#);
+    });
+}
+
+#[test]
+fn a_zone_without_servers_gets_a_warning() {
+    let pool = [
+        "--sharded",
+        "127.0.0.1:1@a,127.0.0.1:2@b",
+        "--copies",
+        "2",
+        "--zone",
+    ];
+    for (zone, is_warned) in [("A", false), ("typo", true)] {
+        let (is_ok, output) = check(&[&pool[..], &[zone]].concat());
+        assert_eq!(
+            (is_ok, output.contains("no server is in")),
+            (true, is_warned),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn a_delete_through_a_lease_route_reports_its_item_while_a_server_is_down() {
+    let mut nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
+    let servers = nodes.each_ref().map(|node| node.addr().to_string());
+    let config = json!({
+        "pools": {"main": {"servers": servers, "copies": 2}},
+        "route": {"type": "LeaseRoute", "target": "PoolRoute|main"},
+    });
+    let state = TempDir::new().expect("a scratch folder");
+    let (config, state) = (config.to_string(), state.path().display().to_string());
+    let patient = ["--replica-read-lease", "0ms", "--server-timeout", "30s"];
+    let router = Process::start(
+        Program::Router,
+        &[&["-c", &config, "--state", &state][..], &patient].concat(),
+    );
+    let mut client = Client::connect(router.addr());
+    (0..20).for_each(|number| client.set(&format!("k{number}"), "x"));
+    nodes[0].kill();
+    for number in 0..20 {
+        assert_eq!(client.ask(&format!("delete k{number}")), "DELETED");
+    }
 }

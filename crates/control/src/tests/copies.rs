@@ -62,3 +62,16 @@ fn a_full_server_stays_until_another_one_has_its_items() {
         ("steady: b c", (2, 2))
     );
 }
+
+#[test]
+fn copies_are_not_lowered_while_a_server_is_down() {
+    let mut cluster = with_two_copies("a b");
+    cluster.silent.insert("b".to_owned());
+    cluster.run(2);
+    cluster.want(0, "a b", |want| want.spread = Some(Spread::default()));
+    cluster.run(3600);
+    assert!(cluster.waits_for("only full copy", false), "{:?}", cluster.story);
+    cluster.silent.clear();
+    cluster.run(10);
+    assert_eq!(cluster.ring(), "steady: a b");
+}

@@ -13,6 +13,7 @@ use super::check::{Checker, HANDLE};
 use super::pool_settings::{Domain, PoolSettings};
 use super::read;
 use super::read_servers::{Listing, PoolDefaults, Servers};
+use crate::args::OwnZone;
 use crate::route::pool::amounts::Timeout;
 use crate::route::pool::checked::Pool;
 use crate::route::pool::hash::settings::weights;
@@ -215,6 +216,16 @@ impl<'v> Checker<'v> {
                 true => keep_prefix::blueprint(route),
                 false => route,
             });
+        }
+        if let Some(OwnZone::Named(own)) = &self.defaults.zone
+            && !found.vary
+            && (copies > 1 || zones.iter().any(Option::is_some))
+            && !zones.iter().flatten().any(|zone| zone == own)
+        {
+            let why = format!(
+                "no server is in the router's zone {own:?}, so gets leave it: check --zone and @ZONE"
+            );
+            self.add_warning("servers", why);
         }
         Ok(Pool {
             name: name.to_owned(),

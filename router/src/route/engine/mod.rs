@@ -60,6 +60,11 @@ pub(crate) trait Route {
         0
     }
 
+    /// Whether this handle's writes already treat the placeholder of a copy as a missing item.
+    fn sees_past_claims(&self) -> bool {
+        false
+    }
+
     /// Describes in one line of an explanation what this handle does with the request. With `None`, no line
     /// is added and the children are not followed.
     fn about(&self, request: &RequestRef<'_>, into: &mut Explanation) -> Option<Cow<'static, str>>;

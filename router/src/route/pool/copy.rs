@@ -287,6 +287,8 @@ impl Route for PastClaims {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
             Op::Get | Op::Gets | Op::Set | Op::Cas => Step::Forward(&self.target),
+            // A look beside the delete could find the claims of that very delete.
+            Op::Delete if self.target.sees_past_claims() => Step::Forward(&self.target),
             // `add`, `incr` and `decr` fail without side effects if the key holds a claim (placeholder item).
             // So send them first, and look for a claim only if they fail.
             Op::Add | Op::Incr | Op::Decr => match cx.last {

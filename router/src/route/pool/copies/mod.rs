@@ -201,6 +201,10 @@ impl Route for CopiesRoute {
         }
     }
 
+    fn sees_past_claims(&self) -> bool {
+        true
+    }
+
     fn after_attempt(&self, server: &ServerBacklog) -> u64 {
         read::after_attempt(&self.owners, server)
     }

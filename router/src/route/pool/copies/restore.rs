@@ -25,9 +25,10 @@ async fn copy(to: &Member, sources: &[&Member], request: &Rc<OwnedRequest>, cx: 
         Some(_) => return false,
         None => return true,
     };
-    let mut value = None;
+    let (mut value, mut is_worth_a_retry) = (None, false);
     // Check for pending deletes only after the claim. A write that missed a source before it has recorded one by now.
     for source in sources.iter().filter(|source| source.place != to.place) {
+        is_worth_a_retry |= reads_are_paused(to, request);
         if value.is_none()
             && source.may_read(&request.key)
             && let Ok(found) = fetch(&source.handle, request, cx).await
@@ -39,7 +40,13 @@ async fn copy(to: &Member, sources: &[&Member], request: &Rc<OwnedRequest>, cx: 
     if let Some(end) = claim.end(request, value.as_ref(), cx) {
         to.ask(&Rc::new(end), cx).await;
     }
-    value.is_some()
+    value.is_some() || is_worth_a_retry
+}
+
+/// Whether the router's read lease may have lapsed, which shows in a `leader` that was readable a moment ago. Other
+/// owners are then unreadable too, although their copies are good.
+fn reads_are_paused(leader: &Member, request: &OwnedRequest) -> bool {
+    !leader.may_read(&request.key)
 }
 
 /// Whether any of `members` has an item that can be copied.
@@ -75,7 +82,9 @@ pub(super) async fn find<'m>(
         }
         // The leader is always asked again. Meanwhile, another write may have copied the item there and claimed it
         // everywhere else.
-        if !is_held_by(&holders[1..], request, cx).await {
+        if reads_are_paused(holders[0], request) {
+            cx.sleep(COPY_LOOK).await;
+        } else if !is_held_by(&holders[1..], request, cx).await {
             is_nowhere = true;
         } else if found == Found::Nothing {
             is_nowhere = !copy(holders[0], holders, request, cx).await;
