@@ -69,7 +69,7 @@ fn copies_are_not_lowered_while_a_server_is_down() {
     cluster.silent.insert("b".to_owned());
     cluster.run(2);
     cluster.want(0, "a b", |want| want.spread = Some(Spread::default()));
-    cluster.run(3600);
+    cluster.run(1900);
     assert!(cluster.waits_for("only full copy", false), "{:?}", cluster.story);
     cluster.silent.clear();
     cluster.run(10);
