@@ -114,7 +114,8 @@ impl ReadLease {
         self.seen.len() / 2 + 1
     }
 
-    /// Until when `replica` may be read. `None` while too few servers have been polled for stale flags.
+    /// Until when this router may read from the server `replica`. `None` while too few servers have said whether it
+    /// has missed deletes. The previous deadline then still applies.
     pub(crate) fn readable(&self, replica: usize) -> Option<LeaseEnd> {
         let mut asked = Vec::with_capacity(self.seen.len());
         let mut unknown = false;

@@ -115,6 +115,11 @@ impl Cluster {
         if self.spec.copies > 1 && self.spec.zones > 1 {
             args.extend(["--zone", zone_name(0)].map(str::to_owned));
         }
+        if self.spec.copies > 1 && !spec.args.iter().any(|arg| arg.starts_with("--state")) {
+            // Without it, every delete fails while one copy is down.
+            let state = self.logs.join(format!("{name}.state"));
+            args.extend(["--state".to_owned(), state.display().to_string()]);
+        }
         if !spec.warm {
             args.extend(["--warm-for", "0s"].map(str::to_owned));
         }

@@ -64,6 +64,7 @@ where
         is_bulky: false,
         doing: AfterFlush::Reading,
         turn_requests: 0,
+        last_turns: LAST_TURNS,
         fetches: node.flash.as_ref().map(|_flash| Box::default()),
     }
 }
@@ -83,6 +84,9 @@ const REST_COPY_BYTES: usize = 4 << 10;
 const WRITE_KEEP_BYTES: usize = 512 << 10;
 /// Limit on how far an input buffer grows ahead of the received data, whatever length the client declared.
 const READ_AHEAD_BYTES: usize = 1 << 20;
+/// How often a connection yields before it closes at a stop. It exceeds tokio's `event_interval`, so requests that
+/// have arrived are noticed.
+const LAST_TURNS: u8 = 200;
 
 /// The future that serves one client connection. It is written by hand, so that all work between two waits
 /// runs in one call with buffers borrowed from the thread. A waiting connection needs only the memory of
@@ -109,6 +113,8 @@ pub(crate) struct Connection<'n, S: Socket> {
     doing: AfterFlush,
     /// Number of requests served since the connection last waited or yielded.
     turn_requests: usize,
+    /// How often the connection may still yield for more input while the node stops.
+    last_turns: u8,
     /// Pending flash reads, if the node has a flash tier.
     fetches: Option<Box<Fetches>>,
 }
@@ -135,6 +141,8 @@ enum AfterFlush {
     Fetching,
     /// Send the next piece of the streaming reply.
     Feeding,
+    /// The node stops: read what has arrived, and close if there is nothing.
+    Draining,
     /// Close the connection for the given reason.
     Closing(CloseCause),
 }
@@ -301,12 +309,22 @@ impl<S: Socket> Connection<'_, S> {
                         return Poll::Ready(Ok(ConnectionEnd::Closed));
                     }
                 }
+                AfterFlush::Draining => match self.read(task, scratch)? {
+                    Poll::Ready(0) => return Poll::Ready(Ok(ConnectionEnd::Closed)),
+                    Poll::Ready(_) => {}
+                    Poll::Pending if self.last_turns == 0 => {
+                        self.doing = AfterFlush::Closing(CloseCause::Asked);
+                        continue;
+                    }
+                    Poll::Pending => {
+                        self.last_turns -= 1;
+                        return self.yield_turn(task);
+                    }
+                },
                 AfterFlush::Serving if self.turn_requests >= self.node.config.requests_per_turn => {
                     // Yield, so that a client that never stops sending cannot starve other connections.
                     self.counters.conn_yields.add(1);
-                    self.turn_requests = 0;
-                    task.waker().wake_by_ref();
-                    return Poll::Pending;
+                    return self.yield_turn(task);
                 }
                 AfterFlush::Serving => {}
                 AfterFlush::Fetching => {
@@ -331,6 +349,14 @@ impl<S: Socket> Connection<'_, S> {
             self.execute(scratch);
             self.send(task, scratch)?;
         }
+    }
+
+    /// Lets other connections run first. The client must not count as idle meanwhile, or a stop would close it.
+    fn yield_turn<T>(&mut self, task: &task::Context<'_>) -> Poll<T> {
+        self.turn_requests = 0;
+        self.client.set_state(State::Reading);
+        task.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Executes the requests in the input, and decides on the next step.
@@ -360,10 +386,10 @@ impl<S: Socket> Connection<'_, S> {
         };
         scratch.keep_rest(additional);
         if self.doing == AfterFlush::Reading {
-            if scratch.kept.rest.is_empty() && self.node.is_draining() {
-                self.doing = AfterFlush::Closing(CloseCause::Asked);
-            } else if self.turn_requests >= self.node.config.requests_per_turn {
+            if self.turn_requests >= self.node.config.requests_per_turn {
                 self.doing = AfterFlush::Serving;
+            } else if scratch.kept.rest.is_empty() && self.node.is_draining() {
+                self.doing = AfterFlush::Draining;
             }
         }
     }

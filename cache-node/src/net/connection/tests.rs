@@ -262,6 +262,19 @@ async fn a_draining_node_lets_clients_go_once_they_are_answered() {
 }
 
 #[tokio::test]
+async fn a_draining_node_reads_the_requests_that_arrived_during_a_long_pipeline() {
+    let mut served = connect(1 << 16, |config| config.requests_per_turn = 1);
+    served.pipe.write_all(&b"mn\r\n".repeat(1000)).await.unwrap();
+    served.expect(b"MN\r\n").await;
+    served.pipe.write_all(b"delete k\r\n").await.unwrap();
+    assert_ne!(served.client.state(), State::Idle);
+    served.node.draining.store(true, Ordering::Relaxed);
+    let mut told = Vec::new();
+    served.pipe.read_to_end(&mut told).await.unwrap();
+    assert!(told.ends_with(b"MN\r\nNOT_FOUND\r\n"), "{} bytes", told.len());
+}
+
+#[tokio::test]
 async fn bytes_are_counted_both_ways() {
     let mut served = connect(1 << 16, |_| {});
     served.pipe.write_all(b"version\r\n").await.unwrap();
