@@ -108,7 +108,8 @@ fn a_server_that_cannot_take_copies_does_not_count_as_full() {
         let node = Process::start(Program::CacheNode, &["-t", "1"]);
         let servers = format!("{},{}", node.addr(), restricted.addr());
         let router = Process::start(Program::Router, &["-t", "1", "--replicated", &servers]);
-        crate::operator_mistakes::says(&router, r#""wanted":2,"full":1,"filling":[]"#);
+        let only_the_node = format!(r#""full":0,"filling":["{}"]"#, node.addr());
+        crate::operator_mistakes::says(&router, &only_the_node);
     });
 }
 
