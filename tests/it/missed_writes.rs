@@ -229,6 +229,10 @@ fn no_router_reads_a_key_that_another_router_deleted() {
     change(writes, "second");
     servers[0].freeze();
     change(writes, "third");
+    // A failed set is answered before the other router knows of it. A delete waits for that.
+    for index in 0..60 {
+        writes.ask(&format!("delete last-{index}"));
+    }
     writer.kill();
     servers[0].signal(Signal::CONT);
     eventually(PATIENCE, "the server is emptied and read again", || {

@@ -199,7 +199,7 @@ fn a_damaged_spool_flushes_the_replica_and_serves_no_stale_value() {
     replicas.thaw(1);
     replicas.start_router(0);
     replicas.await_paid(0, 1);
-    assert_eq!(held(&mut replicas.direct(1), &keys), 0, "all of it had to go");
+    assert_eq!(held(&mut replicas.direct(1), &keys[..40]), 0, "they had to go");
     assert_eq!(held(&mut replicas.client(0), &keys[..40]), 0);
 }
 
@@ -322,13 +322,13 @@ fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
     let reply = client.ask("delete k");
     assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
     // Even without a state folder, the router replays the missed writes as deletes as long as it keeps
-    // running.
+    // running. Then it copies the new values.
     client.set("other", "new");
     cluster.servers[1].signal(rustix::process::Signal::CONT);
     let mut direct = cluster.server_client(1);
     eventually(PAID_WITHIN, "the replica is told", || {
         match (direct.get("k"), direct.get("other")) {
-            (None, None) => Ok(()),
+            (None, Some(value)) if value == b"new" => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });

@@ -20,7 +20,11 @@ pub struct Client {
     /// The receive buffer. `received[at..]` has not been consumed yet.
     received: Vec<u8>,
     at: usize,
+    hides_claims: bool,
 }
+
+/// The client flags of a claim: the empty item that a router leaves on a server while it writes or copies a key.
+const CLAIM_FLAGS: &str = "1213355080";
 
 impl Client {
     #[track_caller]
@@ -28,6 +32,15 @@ impl Client {
         match Self::try_connect(addr, REPLY_DEADLINE) {
             Ok(client) => client,
             Err(error) => panic!("connect to {addr}: {error}"),
+        }
+    }
+
+    /// Connects to a server behind a router. Gets then miss the claims of copies that run in the background.
+    #[track_caller]
+    pub fn behind_router(addr: SocketAddr) -> Self {
+        Self {
+            hides_claims: true,
+            ..Self::connect(addr)
         }
     }
 
@@ -40,6 +53,7 @@ impl Client {
             stream,
             received: Vec::new(),
             at: 0,
+            hides_claims: false,
         })
     }
 
@@ -235,7 +249,8 @@ impl Client {
             };
             let mut fields = fields.split(' ');
             let answered = fields.next().unwrap_or_default();
-            let length = fields.nth(1).and_then(|length| length.parse::<usize>().ok());
+            let is_hidden = fields.next() == Some(CLAIM_FLAGS) && self.hides_claims;
+            let length = fields.next().and_then(|length| length.parse::<usize>().ok());
             let Some(length) = length else {
                 return Err(io::Error::other(format!("header {text:?}")));
             };
@@ -244,7 +259,7 @@ impl Client {
                 return Err(io::Error::other(format!("asked for {keys:?}, got {text:?}")));
             };
             values.resize(place, None);
-            values.push(Some(self.try_read_data(length)?));
+            values.push(Some(self.try_read_data(length)?).filter(|_| !is_hidden));
         }
     }
 

@@ -84,7 +84,7 @@ impl Cluster {
     /// Connects directly to one server, bypassing the router.
     #[track_caller]
     pub fn server_client(&self, index: usize) -> Client {
-        Client::connect(self.servers.get(index).expect("a server with this index").addr())
+        Client::behind_router(self.servers.get(index).expect("a server with this index").addr())
     }
 
     /// Flushes every server directly, bypassing the router.

@@ -111,7 +111,7 @@ impl Replicas {
     /// Connects directly to one replica, bypassing the routers and fault proxies.
     #[track_caller]
     pub fn direct(&self, replica: usize) -> Client {
-        Client::connect(self.addrs[replica])
+        Client::behind_router(self.addrs[replica])
     }
 
     pub fn freeze(&self, replica: usize) {
