@@ -1,5 +1,5 @@
-//! Stale flags, by which routers that share a replicated pool tell each other which replicas have pending
-//! deletes. This module does no I/O.
+//! Routers that share a pool with copies set a *stale flag* for each server that has pending deletes, so that
+//! the other routers stop reading it. This module does no I/O.
 //!
 //! Each server of the pool holds one item, [`KEY`], with a line per router and stale replica:
 //! `ROUTER SERVER`. A router changes only its own lines, by compare-and-swap or under a lock, so no other

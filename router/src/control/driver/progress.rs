@@ -71,8 +71,8 @@ impl Driver {
             self.wanted_names.clear();
             self.want_names();
         }
-        // Tell the operator that a change of servers is delayed only if this router has no cluster. In a
-        // cluster, the reported delays may belong to an earlier admin request.
+        // Only a router without a coordinator reports a change of servers as delayed. With a coordinator, the
+        // delays may belong to an earlier admin request.
         let is_delayed = self.is_alone() && !progress.delays.is_empty();
         self.shared.change.progress.send_replace(progress);
         for waiter in std::mem::take(&mut self.waiters) {
