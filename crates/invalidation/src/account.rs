@@ -192,6 +192,12 @@ impl Account {
         self.backlog.is_empty() && self.wide.is_empty()
     }
 
+    /// Whether routers of older releases must stop reading the server, which they can only do as a whole. They
+    /// never waited for the timed-out writes of a process that has ended, and that wait can take minutes.
+    pub(crate) fn concerns_old_routers(&self) -> bool {
+        !self.is_clean() || self.doubts.values().any(|doubt| doubt.place.is_some())
+    }
+
     pub(crate) fn late_keys(&self) -> usize {
         self.doubts.values().map(|doubt| doubt.writes.keys.len()).sum()
     }
@@ -213,7 +219,7 @@ impl Account {
         let Some(known) = known else {
             return self.flagged.as_ref().is_none_or(|flagged| flagged.is_announced);
         };
-        !self.lacks_mark
+        !(self.lacks_mark && self.concerns_old_routers())
             && (self.backlog.is_settled(sequence) || self.outgoing.is_known(sequence, known))
             && self
                 .told_in(id)

@@ -79,7 +79,8 @@ impl Announcer {
         self.cluster.exchange.borrow_mut().is_leaving = true;
         let (statement, records) = (self.cluster.statement(), self.read().await?);
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
-        swaps.extend(self.own_marks(&records, &statement));
+        let marked = self.count_marks(&records, &statement, &mut self.cluster.ledger.books.lock());
+        swaps.extend(self.own_marks(&records, &marked));
         let process = &self.cluster.membership.process;
         swaps.extend(
             records
@@ -228,10 +229,10 @@ impl Announcer {
             removals.extend(self.bury_marks(records, &mut books, |process| exchange.has_notices_of(process)));
         }
         let statement = exchange.compose(&mut books, now);
-        self.count_marks(records, &statement, &mut books);
+        let marked = self.count_marks(records, &statement, &mut books);
         drop(books);
         swaps.extend(self.own_statement(records, &statement));
-        swaps.extend(self.own_marks(records, &statement));
+        swaps.extend(self.own_marks(records, &marked));
         swaps.extend(removals);
         swaps
     }
@@ -254,47 +255,38 @@ impl Announcer {
         }
     }
 
-    /// Writes and removes the marks that stop routers of older releases from reading a server. Such a router
-    /// can join at any time, so a fully blocked server always has a mark.
-    fn own_marks(&self, records: &Records, statement: &Statement) -> Vec<Swap> {
-        let has_old_routers = self
-            .cluster
-            .ledger
-            .books
-            .lock()
-            .standing
-            .as_ref()
-            .is_some_and(|standing| standing.has_old_routers);
+    /// Writes the marks that stop routers of older releases from reading the servers in `wanted`, and removes
+    /// this router's other marks.
+    fn own_marks(&self, records: &Records, wanted: &BTreeSet<String>) -> Vec<Swap> {
         let mark = Mark {
             by: self.cluster.membership.process.clone(),
             notice: true,
         };
         let name = |server: &str| format!("{}/{server}", self.marker());
-        let wanted = statement
-            .notices
+        let set = wanted
             .iter()
-            .filter(|(_, notice)| has_old_routers || notice.whole);
-        let set = wanted.filter_map(|(server, _)| match records.marks.get(&name(server)) {
-            Some((_, found)) if *found == mark => None,
-            found => Some(self.change(
-                "pending",
-                &name(server),
-                found.map_or(0, |(revision, _)| *revision),
-                &mark,
-            )),
-        });
-        let done = records.marks().filter(|(router, server, ..)| {
-            *router == self.marker() && !statement.notices.contains_key(*server)
-        });
+            .filter_map(|server| match records.marks.get(&name(server)) {
+                Some((_, found)) if *found == mark => None,
+                found => Some(self.change(
+                    "pending",
+                    &name(server),
+                    found.map_or(0, |(revision, _)| *revision),
+                    &mark,
+                )),
+            });
+        let done = records
+            .marks()
+            .filter(|(router, server, ..)| *router == self.marker() && !wanted.contains(*server));
         set.chain(done.map(|(_, server, revision, _)| self.removal("pending", &name(server), revision)))
             .collect()
     }
 
-    /// Finds out, for each server, whether the routers of older releases have seen this router's mark and
-    /// stopped reading the server.
-    fn count_marks(&self, records: &Records, statement: &Statement, books: &mut Books) {
+    /// Returns the servers that need this router's mark. Also finds out whether the routers of older releases
+    /// have seen each mark.
+    fn count_marks(&self, records: &Records, statement: &Statement, books: &mut Books) -> BTreeSet<String> {
+        let mut wanted = BTreeSet::new();
         let Some(standing) = &mut books.standing else {
-            return;
+            return wanted;
         };
         let heard = records.heard_by_old_routers(|process| self.cluster.is_own(process));
         if records.has_all_readers {
@@ -305,10 +297,16 @@ impl Announcer {
             let is_obeyed = mark.is_some_and(|(revision, mark)| {
                 Some(*revision) <= heard && mark.by == self.cluster.membership.process
             });
-            account.lacks_mark =
-                standing.has_old_routers && !(is_obeyed && statement.notices.contains_key(&account.name));
+            // An older router can join at any time, so a closed server always has a mark. A mark that exists is
+            // rewritten: if this router left it before its upgrade, it closes the server for new routers too.
+            let is_wanted = statement.notices.get(&account.name).is_some_and(|notice| {
+                notice.whole || account.concerns_old_routers() && (standing.has_old_routers || mark.is_some())
+            });
+            account.lacks_mark = standing.has_old_routers && !(is_obeyed && is_wanted);
+            wanted.extend(is_wanted.then(|| account.name.clone()));
         }
         books.release();
+        wanted
     }
 
     /// Blocks reads from the servers for which routers of older releases have pending deletes.

@@ -6,6 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordination::own::Own;
+use coordination::records::OnPartition;
+use coordination::store::{Store, Swap};
 use host::disk::Disk;
 use servers::server::Server;
 use servers::tls::Tls;
@@ -14,18 +17,22 @@ use tokio::runtime::{Builder, LocalOptions};
 
 use crate::record::Record;
 use crate::{
-    BacklogConfig, Ledger, LedgerConfig, OwnKeys, Pattern, Recipients, ReplicatedPool, Scope, SpoolError,
-    SyncPolicy,
+    BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys, Pattern, Recipients, ReplicatedPool,
+    Scope, SpoolError, SyncPolicy,
 };
 
 fn try_open(folder: &Path) -> Result<Arc<Ledger>, SpoolError> {
+    open_with(folder, None)
+}
+
+fn open_with(folder: &Path, marks: Option<Marks>) -> Result<Arc<Ledger>, SpoolError> {
     Ledger::open(LedgerConfig {
         limits: BacklogConfig {
             limit_bytes: 1 << 20,
             replay_rate: 1,
             quiet_period: Duration::ZERO,
             lease: None,
-            marks: None,
+            marks,
         },
         own_keys: OwnKeys::default(),
         tls: Tls::default(),
@@ -223,5 +230,43 @@ fn stored_doubts_open_whole() {
             );
         }
         close(ledger);
+    }
+}
+
+#[test]
+fn late_writes_of_an_earlier_process_close_no_server() {
+    for has_old_router in [false, true] {
+        let folder = stored("doubts-1");
+        let ledger = open_with(folder.path(), Some(Marks::Durable)).expect("a usable folder");
+        let store = Arc::new(Own::open(None));
+        let own_mark = format!("pending/{}/127.0.0.1:26001", ledger.router_id);
+        let mut records = vec![(own_mark, r#"{"by": "this router before its upgrade"}"#)];
+        records.extend(has_old_router.then(|| ("reader/old".to_owned(), r#"{"heard": 0}"#)));
+        let membership = Membership {
+            store: Arc::clone(&store) as Arc<dyn Store>,
+            prefix: String::new(),
+            process: "new".to_owned(),
+            on_partition: OnPartition::Serve,
+            lost_router_after: Duration::ZERO,
+        };
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build_local(LocalOptions::default());
+        runtime.expect("a runtime").block_on(async {
+            for (key, value) in records {
+                let swap = Swap {
+                    key,
+                    expected: 0,
+                    value: Some(value.to_owned()),
+                    session: None,
+                };
+                store.swap(swap).await.expect("it is in memory");
+            }
+            let (_sender, ended) = tokio::sync::watch::channel(true);
+            ledger.run(Some(membership), ended).await;
+            let read = async |kind| store.read(kind).await.expect("it is in memory").records;
+            assert_eq!(read("pending/").await, [], "old router: {has_old_router}");
+            assert!(read("notice/new").await[0].value.contains("user:7"));
+        });
     }
 }
