@@ -146,7 +146,11 @@ fn sight(books: &mut Books, number: usize, seen: &Sighting, asked_at: Instant) -
         ));
     }
     let identity = seen.identity.clone();
-    let before = account.contents.replace(Contents { identity, seen_unix });
+    let before = account.contents.replace(Contents {
+        identity,
+        seen_unix,
+        was_left_to_others: false,
+    });
     if is_new {
         account.replaced_at = Some(clock::now());
         if before.is_some_and(|before| !before.are_continued_by(seen, seen_unix))

@@ -103,6 +103,9 @@ pub(crate) struct Contents {
     pub identity: Identity,
     /// When the router last saw this identity, in Unix seconds by the router's clock.
     pub seen_unix: u64,
+    /// Whether this router was stopped since, while other routers of its cluster may have used the server.
+    #[serde(skip)]
+    pub was_left_to_others: bool,
 }
 
 impl Contents {
@@ -121,6 +124,8 @@ impl Contents {
                     ..
                 },
             ) if id == same => now > generation,
+            // Any other change can be the result of several restarts, which the other routers have checked.
+            _ if self.was_left_to_others => true,
             (Identity::Memcached { started, .. }, Identity::Memcached { started: now, .. }) => {
                 started.abs_diff(*now) <= START_ERROR_SECONDS || began_empty_since
             }
@@ -190,6 +195,7 @@ mod tests {
             let contents = Contents {
                 identity: before.clone(),
                 seen_unix: 1000,
+                was_left_to_others: false,
             };
             let seen = Sighting {
                 identity,
@@ -197,6 +203,16 @@ mod tests {
                 uptime_seconds,
             };
             assert_eq!(contents.are_continued_by(&seen, 1100), is_trusted, "{what}");
+            let was_left_to_others = true;
+            let saved = Contents {
+                was_left_to_others,
+                ..contents
+            };
+            assert_eq!(
+                saved.are_continued_by(&seen, 1100),
+                !what.contains("snapshot"),
+                "{what}"
+            );
         }
     }
 

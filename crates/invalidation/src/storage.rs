@@ -134,9 +134,7 @@ fn saved_doubts(books: &Books) -> SavedDoubts {
             Wide::NotOwned(_) => None,
         });
         let saved = SavedServer {
-            // A router in a cluster does not save the server's identity, because the other routers track server
-            // restarts while it is down.
-            contents: account.contents.clone().filter(|_| books.standing.is_none()),
+            contents: account.contents.clone(),
             late: late.collect(),
             matching: matching.collect(),
         };
@@ -328,7 +326,10 @@ fn restore_doubts(books: &mut Books, saved: SavedDoubts) {
     let (now, now_unix) = (clock::now(), clock::unix().as_secs());
     for (server, saved) in saved.servers {
         let number = books.number(&Address::written(&server));
-        let contents = saved.contents.filter(|_| books.standing.is_none());
+        let contents = saved.contents.map(|contents| Contents {
+            was_left_to_others: books.standing.is_some(),
+            ..contents
+        });
         books.accounts[number].kind = contents.as_ref().map(|contents| contents.identity.kind());
         books.accounts[number].contents = contents;
         for SavedDoubt {

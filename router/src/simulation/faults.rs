@@ -142,8 +142,7 @@ impl Faults {
 
     /// Excuses outdated reads if a router restarted around or after a server's rollback to an older snapshot.
     ///
-    /// A router with a coordinator does not save which server contents it has seen, so it cannot detect the
-    /// rollback.
+    /// A router with a coordinator may have missed the contents that came between.
     fn note_unseen_snapshot(&self) {
         let cluster = &self.world.cluster;
         if let (Some(started), Some(ended)) = (self.router_started.get(), self.snapshot_ended.get())

@@ -13,8 +13,8 @@ pub(super) enum Situation {
     StateLost,
     /// Two routers reached neither the coordinator nor a common server.
     NoCommonChannel,
-    /// A server restarted from an older snapshot. A router with a coordinator restarted too, and so forgot
-    /// that the server had newer contents.
+    /// A server restarted from an older snapshot. A router with a coordinator restarted too, and may have
+    /// missed that the server had newer contents.
     SnapshotUnseen,
     /// The value came from the near cache of a router other than the one that took the newer write, within
     /// the near cache's TTL.
