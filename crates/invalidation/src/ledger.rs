@@ -418,7 +418,8 @@ impl Ledger {
         Saved(told)
     }
 
-    fn patience(&self) -> Duration {
+    /// How long a request waits until its pending deletes are saved and known to the other routers.
+    pub fn patience(&self) -> Duration {
         WAIT_MAX + self.limits.lease.unwrap_or_default()
     }
 

@@ -411,7 +411,10 @@ impl TaskContext {
 
     /// Sleeps for `span`. The worker's timers have millisecond resolution.
     pub(crate) fn sleep(&self, span: Duration) -> Sleep {
-        let at = self.now().after(span);
+        self.sleep_until(self.now().after(span))
+    }
+
+    pub(crate) fn sleep_until(&self, at: Micros) -> Sleep {
         self.worker
             .timers
             .borrow_mut()

@@ -1,11 +1,15 @@
 //! One server of a pool with copies, and what it holds under a key.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use discovery::round_trips::RoundTrip;
+use futures_util::future::{Either, select};
 use invalidation::{Ledger, ServerBacklog};
+use servers::clock::Micros;
 use servers::server::FailureReply;
 
 use crate::route::engine::task::{Subrequest, join_all};
@@ -17,6 +21,9 @@ use crate::wire::request::OwnedRequest;
 /// An item with at most this many seconds left is not copied. Servers count seconds in different steps, so copies
 /// back and forth could keep it alive for ever.
 pub(crate) const LAST_SECONDS: u64 = 1;
+
+/// How long a request still waits for a pending delete to be recorded, when its earlier ones have used up its time.
+const LAST_WAIT: Duration = Duration::from_millis(200);
 
 pub(super) struct Member {
     /// The position among the members of the route.
@@ -110,6 +117,8 @@ pub(super) struct Missed<'m> {
     pub failure: Option<Reply>,
     /// Why a pending delete could not be saved, or the other routers could not be notified.
     pub unrecorded: Option<Reply>,
+    /// Until when the request waits for its pending deletes, in all its steps together.
+    deadline: Option<Micros>,
 }
 
 impl<'m> Missed<'m> {
@@ -124,12 +133,33 @@ impl<'m> Missed<'m> {
         if self.waiting.is_empty() {
             return;
         }
-        let members = self.waiting.drain(..);
-        let pending = members.map(|member| cx.enqueue(&member.account, &request.key));
-        let pending = pending.collect();
-        if self.unrecorded.is_none() {
-            self.unrecorded = join_all(pending).await.into_iter().find(Reply::failed);
+        let members = std::mem::take(&mut self.waiting);
+        self.enqueue(&members, request, cx).await;
+        // One server may have deleted the key before all routers knew of the others. It could then have got a
+        // copy from one of them.
+        if members.len() > 1 && members.iter().any(|member| member.may_read(&request.key)) {
+            self.enqueue(&members, request, cx).await;
         }
+    }
+
+    async fn enqueue(&mut self, members: &[&Member], request: &OwnedRequest, cx: &TaskContext) {
+        let pending = members
+            .iter()
+            .map(|member| cx.enqueue(&member.account, &request.key));
+        let pending = pending.collect();
+        if self.unrecorded.is_some() {
+            return;
+        }
+        let (now, patience) = (cx.now(), members[0].ledger.patience());
+        let deadline = *self.deadline.get_or_insert(now.after(patience));
+        let late = cx.sleep_until(deadline.max(now.after(LAST_WAIT)));
+        self.unrecorded = match select(pin!(join_all(pending)), late).await {
+            Either::Left((replies, _)) => replies.into_iter().find(Reply::failed),
+            Either::Right(_) => Some(Reply::Failed {
+                error: UpstreamError::NotSpooled,
+                gets: members[0].get_errors,
+            }),
+        };
     }
 
     /// Like [`Missed::record`], before the leader is written. The next call records the same servers again, because

@@ -29,6 +29,7 @@ mod restore;
 mod delete;
 mod read;
 mod touch;
+
 mod write;
 
 #[cfg(test)]

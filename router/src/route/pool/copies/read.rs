@@ -103,7 +103,9 @@ pub(super) fn after_attempt(owners: &Owners, server: &ServerBacklog) -> u64 {
 pub(super) fn may_go_anywhere(request: &RequestRef<'_>) -> bool {
     let is_plain = |single: KeyRequest<'_>| match single {
         KeyRequest::MetaGet(get) => {
-            get.vivify.is_none() && get.recache.is_none() && get.cas_compare.is_none()
+            // Each server keeps its own record of when an item was fetched.
+            let asks_for_history = get.flags.has(b'h') || get.flags.has(b'l');
+            get.vivify.is_none() && get.recache.is_none() && get.cas_compare.is_none() && !asks_for_history
         }
         _ => false,
     };

@@ -86,8 +86,8 @@ fn a_server_that_misses_a_set_gets_a_pending_delete() {
         (
             "set k 0 0 1~x~",
             [&["timeout"], &["timeout"], &["timeout"]],
-            "f: claim | g: claim | f is owed k | g is owed k | l: set k 0 0 1~x~ | f is owed k | g is owed k \
-             | l is owed k | => timeout",
+            "f: claim | g: claim | f is owed k | g is owed k | f is owed k | g is owed k | l: set k 0 0 1~x~ \
+             | f is owed k | g is owed k | l is owed k | f is owed k | g is owed k | l is owed k | => timeout",
         ),
     ]);
 }
@@ -119,8 +119,8 @@ fn a_delete_claims_every_owner_before_it_releases_one() {
         (
             "delete k~",
             [&["timeout"], &["EN~", "HD c8~", "HD~"], &["timeout"]],
-            "l: look | f: look | g: look | l: claim | f: claim | g: claim | l is owed k | g is owed k | f: md k C8~ \
-             | => NOT_FOUND~",
+            "l: look | f: look | g: look | l: claim | f: claim | g: claim | l is owed k | g is owed k \
+             | l is owed k | g is owed k | f: md k C8~ | => NOT_FOUND~",
         ),
         (
             "md k C77~",
@@ -128,6 +128,19 @@ fn a_delete_claims_every_owner_before_it_releases_one() {
             "l: look | l: md k C77~ | => EX~",
         ),
     ]);
+}
+
+#[test]
+fn an_invalidation_of_a_missing_item_reaches_an_owner_that_does_not_answer() {
+    let missing: &[&str] = &["EN~", "EN~", "EN~", "HD c7~", "HD~"];
+    for (line, reply) in [
+        ("md k I~", "NF~"),
+        ("touch k -1~", "NOT_FOUND~"),
+        ("gat -1 k~", "END~"),
+    ] {
+        let story = play(line, [missing, &missing[1..], &["timeout"]]);
+        assert!(story.contains("g is owed k") && story.ends_with(reply), "{story}");
+    }
 }
 
 #[test]
@@ -250,6 +263,16 @@ fn a_get_goes_on_after_a_failure_or_a_miss_and_repairs_the_miss() {
             "l: get k~ | f: get k~ | g: get k~ | => END~",
         ),
     ]);
+}
+
+#[test]
+fn a_read_whose_reply_depends_on_the_server_always_goes_to_the_leader() {
+    let tree = tree(r#"{"type": "ReplicatedPoolRoute", "pool": "R", "read_others": 1}"#);
+    let leader = tree.goes("gets k~");
+    assert_ne!(tree.goes("mg k f v~"), leader);
+    for flag in ["c", "h", "l", "R30"] {
+        assert_eq!(tree.goes(&format!("mg k f {flag}~")), leader, "{flag}");
+    }
 }
 
 #[test]

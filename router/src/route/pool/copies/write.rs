@@ -16,10 +16,12 @@ use std::rc::Rc;
 use protocol::Exptime;
 
 use super::claims::{self, Claimed};
+use super::delete::delete;
 use super::member::{Found, Member, Missed, is_done, may_have_done};
 use super::owners::{Owners, Team};
 use super::restore::{Repairs, find};
 use crate::route::engine::TaskContext;
+use crate::route::engine::task::unix;
 use crate::route::pool::copy::fetch;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, Value};
@@ -39,6 +41,9 @@ pub(super) async fn write(
     let (mut missed, mut found) = (Missed::default(), Found::Unknown);
     if request.op != Op::Set {
         found = match Box::pin(find(&mut holders, &mut missed, request, cx)).await {
+            Ok(found) if found.is_absent() && is_invalidation(request) => {
+                return Box::pin(invalidate_missing(owners, repairs, request, cx)).await;
+            }
             Ok(found) if is_refused(request, found) => return refusal(holders[0], request, cx).await,
             Ok(found) => found,
             Err(failure) => return failure,
@@ -93,6 +98,35 @@ pub(super) async fn write(
     repairs.begin(&disturbed, request, cx);
     missed.record(request, cx).await;
     missed.answer(answer, owners.ledger())
+}
+
+/// Whether the client relies on the old value being gone, also if the reply is "not found".
+fn is_invalidation(request: &OwnedRequest) -> bool {
+    request.op == Op::Delete && !request.has_condition() || request.expires_at_once(unix())
+}
+
+/// Answers `md KEY I` or `touch KEY -1` for an item that was not found. An owner that does not answer may still
+/// have it, so the key is deleted.
+async fn invalidate_missing(
+    owners: &Owners,
+    repairs: &Repairs,
+    request: &Rc<OwnedRequest>,
+    cx: &TaskContext,
+) -> Reply {
+    let Some(plain) = request.delete() else {
+        return not_found(request);
+    };
+    match delete(owners, repairs, &Rc::new(plain), cx).await {
+        reply if reply.failed() => reply,
+        _ => not_found(request),
+    }
+}
+
+fn not_found(request: &Rc<OwnedRequest>) -> Reply {
+    match request.op {
+        Op::Gat | Op::Gats => Reply::nothing(request),
+        _ => Reply::plain(Kind::NotFound, request),
+    }
 }
 
 /// Sends a set to the leader. Returns its reply, and the value for the other owners if the request tells it.
@@ -189,7 +223,6 @@ async fn refusal(leader: &Member, request: &Rc<OwnedRequest>, cx: &TaskContext) 
             },
         },
         Op::Add | Op::Replace | Op::Append | Op::Prepend => Reply::plain(Kind::NotStored, request),
-        Op::Gat | Op::Gats => Reply::nothing(request),
-        _ => Reply::plain(Kind::NotFound, request),
+        _ => not_found(request),
     }
 }
