@@ -110,6 +110,11 @@ fn enter(
         if goes_back {
             next.spread = old_spread;
         }
+        if goes_back {
+            // The joining servers stay known. memcached counts flushed items, so they would seem to be strangers.
+            let joining = &addresses(&seen.record.new) - &addresses(&next.new);
+            next.ring.unclean.extend(joining);
+        }
         if seen.record.has_copies() {
             // Drop the pool's earlier server lists. With several copies per key, they do not show which keys
             // a server held.

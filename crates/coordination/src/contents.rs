@@ -10,9 +10,9 @@ const START_ERROR_SECONDS: u64 = 2;
 /// has lost items.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Run {
-    /// The contents id and generation of a `cache-node`, or the process id of memcached.
+    /// The contents id and generation of a `cache-node`, or the process id and the start time of memcached.
     pub id: String,
-    /// When memcached started, in Unix seconds by its own clock. In containers, process ids repeat.
+    /// When another kind of server started, in Unix seconds by its own clock. In containers, process ids repeat.
     pub started: u64,
     pub flushes: u64,
 }

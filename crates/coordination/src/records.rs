@@ -404,13 +404,15 @@ impl View {
         loss.filter(|_| !want.record.force)
     }
 
-    /// The leader, which is the first live router. It is harmless if two routers both think that they lead.
+    /// The leader, which is the first live router that follows the records. It is harmless if two routers both
+    /// think that they lead.
     pub fn leader(&self) -> Option<&str> {
         let alive = self
             .routers
             .iter()
-            .find(|(_, router)| self.is_alive(&router.record));
-        alive.map(|(id, _)| id.as_str())
+            .filter(|(_, router)| self.is_alive(&router.record));
+        let first = alive.min_by_key(|(_, router)| router.record.heard == 0);
+        first.map(|(id, _)| id.as_str())
     }
 }
 

@@ -99,18 +99,15 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
             let stats = connection.stats().await?;
             let text = |name: &str| stats.get(name).map_or("", String::as_str);
             let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
-            let run = match text("contents_id") {
-                "" => Run {
-                    id: text("pid").to_owned(),
-                    started: number("time").saturating_sub(number("uptime")),
-                    flushes: number("cmd_flush"),
-                },
-                id => Run {
-                    id: format!("{id}/{}", text("contents_generation")),
-                    started: 0,
-                    flushes: number("cmd_flush"),
-                },
+            let started = number("time").saturating_sub(number("uptime"));
+            let (id, started) = match text("contents_id") {
+                // memcached takes both times from one counter, so its start time is exact.
+                "" if stats.contains_key("libevent") => (format!("{}/{started}", text("pid")), 0),
+                "" => (text("pid").to_owned(), started),
+                id => (format!("{id}/{}", text("contents_generation")), 0),
             };
+            let flushes = number("cmd_flush");
+            let run = Run { id, started, flushes };
             if !matches!(&last, Some(Outcome::Runs(known)) if known.is_same(&run)) {
                 return io::Result::Ok(Outcome::Runs(run));
             }

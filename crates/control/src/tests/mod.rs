@@ -459,6 +459,29 @@ fn a_change_that_requests_hold_up_goes_on_without_copies_in_the_end() {
 }
 
 #[test]
+fn a_server_that_was_about_to_join_is_no_stranger_at_the_next_try() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    cluster.routers[1].is_stuck = true;
+    cluster.want(0, "a b c", |_| {});
+    cluster.run(1);
+    assert_eq!(cluster.count("fence: a b -> a b c"), 1);
+    cluster.full.insert("c".to_owned());
+    cluster.run(3);
+    cluster.routers[1].is_stuck = false;
+    cluster.run(10);
+    assert_eq!(cluster.count("steady: a b c"), 1, "{:?}", cluster.story);
+}
+
+#[test]
+fn a_router_that_cannot_follow_the_records_does_not_lead() {
+    let cluster = Cluster::of(2, Mode::Cluster, "a b");
+    let mut view = cluster.view();
+    assert_eq!(view.leader(), Some("r0-1"));
+    view.routers.get_mut("r0-1").unwrap().record.heard = 0;
+    assert_eq!(view.leader(), Some("r1-1"));
+}
+
+#[test]
 fn no_change_begins_while_a_router_serves_without_the_coordinator() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.routers[1].is_running = false;

@@ -167,6 +167,9 @@ impl Driver {
                 };
                 let kinds = [ours.kind.as_str(), theirs.kind.as_str()];
                 if kinds.contains(&SHARDED) && kinds.contains(&REPLICATED) {
+                    if routes.offers == Some(own.fingerprint()) {
+                        return Err(ChangeError::RoutesAreChanging(router.name.clone()));
+                    }
                     return Err(ChangeError::OtherKind {
                         pool: name.clone(),
                         router: router.name.clone(),
