@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use cache_node::simulated::{Connection, Process, Saved, Served};
-use host::simulation::{Listener, Machine, Stream};
+use host::simulation::{Listener, Machine, Stream, elapsed};
 use host::{clock, random};
 use protocol::UnixSeconds;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,6 +18,7 @@ use tokio::task::{spawn_local, yield_now};
 use super::plan::ServerKind;
 
 pub(super) const PORT: u16 = 11211;
+const FIRST_STARTS_WITHIN: Duration = Duration::from_millis(20);
 
 /// A handle to a simulated cache server's process. It is empty until the process has started.
 #[derive(Clone, Default)]
@@ -39,7 +41,7 @@ fn now() -> UnixSeconds {
 impl CacheServer {
     pub(super) fn start(machine: Machine, kind: ServerKind, saved: Option<Saved>) -> Self {
         let server = Self::default();
-        let own = server.clone();
+        let (own, is_restart) = (server.clone(), elapsed() > FIRST_STARTS_WITHIN);
         machine.start(async move {
             own.0
                 .replace(Some(Process::start(random::u64(), now(), saved.as_ref())));
@@ -48,7 +50,11 @@ impl CacheServer {
                 kind,
                 // Use process id 1 half of the time: in a container, a restarted server has the same id as
                 // before.
-                pid: [1, 2 + random::below(30_000)][random::below(2)],
+                pid: match [1, 2 + random::below(30_000)][random::below(2)] {
+                    // With the same id, a restart in the second of the first start could not be seen.
+                    1 if elapsed() < Duration::from_secs(1) && is_restart => 2,
+                    pid => pid,
+                },
                 fenced: Notify::new(),
                 listed: RefCell::default(),
             });

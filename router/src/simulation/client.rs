@@ -15,6 +15,9 @@ use super::world::{Broken, World};
 
 /// A running router answers every request within this time.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// In a pool with copies, a write can meet a server that hangs in each of its steps. It may take this many server
+/// timeouts longer.
+const TIMEOUTS_OF_COPIES: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Write {
@@ -69,7 +72,9 @@ impl Client {
             })
             .await
         };
-        let answer = timeout(ANSWER_MAX, exchange).await;
+        let has_copies = world.running(router).is_some_and(|running| running.has_copies());
+        let steps = world.cluster.server_timeout * TIMEOUTS_OF_COPIES * u32::from(has_copies);
+        let answer = timeout(ANSWER_MAX + steps, exchange).await;
         if answer.is_err() && world.routers[router].frozen_until.get() < began.time {
             let request = request.lines().next().unwrap_or_default();
             world.fail(

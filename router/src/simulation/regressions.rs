@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use host::simulation::{Direction, Link};
 
+use super::impossible::Situation;
 use super::plan::{
     Cluster, Coordinator, Edit, End, Event, Extra, Folder, Plan, Pool, Process, Request, ServerKind, Way,
     Weather, What,
@@ -26,6 +27,8 @@ fn cluster(weather: Weather, routers: usize) -> Cluster {
         },
         on_partition: OnPartition::Serve,
         pool: Pool::Sharded,
+        copies: 1,
+        zones: 0,
         extra: Extra::Nothing,
         servers: 3,
         server_kind: ServerKind::Node,
@@ -54,8 +57,9 @@ fn keeps_the_promises(cluster: Cluster, events: &[(u64, u64, What)]) {
             cluster,
             events,
         };
-        let broken = Runner::default().run(&plan).broken;
-        assert!(broken.is_empty(), "{plan}{broken:?}");
+        let verdict = Runner::default().run(&plan);
+        let is_excused = verdict.excused.contains(&Situation::SnapshotUnseen);
+        assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");
     }
 }
 
@@ -147,4 +151,52 @@ fn a_server_with_old_values_is_not_read_in_the_moment_in_which_it_leaves() {
         (4320, 0, What::List { router, without, way }),
     ];
     keeps_the_promises(cluster, &events);
+}
+
+#[test]
+fn a_router_that_has_restarted_notices_a_snapshot() {
+    let cluster = Cluster {
+        coordinator: Coordinator::Separate,
+        server_kind: ServerKind::SavingNode,
+        ..cluster(Weather::Storm, 1)
+    };
+    let snapshot = What::Restart(Process::Server(0), End::Kill, Folder::Older);
+    keeps_the_promises(cluster, &[(2000, 1000, snapshot), (2100, 100, restart(0))]);
+}
+
+#[test]
+fn a_router_that_is_replaced_during_a_switch_of_routes_holds_up_nothing() {
+    for router in 0..2 {
+        let replaced = What::Restart(Process::Router(router), End::Kill, Folder::Empty);
+        let switch = What::Routes(Edit::OtherKindOfPool);
+        keeps_the_promises(
+            cluster(Weather::Storm, 2),
+            &[(0, 1000, replaced), (10, 100, switch)],
+        );
+    }
+}
+
+#[test]
+fn an_invalidation_counts_also_if_no_copy_can_be_found() {
+    let cluster = Cluster {
+        copies: 2,
+        ..cluster(Weather::Storm, 1)
+    };
+    let empty = What::Restart(Process::Server(1), End::Kill, Folder::Empty);
+    let away = |server| What::Isolate(Process::Server(server), Link::Refuses);
+    keeps_the_promises(
+        cluster,
+        &[(0, 6000, away(0)), (0, 6000, away(2)), (100, 50, empty)],
+    );
+}
+
+#[test]
+fn a_memcached_that_restarts_soon_with_the_same_process_id_is_refilled() {
+    let cluster = Cluster {
+        copies: 2,
+        server_kind: ServerKind::Memcached,
+        ..cluster(Weather::Rolling, 1)
+    };
+    let roll = |server| What::Roll(server, End::Kill);
+    keeps_the_promises(cluster, &[(1000, 60, roll(2)), (3000, 3000, roll(0))]);
 }

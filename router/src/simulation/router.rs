@@ -92,6 +92,10 @@ impl Running {
         self.shared.gate.is_ready()
     }
 
+    pub(super) fn has_copies(&self) -> bool {
+        !self.shared.change.progress.borrow().copies.is_empty()
+    }
+
     /// The names of the pool's servers.
     pub(super) fn servers(&self) -> Vec<String> {
         let config = self.shared.config.load();

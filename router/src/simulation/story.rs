@@ -141,6 +141,12 @@ async fn start(world: &Rc<World>) -> bool {
         has_started = false;
     }
     if has_started && world.cluster.server_kind == ServerKind::SavingNode {
+        // A restart in the first cleaning leaves a server unproven, and only an operator can then bring it back.
+        let is_clean = async || {
+            let unclean = world.running(0)?.shared.change.progress.borrow().unclean;
+            (unclean > 0).then(|| format!("{unclean} servers are not clean"))
+        };
+        eventually(world, Broken::NoStart, START_MAX, is_clean).await;
         take_snapshots(world);
     }
     tracing::info!("the events begin");
@@ -354,7 +360,7 @@ impl Story {
         }
         // Without a coordinator, servers that a router marked as stale stay marked if that router loses its
         // state folder. Only the operator can fix that, here by restarting the servers empty.
-        let has_flags = world.cluster.keeper().is_none() && world.cluster.routers > 1;
+        let has_flags = world.cluster.keeper().is_none();
         if has_flags && world.situations.borrow().include(Situation::StateLost) {
             (0..world.cluster.servers).for_each(|server| world.start(Process::Server(server), None));
         }

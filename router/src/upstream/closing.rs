@@ -22,10 +22,6 @@ use crate::net::socket::{Read, Socket};
 
 /// Maximum number of a worker's connections to one server that may be closing at a time.
 const CLOSING_CONNECTIONS_MAX: u64 = 16;
-/// TCP user timeout. The peer's kernel acknowledges data even if the server does not read it, so a host that
-/// is silent this long is gone.
-#[cfg(target_os = "linux")]
-const PEER_SILENT_MAX: Duration = Duration::from_secs(5);
 /// The last command on an abandoned connection. The server executes nothing after it.
 const QUIT: &[u8] = b"quit\r\n";
 
@@ -65,8 +61,6 @@ fn notice_a_dead_peer(socket: &Socket) {
         let (socket, second) = (SockRef::from(stream), Duration::from_secs(1));
         // Ignore a failure to set the keepalive options. Without them, the connection ends only when the peer
         // closes it.
-        #[cfg(target_os = "linux")]
-        let _ = socket.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(second).with_interval(second));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use servers::plain::tcp;
 use servers::server::{Address, Server};
@@ -10,15 +11,27 @@ use tokio::net::UnixStream;
 
 use crate::net::socket::Socket;
 
+/// How long after a request's timeout the kernel may still resend its bytes.
+///
+/// A router that has lost its network cannot warn other routers of a write, and gives up on that after 2.5 s. The
+/// client then gets an error, so the write must not arrive when the network is back.
+const RESEND_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Connects to `destination` and completes the TLS handshake, if any.
 pub(super) async fn open(destination: Arc<Server>, tls: Tls) -> io::Result<Socket> {
+    #[cfg_attr(not(any(test, target_os = "linux")), expect(unused_variables))]
+    let unacknowledged_max = destination.server_timeout + RESEND_AFTER_TIMEOUT;
     Ok(match &destination.address {
         #[cfg(test)]
         _ if host::simulation::is_running() => {
-            Socket::Simulated(servers::plain::simulated(&destination).await?)
+            let stream = servers::plain::simulated(&destination).await?;
+            stream.give_up_after(unacknowledged_max);
+            Socket::Simulated(stream)
         }
         Address::Tcp(_) => {
             let stream = tcp(&destination.at).await?;
+            #[cfg(target_os = "linux")]
+            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(unacknowledged_max))?;
             if let Some(how) = &destination.tls {
                 let session = tls.connect(how, destination.address.host(), stream).await?;
                 return Ok(Socket::Tls(Box::new(session)));

@@ -222,8 +222,26 @@ impl World {
             return None;
         }
         let is_open = self.link_from(sender) != Link::Holds;
+        if !is_open {
+            self.give_up_in_time(sender);
+        }
         let (_, segment) = self.network.socket(sender).sent.pop_front_if(|_| is_open)?;
         Some(segment)
+    }
+
+    /// Drops the bytes that a link has held for too long, or comes back when it has.
+    fn give_up_in_time(&mut self, sender: End) {
+        let socket = self.network.socket(sender);
+        let (Some(held_max), Some((due, _)), false) = (socket.held_max, socket.sent.front(), socket.is_reset)
+        else {
+            return;
+        };
+        let until = *due + held_max;
+        if self.now < until {
+            return self.schedule(until, Event::Deliver(sender.0));
+        }
+        (socket.is_reset, socket.sent) = (true, [(until, Segment::Reset)].into());
+        socket.wake();
     }
 
     fn receive(&mut self, end: End, mut segment: Segment) {

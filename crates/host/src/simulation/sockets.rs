@@ -50,6 +50,8 @@ pub(super) struct Socket {
     pub(super) sent: VecDeque<(Instant, Segment)>,
     pub(super) stuck_until: Option<Instant>,
     pub(super) cut_after_bytes: Option<usize>,
+    /// `TCP_USER_TIMEOUT`: the connection fails when a link has held its bytes for this long.
+    pub(super) held_max: Option<Duration>,
 }
 
 impl Socket {
@@ -64,6 +66,7 @@ impl Socket {
             sent: VecDeque::new(),
             stuck_until: None,
             cut_after_bytes: None,
+            held_max: None,
         }
     }
 

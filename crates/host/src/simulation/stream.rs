@@ -101,6 +101,11 @@ impl Stream {
         })
     }
 
+    /// Lets the connection fail when a link has held its bytes for `held_max`, as `TCP_USER_TIMEOUT` does.
+    pub fn give_up_after(&self, held_max: std::time::Duration) {
+        with(|world| world.network.socket(self.0).held_max = Some(held_max));
+    }
+
     /// Resets the connection, and drops the bytes that have not left the machine.
     pub fn abort(&self) {
         with(|world| world.close(self.0, true));
