@@ -165,6 +165,15 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         let is_found = anchors
             .iter()
             .map(|anchor| (anchor, found.iter().any(|(key, _)| key == anchor)));
+        let held = &anchors[began.as_millis() as usize % ANCHORS];
+        if matches!(weather, Weather::Calm | Weather::Rolling)
+            && client.write(Write::Add, held).await == Some(true)
+        {
+            world.fail(
+                Broken::LockGivenTwice,
+                format!("router {router} has added {held} again"),
+            );
+        }
         let sent = elapsed();
         let is_stored = weather == Weather::Calm || client.write(Write::Set, &own_key).await == Some(true);
         slow_since = slow_since

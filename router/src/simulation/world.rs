@@ -26,6 +26,7 @@ pub(super) enum Broken {
     ForeignValue,
     NoAnswer,
     NoStart,
+    LockGivenTwice,
     LostHit,
     LostItem,
     NoService,
