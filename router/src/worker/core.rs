@@ -76,6 +76,8 @@ pub(crate) struct Core {
     pub(crate) relays: JoinSet<()>,
     /// Whether requests that started under an earlier configuration may still be in flight.
     has_old_requests: bool,
+    /// Connections to servers whose settings have changed. Requests of earlier configurations still need them.
+    superseded: Vec<ServerId>,
     number: usize,
 }
 impl Core {
@@ -108,6 +110,7 @@ impl Core {
             lease_until: Micros(0),
             trees: RetiredRoutes::default(),
             has_old_requests: false,
+            superseded: Vec::new(),
             config: Arc::clone(&config),
             settings: Arc::clone(&shared.settings),
             batch_delay: BatchDelay::new(shared.settings.batch_delay),
@@ -158,6 +161,9 @@ impl Core {
     pub(super) fn finish_reload(&mut self) {
         if self.has_old_requests && self.retired_routes_are_idle() {
             self.has_old_requests = false;
+            std::mem::take(&mut self.superseded)
+                .into_iter()
+                .for_each(|id| self.retire(id));
             self.common.reloads.end(self.number, ConfigId::of(&self.config));
         }
     }
@@ -219,15 +225,23 @@ impl Core {
         self.follow_gate();
         self.trees.replaced(named.values());
         self.config = config;
-        let gone: Vec<_> = self
+        let (kept, gone): (Vec<_>, Vec<_>) = self
             .servers
             .iter()
-            .map(|(id, _)| id)
-            .filter(|id| !kept.contains(&id.index()))
+            .partition(|(id, _)| kept.contains(&id.index()));
+        let addresses: ahash::AHashSet<_> = kept
+            .iter()
+            .map(|(_, upstream)| &upstream.destination.address)
             .collect();
-        for id in gone {
-            self.retire(id);
+        let (mut superseded, mut removed) = (Vec::new(), Vec::new());
+        for (id, upstream) in gone {
+            match addresses.contains(&upstream.destination.address) {
+                true => superseded.push(id),
+                false => removed.push(id),
+            }
         }
+        self.superseded = superseded;
+        removed.into_iter().for_each(|id| self.retire(id));
     }
 
     /// Whether all requests that started under earlier configurations have ended.

@@ -4,13 +4,13 @@
 //! lists.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use servers::clock;
+use servers::clock::{self, Micros};
 
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::wire::reply::Reply;
@@ -83,20 +83,33 @@ pub(crate) struct ClosedRoute {
     gate: Arc<Gate>,
     /// The worker's latest route tree, which is used again when routing resumes.
     pub routes: RefCell<Handle>,
+    /// After a request has waited in vain, none waits before this time. The parts of a multiget would otherwise
+    /// wait one after the other.
+    waits_from: Cell<Micros>,
 }
 
 impl ClosedRoute {
     pub(crate) fn new(gate: Arc<Gate>, routes: Handle) -> Rc<Self> {
         let routes = RefCell::new(routes);
-        Rc::new(Self { gate, routes })
+        Rc::new(Self {
+            gate,
+            routes,
+            waits_from: Cell::new(Micros(0)),
+        })
     }
 
     async fn wait(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let deadline = cx.now().after(PAUSE_MAX);
-        while cx.now() < deadline && self.gate.is_ready() {
+        while self.gate.is_ready() {
             if self.gate.is_open() {
                 let routes = Rc::clone(&self.routes.borrow());
                 return cx.ask(&routes, &request).await;
+            }
+            if cx.now() >= deadline {
+                self.waits_from.set(cx.now().after(PAUSE_MAX));
+            }
+            if cx.now() < self.waits_from.get() {
+                break;
             }
             cx.sleep(PAUSE_TICK).await;
         }

@@ -34,18 +34,6 @@ pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
     matches!(reply, Reply::Failed { error, .. } if error.leaves_pending() && op.leaves_old(error.may_have_been_done()))
 }
 
-/// Whether a reload has closed the request's connection. The server may still be in use, and has no pending
-/// delete.
-const fn has_lost_its_server(reply: &Reply) -> bool {
-    matches!(
-        reply,
-        Reply::Failed {
-            error: UpstreamError::Removed,
-            ..
-        }
-    )
-}
-
 impl FailoverRoute {
     const fn gutter(&self, child: usize) -> Gutter {
         Gutter {
@@ -104,9 +92,6 @@ impl FailoverRoute {
         };
         let deletes = self.delete_in((0..self.children.len()).filter(must_delete), request, cx);
         let deleted = join_all(deletes).await;
-        if let Some(unsent) = deleted.iter().find(|reply| has_lost_its_server(reply)) {
-            return unsent.clone();
-        }
         let has_pending = child > 0 || deleted.iter().any(Reply::is_pending);
         if has_pending && !self.are_pending_deletes_kept(cx).await {
             let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);

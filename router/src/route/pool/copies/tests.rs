@@ -29,6 +29,9 @@ fn play(line: &str, [l, f, g]: [&[&str]; 3]) -> String {
         ("ms k 0 ME F1213355080 T5 c~~", "claim if missing"),
         ("mg k c f s t u~", "look"),
         ("mg k t f v~", "fetch"),
+        ("\n(time passes)\n", " | time passes | "),
+        // The timer that limits the wait for pending deletes outlasts the request.
+        ("\n(time passes)", ""),
         ("\n", " | "),
     ];
     words
