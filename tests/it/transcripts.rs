@@ -42,7 +42,13 @@ fn replay(file: &str, against: Against) {
         Ok(cluster) => cluster,
         Err(reason) => return against.skip(file, &reason),
     };
-    let subjects = subjects(&cluster);
+    let mut subjects = subjects(&cluster);
+    if matches!(
+        against,
+        Against::ReplicatedRouter | Against::ReplicatedRouterOverMemcached
+    ) {
+        subjects.push(Subject::Copies);
+    }
     let mut failures = Vec::new();
     let mut replayed = 0;
     for case in cases.iter().filter(|case| case.concerns(&subjects)) {

@@ -61,6 +61,8 @@ pub enum Subject {
     CacheNode,
     /// The server under test is a router, whatever is behind it.
     Router,
+    /// The server under test is a router that keeps several copies of each key.
+    Copies,
     /// The server under test is stock memcached of any version, directly or behind a router.
     Memcached,
     /// The server under test is stock memcached older than this version, directly or behind a router.
@@ -131,6 +133,7 @@ fn skip(directive: &str) -> Option<Subject> {
     Some(match who {
         "cache-node" => Subject::CacheNode,
         "router" => Subject::Router,
+        "copies" => Subject::Copies,
         "memcached" => Subject::Memcached,
         _ => Subject::MemcachedBefore(version(who.strip_prefix("memcached<")?)?),
     })
