@@ -96,6 +96,9 @@ pub struct Move {
 pub struct Offer {
     /// The pools whose servers change with the new routes, and not through their pool records.
     pub moves: Vec<Move>,
+    /// Whether a pool becomes replicated, or ceases to be. Even a single router must then end its requests and
+    /// copies first.
+    pub changes_copies: bool,
     pub force: bool,
     /// The addresses of servers that asked to leave.
     pub leaving: BTreeSet<String>,

@@ -50,7 +50,8 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         return;
     }
     let is_free = offer.force || host::without("routes switch together");
-    if is_vetted && (is_free || group.len() == 1 && !round.has_unlisted_router()) {
+    let is_simple = group.len() == 1 && !round.has_unlisted_router() && !offer.changes_copies;
+    if is_vetted && (is_free || is_simple) {
         return round.act(Action::SwitchRoutes);
     }
     let behind = group.iter().filter(|(id, router, routes)| {

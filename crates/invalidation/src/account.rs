@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use servers::server::Server;
 
@@ -19,6 +19,8 @@ use crate::statement::{ConnectionName, Notice, Report, Text};
 
 /// The most deletes that are pipelined to a server in one batch.
 const BATCH: usize = 500;
+/// How often a flush that waits for the other routers is considered again.
+const EARLY_TICK: Duration = Duration::from_millis(10);
 
 /// Counters of one server's pending deletes since the router started.
 #[derive(Debug, Default, Clone, Copy)]
@@ -226,6 +228,16 @@ impl Account {
                 .all(|told| told.is_some_and(|told| told <= known))
     }
 
+    /// Whether a flush, or a delete by pattern with an id up to `id`, must wait until the other routers know it.
+    /// In a pool with copies, they could otherwise refill the cleaned server from one that is not clean yet.
+    fn is_early(&self, id: u64, known: Option<u64>) -> bool {
+        let flush = self.backlog.first().filter(|_| self.backlog.is_everything());
+        let last_pattern = self.wide.range(..=id).next_back().map(|(id, _)| *id);
+        self.gaps.is_some()
+            && flush.or(last_pattern).is_some()
+            && !self.is_known(flush.unwrap_or(0), last_pattern.unwrap_or(0), known)
+    }
+
     /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
         let reaches = self.reaches && self.server.is_some();
@@ -266,6 +278,8 @@ impl Account {
                 notice.matching.insert(*id, patterns.clone());
             }
         }
+        // Other routers help only if this one does not reach the server, and must not begin too early either.
+        let reaches = reaches || self.is_early(u64::MAX, Some(terms.known));
         (notice != Notice::default()).then_some(Notice { reaches, ..notice })
     }
 
@@ -306,7 +320,7 @@ impl Account {
     }
 
     /// Returns the next job for the task that applies this server's pending deletes.
-    pub(crate) fn next_job(&mut self, now: Instant) -> Option<Job> {
+    pub(crate) fn next_job(&mut self, known: Option<u64>, now: Instant) -> Option<Job> {
         let fence = self
             .fences()
             .min()
@@ -337,6 +351,9 @@ impl Account {
             self.has_helped = true;
             return Some(job);
         }
+        if self.is_early(0, known) {
+            return Some(Job::Wait(now + EARLY_TICK));
+        }
         let count = if self.backlog.is_everything() { 1 } else { BATCH };
         let (sequences, keys): (Vec<u64>, _) = self
             .backlog
@@ -354,8 +371,12 @@ impl Account {
     }
 
     /// The next pending delete of a set of keys, which requires listing all keys of the server.
-    pub(crate) fn next_sweep(&self) -> Option<(Wide, Owner, Report)> {
-        if let Some((id, entry)) = self.wide.first_key_value() {
+    pub(crate) fn next_sweep(&self, known: Option<u64>) -> Option<(Wide, Owner, Report)> {
+        if let Some((id, entry)) = self
+            .wide
+            .first_key_value()
+            .filter(|(id, _)| !self.is_early(**id, known))
+        {
             return Some((entry.keys.clone(), None, Report::of_id(*id)));
         }
         let mut unreached = self.foreign.iter().filter(|(_, foreign)| !foreign.notice.reaches);

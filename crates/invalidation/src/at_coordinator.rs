@@ -43,6 +43,9 @@ pub(crate) struct Announcer {
     /// The records by which routers of older releases block reads from a server, by name. The time, if any, is
     /// since when the writing router has had no session.
     old_marks: BTreeMap<String, Option<Instant>>,
+    /// The routers that have lost their sessions while no server answers. They may still serve, and may have said
+    /// so on the servers. So they count even after the coordinator has forgotten them.
+    unseen: BTreeSet<String>,
 }
 
 impl Announcer {
@@ -53,6 +56,7 @@ impl Announcer {
             unheard: VecDeque::new(),
             census_at: None,
             old_marks: BTreeMap::new(),
+            unseen: BTreeSet::new(),
         }
     }
 
@@ -141,6 +145,7 @@ impl Announcer {
         let now = clock::now();
         let has_all_readers = self.cluster.exchange.borrow().has_notices()
             || !self.old_marks.is_empty()
+            || !self.cluster.reaches_servers.get()
             || self.census_at.is_none_or(|at| at + CENSUS_EVERY <= now);
         let name = if has_all_readers {
             ""
@@ -208,7 +213,11 @@ impl Announcer {
         }
         let mut removals = Vec::new();
         if records.has_all_readers {
-            let heard = records.heard_by_all(exchange.out_of_touch(now), |process| cluster.is_own(process));
+            self.unseen.extend(records.members.iter().cloned());
+            self.unseen
+                .retain(|process| !cluster.reaches_servers.get() && !records.has_reader_like(process));
+            let absent = exchange.out_of_touch(now).chain(&self.unseen);
+            let heard = records.heard_by_all(absent, |process| cluster.is_own(process));
             // Acknowledgements count only after a recent poll of the cache servers. That poll finds routers
             // that serve without the coordinator.
             while let Some((version, _)) = self

@@ -448,6 +448,10 @@ impl Books {
             waiter.ack.finish(self.success);
         }
         self.waiters = waiters;
+        // A delete by pattern may have waited for the other routers too.
+        if self.accounts.iter().any(|account| !account.wide.is_empty()) {
+            self.wakers.supervisor.notify_one();
+        }
     }
 
     /// Fails the requests that wait for a disk write, because the pending deletes of the server `account` could

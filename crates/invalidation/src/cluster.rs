@@ -37,6 +37,8 @@ pub(crate) struct Cluster {
     pub renewed: Cell<Option<Instant>>,
     /// Whether the last request to the coordinator failed.
     pub has_failed: Cell<bool>,
+    /// Whether a server answers, so that routers without a coordinator can be seen there.
+    pub reaches_servers: Cell<bool>,
     pub started: Instant,
 }
 
@@ -51,6 +53,7 @@ impl Cluster {
             membership,
             renewed: Cell::new(None),
             has_failed: Cell::new(false),
+            reaches_servers: Cell::new(true),
             started: clock::now(),
         }
     }

@@ -136,7 +136,10 @@ impl Deleter {
     /// left.
     pub(crate) async fn sweep(self) {
         let mut failures = 0;
-        let next = || self.ledger.books.lock().accounts[self.gate.number].next_sweep();
+        let next = || {
+            let books = self.ledger.books.lock();
+            books.accounts[self.gate.number].next_sweep(books.known(clock::now()))
+        };
         while let (Some((keys, owner, report)), Some(server)) = (next(), self.server()) {
             let target = match &keys {
                 Wide::Matching(patterns) => Target::Matching(patterns),
@@ -182,7 +185,11 @@ impl Deleter {
                     self.ledger.books.lock().add(self.gate.number, EVERYTHING);
                 }
             }
-            let job = self.ledger.books.lock().accounts[self.gate.number].next_job(clock::now());
+            let job = {
+                let (mut books, now) = (self.ledger.books.lock(), clock::now());
+                let known = books.known(now);
+                books.accounts[self.gate.number].next_job(known, now)
+            };
             match job {
                 None if timeout(LINGER, self.gate.work.notified()).await.is_err() => return Ok(()),
                 None => continue,

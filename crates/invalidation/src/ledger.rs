@@ -26,6 +26,7 @@ use crate::books::{Books, Need, Standing, Wakers};
 use crate::gaps::Gaps;
 use crate::gate::ServerBacklog;
 use crate::gutter_keys::GutterKeys;
+use crate::in_force::InForce;
 use crate::scope::{OwnKeys, Rings, Scope};
 use crate::spool::{SpoolError, SyncPolicy};
 use crate::statement::Report;
@@ -95,8 +96,8 @@ pub struct Recipients {
 pub struct Peers {
     /// The processes that are alive and do not reach the coordinator.
     pub out_of_touch: BTreeSet<String>,
-    /// By pool, the newest epoch that another router uses.
-    pub epochs: BTreeMap<String, u64>,
+    /// The records that other routers use, or have used.
+    pub in_force: Vec<InForce>,
     /// Whether the check for other routers is complete: this router reaches the coordinator, or has announced
     /// on the servers that it does not, or no server answers.
     pub has_looked: bool,
@@ -184,7 +185,8 @@ pub struct Ledger {
     unassigned: Mutex<Unassigned>,
     /// The replicated pools whose routers share stale flags.
     pub(crate) flagged_pools: Mutex<Vec<ReplicatedPool>>,
-    pub(crate) epochs: Mutex<BTreeMap<String, u64>>,
+    /// The records that this router uses, and whether they have changed since its start.
+    pub(crate) in_force: Mutex<(InForce, bool)>,
     pub(crate) peers: watch::Sender<Peers>,
     durable: bool,
 }
@@ -243,7 +245,7 @@ impl Ledger {
             gutter_keys: Arc::default(),
             unassigned: Mutex::default(),
             flagged_pools: Mutex::default(),
-            epochs: Mutex::default(),
+            in_force: Mutex::default(),
             peers: watch::Sender::new(Peers {
                 has_looked: limits.marks.is_none(),
                 ..Peers::default()
@@ -604,10 +606,15 @@ impl Ledger {
         count
     }
 
-    /// Sets each pool's epoch (version of its server list). They are published on the cache servers for
-    /// routers that are cut off from the coordinator.
-    pub fn set_epochs(&self, epochs: BTreeMap<String, u64>) {
-        *self.epochs.lock() = epochs;
+    /// Sets the records that this router uses. They are published on the cache servers for routers that are cut
+    /// off from the coordinator.
+    pub fn set_in_force(&self, in_force: InForce) {
+        let (before, has_changed) = &mut *self.in_force.lock();
+        if *before != in_force && *before != InForce::default() {
+            *has_changed = true;
+            self.wakers.lookout.notify_one();
+        }
+        *before = in_force;
     }
 
     pub fn peers(&self) -> watch::Receiver<Peers> {

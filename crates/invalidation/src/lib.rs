@@ -15,7 +15,7 @@
 //! worker           answers SERVER_ERROR                once the entry is saved and known
 //! deleter          fences the connection, deletes      at any router that reaches a; the entry and the notice go
 //! ```
-//! The modules up to `exchange` decide, and do no I/O except `spool`, `shared_item` and `sweep`.
+//! The modules up to `exchange` decide, and do no I/O except `spool`, `shared_item`, `in_force` and `sweep`.
 
 mod ack;
 mod backlog;
@@ -30,9 +30,11 @@ mod stale_flags;
 mod task;
 
 mod gaps;
+mod in_force;
 mod spool;
-mod statement;
 mod sweep;
+
+mod statement;
 
 mod doubt;
 mod foreign;
@@ -66,6 +68,7 @@ pub use cluster::Membership;
 pub use connections::{Ending, FIRST_CONTACT_MAX, Greeting, NamedConnection};
 pub use gaps::Gaps;
 pub use gate::ServerBacklog;
+pub use in_force::InForce;
 pub use ledger::{
     BacklogConfig, Entries, Hold, Ledger, LedgerConfig, Marks, NotSaved, Peers, PendingStatus, Recipients,
     ReplicatedPool, Saved,

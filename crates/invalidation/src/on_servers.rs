@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use tracing::debug;
 
 use crate::cluster::Cluster;
+use crate::in_force::InForce;
 use crate::ledger::Peers;
 use crate::looks::{self, Outcome, Post};
 use crate::shared_item;
@@ -56,6 +57,8 @@ struct Lookout {
 struct Watcher {
     server: Arc<Server>,
     post: RefCell<Post>,
+    /// What the server says of the records in force, while this process has never reached its coordinator.
+    found: RefCell<InForce>,
     wake: Notify,
 }
 
@@ -64,6 +67,8 @@ struct Watcher {
 struct Link {
     connection: Connection,
     has_me: bool,
+    /// The records that were last written on this connection.
+    told: InForce,
 }
 
 /// Polls the routers' shared item on the cache servers. This renews the read lease and publishes this router's
@@ -130,6 +135,7 @@ impl Lookout {
                 let watcher = Rc::new(Watcher {
                     server,
                     post: RefCell::default(),
+                    found: RefCell::default(),
                     wake: Notify::new(),
                 });
                 tasks.push((Rc::clone(&watcher), Task::spawn(Rc::clone(self).watch(watcher))));
@@ -156,10 +162,13 @@ impl Lookout {
         books.check_lease(now);
         exchange.known(&mut books, verdict.known);
         drop(books);
+        cluster.reaches_servers.set(verdict.is_any_answering);
         let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
         let peers = Peers {
             out_of_touch: exchange.out_of_touch(now).cloned().collect(),
-            epochs: exchange.epochs(now),
+            in_force: (exchange.in_force(now).cloned())
+                .chain(watchers.iter().map(|watcher| watcher.found.borrow().clone()))
+                .collect(),
             has_looked: is_in_touch || verdict.is_seen || !verdict.is_any_answering && !posts.is_empty(),
         };
         cluster
@@ -173,11 +182,11 @@ impl Lookout {
         loop {
             watcher.post.borrow_mut().begin(clock::now());
             let was_connected = link.is_some();
-            let mut looked = self.look(&watcher.server, &mut link).await;
+            let mut looked = self.look(&watcher, &mut link).await;
             if looked.is_err() && was_connected {
                 // Retry once on a new connection, because the server may be up and have only closed the old
                 // one.
-                looked = self.look(&watcher.server, &mut link).await;
+                looked = self.look(&watcher, &mut link).await;
             }
             let outcome = looked.unwrap_or_else(|error| {
                 debug!(server = %watcher.server.name, %error, "cannot look for notices");
@@ -209,13 +218,14 @@ impl Lookout {
             statement: Statement::clone(&statement),
             beat: (now - cluster.started).as_secs(),
             is_out_of_touch,
-            epochs: cluster.ledger.epochs.lock().clone(),
+            in_force: cluster.ledger.in_force.lock().0.clone(),
         })
     }
 
     /// Polls the routers' shared item on one server, and updates it if needed. After an error, `kept` holds no
     /// connection.
-    async fn look(&self, server: &Server, kept: &mut Option<Link>) -> io::Result<Outcome> {
+    async fn look(&self, watcher: &Watcher, kept: &mut Option<Link>) -> io::Result<Outcome> {
+        let server = &watcher.server;
         let mut link = match kept.take() {
             Some(link) => link,
             None => {
@@ -223,6 +233,7 @@ impl Lookout {
                 Link {
                     connection,
                     has_me: kind.is_greeted(),
+                    told: InForce::default(),
                 }
             }
         };
@@ -233,8 +244,33 @@ impl Lookout {
                 wrote: None,
             },
         };
+        self.share_records(watcher, &mut link).await?;
         *kept = Some(link);
         Ok(outcome)
+    }
+
+    /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
+    async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
+        let (cluster, key) = (&self.cluster, format!("{}.in-force", self.key));
+        if cluster.renewed.get().is_none() {
+            if cluster.is_out_of_touch(clock::now()) {
+                let found = InForce::read(&mut link.connection, &key).await?;
+                watcher.found.replace(found);
+            }
+            return Ok(());
+        }
+        watcher.found.take();
+        let news = match &*cluster.ledger.in_force.lock() {
+            (in_force, true) if *in_force != link.told => in_force.clone(),
+            _ => return Ok(()),
+        };
+        match news.write(&mut link.connection, &key).await {
+            Ok(false) => {}
+            Err(error) if error.kind() != io::ErrorKind::Unsupported => return Err(error),
+            // A server that refuses the item is not asked again.
+            Ok(true) | Err(_) => link.told = news,
+        }
+        Ok(())
     }
 
     async fn may_have_item(&self, link: &mut Link) -> io::Result<bool> {

@@ -70,6 +70,14 @@ impl Records {
         })
     }
 
+    /// Whether this process has a session, or a later one with the same state folder has.
+    pub(crate) fn has_reader_like(&self, process: &str) -> bool {
+        let router = process.split('-').next();
+        self.readers
+            .keys()
+            .any(|reader| reader.split('-').next() == router)
+    }
+
     /// The newest coordinator revision at which another router announced pending deletes. `process` must
     /// acknowledge it, because that router may be waiting.
     pub(crate) fn to_acknowledge(&self, process: &str) -> Revision {

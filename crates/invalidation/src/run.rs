@@ -102,7 +102,9 @@ impl Ledger {
 
     fn start_tasks(self: &Arc<Self>, tasks: &mut BTreeMap<(usize, Role), Task>) {
         tasks.retain(|_, task| task.is_running());
-        for (number, account) in self.books.lock().accounts.iter_mut().enumerate() {
+        let mut books = self.books.lock();
+        let known = books.known(clock::now());
+        for (number, account) in books.accounts.iter_mut().enumerate() {
             if let Some(server) = account.to_identify.take() {
                 let ledger = Arc::clone(self);
                 tasks
@@ -118,7 +120,7 @@ impl Ledger {
                     .entry((number, Role::Delete))
                     .or_insert_with(|| Task::spawn(deleter().delete_keys()));
             }
-            if account.server.is_some() && account.next_sweep().is_some() {
+            if account.server.is_some() && account.next_sweep(known).is_some() {
                 tasks
                     .entry((number, Role::Sweep))
                     .or_insert_with(|| Task::spawn(deleter().sweep()));

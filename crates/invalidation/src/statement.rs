@@ -9,6 +9,7 @@ use std::sync::Arc;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::in_force::InForce;
 use crate::scope::Pattern;
 
 /// The ASCII bytes that are percent-encoded in announced keys. Bytes above 127 are always encoded.
@@ -171,9 +172,8 @@ pub(crate) struct Line {
     /// A heartbeat counter that grows every second while the router process runs.
     pub beat: u64,
     pub is_out_of_touch: bool,
-    /// For each pool, the epoch (version of the server list) that the router process uses.
-    #[serde(default)]
-    pub epochs: BTreeMap<String, u64>,
+    #[serde(flatten)]
+    pub in_force: InForce,
 }
 
 /// The value of the routers' shared item on the cache servers: one entry for each router process.

@@ -24,6 +24,10 @@ pub(crate) enum ChangeError {
     },
     #[error("the router {0} is about to switch to this configuration: this router serves when it has")]
     RoutesAreChanging(String),
+    #[error(
+        "a router that does not reach the coordinator uses pool {0} in another way: this one waits for it"
+    )]
+    OtherKindOnServers(String),
     #[error("some threads do not answer")]
     ThreadsStuck,
     #[error("the router is ending")]
@@ -35,7 +39,9 @@ impl ChangeError {
     pub(crate) const fn is_temporary(&self) -> bool {
         match self {
             Self::Invalid(_) | Self::OtherHash { .. } | Self::OtherKind { .. } => false,
-            Self::RoutesAreChanging(_) | Self::ThreadsStuck | Self::Ending => true,
+            Self::RoutesAreChanging(_) | Self::OtherKindOnServers(_) | Self::ThreadsStuck | Self::Ending => {
+                true
+            }
         }
     }
 }

@@ -39,6 +39,7 @@ pub(super) struct Faults {
     /// snapshot.
     router_started: Cell<Option<Duration>>,
     snapshot_ended: Cell<Option<Duration>>,
+    pub has_moved_servers: Cell<bool>,
 }
 
 impl Faults {
@@ -56,6 +57,7 @@ impl Faults {
             apart_since: Cell::default(),
             router_started: Cell::default(),
             snapshot_ended: Cell::default(),
+            has_moved_servers: Cell::default(),
         }
     }
 
@@ -250,6 +252,7 @@ impl Faults {
         if self.away.borrow().iter().any(is_server) || self.links.borrow().iter().any(has_bad_link) {
             return false;
         }
+        self.has_moved_servers.set(true);
         for (number, server) in self.world.servers.iter().enumerate() {
             server
                 .machine

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const WAITS_IN_LINE: Duration = Duration::from_secs(2);
 /// Server list requests within this time of each other may take effect in either order, because clocks differ
 /// and messages take time.
-const AT_ONCE: Duration = Duration::from_millis(100);
+pub(super) const AT_ONCE: Duration = Duration::from_millis(100);
 
 pub(super) struct Operator {
     world: Rc<World>,

@@ -200,3 +200,76 @@ fn a_memcached_that_restarts_soon_with_the_same_process_id_is_refilled() {
     let roll = |server| What::Roll(server, End::Kill);
     keeps_the_promises(cluster, &[(1000, 60, roll(2)), (3000, 3000, roll(0))]);
 }
+
+#[test]
+fn a_router_that_starts_without_its_coordinator_learns_of_a_switch_of_routes_from_the_servers() {
+    let events = [
+        (0, 900, restart(1)),
+        (200, 50, What::Routes(Edit::OtherKindOfPool)),
+        (500, 8000, What::Isolate(Process::Coordinator, Link::Refuses)),
+    ];
+    keeps_the_promises(cluster(Weather::Storm, 2), &events);
+}
+
+#[test]
+fn a_reload_costs_no_hits_of_gets_that_go_on_to_another_copy() {
+    let cluster = Cluster {
+        copies: 2,
+        latency_max_ms: 10,
+        ..cluster(Weather::Calm, 1)
+    };
+    let reloads = Vec::from_iter((0..60).map(|number| (number * 37, 0, What::Routes(Edit::Harmless))));
+    keeps_the_promises(cluster, &reloads);
+}
+
+#[test]
+fn the_keys_of_a_truncated_table_are_not_copied_back_from_a_server_that_is_cleaned_later() {
+    let cluster = Cluster {
+        copies: 2,
+        extra: Extra::Rows,
+        ..cluster(Weather::Storm, 2)
+    };
+    let cut = |peer| What::Links(0, peer, Link::Refuses, Link::Refuses);
+    keeps_the_promises(
+        cluster,
+        &[
+            (0, 9000, cut(Process::Server(0))),
+            (0, 9000, cut(Process::Coordinator)),
+        ],
+    );
+}
+
+#[test]
+fn a_router_that_starts_alone_and_without_its_coordinator_finds_out_that_its_records_are_old() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        ..cluster(Weather::Storm, 2)
+    };
+    for change in [What::Routes(Edit::OtherKindOfPool), list(Some(0))] {
+        keeps_the_promises(
+            cluster,
+            &[(0, 1500, restart(1)), (200, 50, change), (1000, 9000, restart(0))],
+        );
+    }
+}
+
+#[test]
+fn a_coordinator_that_reaches_nobody_does_not_take_the_other_routers_for_dead() {
+    let cluster = Cluster {
+        coordinator: Coordinator::FirstRouter,
+        ..cluster(Weather::SickRouter(0), 2)
+    };
+    keeps_the_promises(
+        cluster,
+        &[(0, 20_000, What::Isolate(Process::Router(0), Link::Refuses))],
+    );
+}
+
+#[test]
+fn a_single_router_ends_its_deletes_before_it_fills_new_replicas() {
+    let slow = Link::Slow(Duration::from_millis(300));
+    let slow = What::Links(0, Process::Server(0), slow, Link::Open);
+    let switch = What::Routes(Edit::OtherKindOfPool);
+    let events = (0..4).flat_map(|turn| [(turn * 3000, 500, slow), (turn * 3000 + 520, 0, switch)]);
+    keeps_the_promises(cluster(Weather::Storm, 1), &Vec::from_iter(events));
+}

@@ -15,7 +15,7 @@ use super::client::{Client, Write};
 use super::faults::Faults;
 use super::impossible::Situation;
 use super::load;
-use super::operator::Operator;
+use super::operator::{AT_ONCE, Operator};
 use super::plan::{Edit, End, Event, Extra, Folder, Plan, Process, Request, ServerKind, Way, Weather, What};
 use super::world::{Broken, World};
 
@@ -225,13 +225,15 @@ async fn read_everything(world: &Rc<World>) {
         for key in load::marked() {
             client.meta_get(&key).await;
         }
-        let found = client.get("get", &anchors).await.map_or(0, |found| found.len());
-        if found < anchors.len() && !matches!(world.cluster.weather, Weather::Storm | Weather::ReplicaAway) {
-            world.fail(
-                Broken::LostItem,
-                format!("router {router} finds {found} of {} anchors", anchors.len()),
-            );
-        }
+        let finds_all = async || {
+            let found = Client::new(world, router).get("get", &anchors).await;
+            let found = found.map_or(0, |found| found.len());
+            let may_lose = matches!(world.cluster.weather, Weather::Storm | Weather::ReplicaAway);
+            (found < anchors.len() && !may_lose)
+                .then(|| format!("router {router} finds {found} of {} anchors", anchors.len()))
+        };
+        // One of the router's threads may not have noticed yet that a server is back.
+        eventually(world, Broken::LostItem, NOTICE_MAX, finds_all).await;
     }
 }
 
@@ -369,7 +371,7 @@ impl Story {
             self.operator.restore_files().await;
             // Wait out the clock skew, because requests at different routers are ordered by those routers'
             // clocks.
-            sleep(Duration::from_millis(world.cluster.clocks_differ_ms)).await;
+            sleep(Duration::from_millis(world.cluster.clocks_differ_ms) + AT_ONCE).await;
             let is_accepted = async || {
                 let unrest = routers().find_map(|router| unrest(world, router));
                 let is_accepted = self.operator.restore().await;
@@ -377,7 +379,9 @@ impl Story {
             };
             eventually(world, Broken::NoRecovery, patience, is_accepted).await;
         }
-        eventually(world, Broken::NoRecovery, RECOVERY_MAX, async || {
+        // A change whose servers have all vanished takes that long to give up, before the next one can begin.
+        let recovery_max = RECOVERY_MAX * (1 + u32::from(self.faults.has_moved_servers.get()));
+        eventually(world, Broken::NoRecovery, recovery_max, async || {
             stores_and_finds(world).await
         })
         .await;

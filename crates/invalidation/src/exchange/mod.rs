@@ -16,6 +16,7 @@ use crate::account::Wide;
 use crate::backlog::EVERYTHING;
 use crate::books::Books;
 use crate::doubt::Doubt;
+use crate::in_force::InForce;
 use crate::outgoing::{KEYS_MAX, Terms};
 use crate::statement::{Line, Lines, Report, Statement};
 
@@ -328,16 +329,10 @@ impl Exchange {
             .map(|(process, _)| process)
     }
 
-    /// For each pool, the newest epoch (version of the server list) that other live routers have published on
-    /// the cache servers.
-    pub(crate) fn epochs(&self, now: Instant) -> BTreeMap<String, u64> {
-        let mut newest = BTreeMap::new();
-        let lines = self.others.values().filter_map(|other| other.live_line(now));
-        for (pool, epoch) in lines.flat_map(|line| &line.epochs) {
-            let known = newest.entry(pool.clone()).or_insert(0);
-            *known = (*epoch).max(*known);
-        }
-        newest
+    /// The records that other live routers use, as they have published them on the cache servers.
+    pub(crate) fn in_force(&self, now: Instant) -> impl Iterator<Item = &InForce> {
+        let lines = self.others.values().filter_map(move |other| other.live_line(now));
+        lines.map(|line| &line.in_force)
     }
 
     pub(crate) fn has_notices_of(&self, process: &str) -> bool {

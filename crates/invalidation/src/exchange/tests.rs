@@ -59,7 +59,7 @@ impl Router {
     /// Marks all of the server's due delete and fence jobs as done.
     fn deletes(&mut self) {
         while let Some(Job::Delete(_, owner, report) | Job::Fence(_, _, owner, report)) =
-            self.books.accounts[0].next_job(self.now)
+            self.books.accounts[0].next_job(None, self.now)
         {
             self.books.carried_out(0, &owner, &report);
         }

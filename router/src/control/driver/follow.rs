@@ -10,7 +10,7 @@ use control::{Job, Move, Offer};
 use coordination::records::{OnPartition, PoolRecord};
 use coordination::store::{MARGIN, SESSION_TTL};
 use discovery::table::{DiscoveredServer, Query};
-use invalidation::Rings as _;
+use invalidation::{InForce, Rings as _};
 use servers::clock;
 use servers::server::{Address, Listed};
 use tracing::{info, warn};
@@ -182,6 +182,16 @@ impl Driver {
                 {
                     ours.servers.clone_from(&theirs.servers);
                 }
+            }
+        }
+        // A router that has lost its session still serves, and says so on the servers.
+        for (pool, theirs) in self.peers.in_force.iter().flat_map(|other| &other.kinds) {
+            if own
+                .0
+                .get(pool)
+                .is_some_and(|ours| (ours.kind == REPLICATED) != (theirs == REPLICATED))
+            {
+                return Err(ChangeError::OtherKindOnServers(pool.clone()));
             }
         }
         let is_ahead = |(_, routes): &&(_, &coordination::records::Routes)| {
@@ -447,7 +457,10 @@ impl Driver {
             .map(|(pool, record)| (pool.clone(), record.ring.clone()))
             .collect();
         let epochs = rings.iter().map(|(pool, ring)| (pool.clone(), ring.epoch));
-        self.shared.invalidations.set_epochs(epochs.collect());
+        let pools = self.layout.shape.0.iter().filter(|_| self.has_records);
+        let kinds = pools.map(|(pool, shape)| (pool.clone(), shape.kind.clone()));
+        let (epochs, kinds) = (epochs.collect(), kinds.collect());
+        self.shared.invalidations.set_in_force(InForce { epochs, kinds });
         *cluster.rings.lock() = rings;
     }
 
@@ -537,8 +550,13 @@ impl Driver {
             let has_record = own.record_of(&pool).is_some() && self.layout.record_of(&pool).is_some();
             (!has_record && addresses(&old) != addresses(&new)).then_some(Move { pool, old, new })
         });
+        let changes_copies = own.shape.0.iter().any(|(pool, new)| {
+            let old = self.layout.kind_of(pool);
+            old.is_some_and(|old| (old == REPLICATED) != (new.kind == REPLICATED))
+        });
         self.seen.offer = differs.then(|| Offer {
             moves: moves.collect(),
+            changes_copies,
             ..self.offer.clone()
         });
     }
@@ -626,7 +644,13 @@ impl Driver {
             let is_copying = |job: &Job| job.copies_in() == Some(pool);
             !is_pull && (!moving.claims_are_over() || self.running.keys().any(is_copying))
         };
-        if !self.is_confirming || self.is_stale || self.builder.all_moving().any(has_claims) {
+        let holds_up_switch =
+            self.pausing.is_some() && self.running.keys().any(|job| job.copies_in().is_some());
+        if !self.is_confirming
+            || self.is_stale
+            || holds_up_switch
+            || self.builder.all_moving().any(has_claims)
+        {
             return;
         }
         // A request that ends may leave a claim (placeholder item) on a server, so check for claims again
@@ -659,7 +683,7 @@ impl Driver {
 
     fn gate_state(&mut self) -> GateState {
         if self.is_alone() {
-            return GateState::Open;
+            return self.pausing.map_or(GateState::Open, |_| GateState::Paused);
         }
         let (now, terms) = (clock::now(), &self.place.terms);
         let lacks_record = self
@@ -686,7 +710,14 @@ impl Driver {
                 .get(pool)
                 .is_some_and(|record| *epoch > record.epoch + 1)
         };
-        let is_outdated = self.peers.epochs.iter().any(is_behind);
+        // The other routers switch routes without a router that is stopped.
+        let has_switched = |(pool, kind): (&String, &String)| {
+            let own = self.layout.shape.0.get(pool);
+            self.was_unlisted && own.is_some_and(|own| own.kind != *kind)
+        };
+        let mut in_force = self.peers.in_force.iter();
+        let is_outdated =
+            in_force.any(|other| other.epochs.iter().any(is_behind) || other.kinds.iter().any(has_switched));
         let may_serve = terms.on_partition == OnPartition::Serve && self.has_records && !lacks_record;
         if !may_serve || is_outdated || self.pausing.is_some() {
             return GateState::Closed;

@@ -103,6 +103,11 @@ impl Driver {
             None if may_act && self.seen.heard > 0 => self.set_trouble(None),
             _ => {}
         }
+        // After a switch of routes, a copy by the former ones could bring an old value back.
+        let is_pausing = self.pausing.is_some();
+        decision
+            .jobs
+            .retain(|job| !is_pausing || job.copies_in().is_none());
         self.run_jobs(&decision);
         self.save_if_needed().await;
         self.set_gate();
@@ -207,7 +212,9 @@ impl Driver {
         let seen = &mut self.seen;
         seen.unix_ms = u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX);
         seen.out_of_touch.clone_from(&self.peers.out_of_touch);
-        seen.used_by_others = self.peers.epochs.keys().cloned().collect();
+        seen.used_by_others = (self.peers.in_force.iter())
+            .flat_map(|other| other.epochs.keys().cloned())
+            .collect();
         if self.has_failed_to_save {
             // Start no change of servers while the state file cannot be written, because a restart would lose
             // it.

@@ -1,0 +1,42 @@
+//! Tells routers that start without their coordinator which records are in force, through an item on the servers.
+//!
+//! A router serves by the records that it saved. The cluster may have changed while it was stopped, and no other
+//! router may be running to say so. Each change therefore leaves an item that does not expire.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use protocol::Exptime;
+use serde::{Deserialize, Serialize};
+use servers::plain::Connection;
+
+use crate::shared_item;
+
+/// The versions of the records by which a router places keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InForce {
+    /// For each pool, the version of its list of servers.
+    pub epochs: BTreeMap<String, u64>,
+    /// For each pool, how the routes use it, such as `sharded` or `replicated`.
+    pub kinds: BTreeMap<String, String>,
+}
+
+impl InForce {
+    /// Reads the item `key`. It says nothing if it is missing.
+    pub(crate) async fn read(connection: &mut Connection, key: &str) -> io::Result<Self> {
+        let found = shared_item::read(connection, key).await?;
+        let parsed = found.and_then(|item| serde_json::from_str(&item.value).ok());
+        Ok(parsed.unwrap_or_default())
+    }
+
+    /// Writes the item `key`. Returns false if another router has come between.
+    pub(crate) async fn write(&self, connection: &mut Connection, key: &str) -> io::Result<bool> {
+        let value = serde_json::to_string(self).expect("all keys of its maps are text");
+        let found = shared_item::read(connection, key).await?;
+        if found.as_ref().is_some_and(|item| item.value == value) {
+            return Ok(true);
+        }
+        shared_item::replace(connection, key, found.as_ref(), &value, Exptime(0)).await
+    }
+}
