@@ -48,7 +48,10 @@ fn replay(file: &str, against: Against) {
         Against::ReplicatedRouter | Against::ReplicatedRouterOverMemcached
     ) {
         subjects.push(Subject::Copies);
+        crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
     }
+    // A flush starts a refill, which can hold the recache token of a stale item for a moment.
+    let avoids_refills = subjects.contains(&Subject::Copies) && file == "meta_stale";
     let mut failures = Vec::new();
     let mut replayed = 0;
     for case in cases.iter().filter(|case| case.concerns(&subjects)) {
@@ -56,7 +59,10 @@ fn replay(file: &str, against: Against) {
             if pace == Pace::Pipelined && !case.can_be_pipelined() {
                 continue;
             }
-            cluster.flush();
+            match avoids_refills {
+                true => drop(cluster.client().ask("delete k")),
+                false => cluster.flush(),
+            }
             replayed += 1;
             if let Err(error) = case.replay(&mut cluster.client(), pace) {
                 failures.push(describe(file, case, pace, &error));

@@ -16,7 +16,7 @@
 //! `${name}` inserts the captured token. `${a*250}` is `a` repeated 250 times. Directives follow the title of
 //! their case:
 //!
-//! - `! skip WHO: reason` skips the case for `cache-node`, `router`, `memcached` or `memcached<1.6.45`.
+//! - `! skip WHO: reason` skips the case for `cache-node`, `router`, `copies`, `memcached` or `memcached<1.6.45`.
 //! - `! closes` asserts that the server closes the connection afterwards. Without it, the server must send
 //!   nothing more.
 //! - `! apart` skips the pipelined replay, for cases whose requests must be read one at a time.
