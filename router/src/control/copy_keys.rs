@@ -53,6 +53,11 @@ const HANDLED_MAX: usize = 2_000_000;
 /// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
 const CLAIMS_TICK: Duration = Duration::from_millis(100);
 
+/// How often a batch tries the keys that another copy has claimed, and the pause in between. The rest waits for
+/// the next pass over the key list.
+const CONTESTED_TRIES: usize = 20;
+const CONTESTED_PAUSE: Duration = Duration::from_millis(10);
+
 /// The progress of one attempt to copy a server's items to other servers.
 #[derive(Debug, Default)]
 pub(super) struct Copying {
@@ -386,29 +391,63 @@ impl Source {
         owners
     }
 
-    /// Copies a batch: claims the keys on their new server, reads them from the old one, and stores them.
-    /// Returns the number stored, or why some were not. Fails if the old server does not reply.
+    /// Copies a batch. Returns the number stored, or why some were not. Fails if the old server does not reply.
     async fn copy_items(
         &self,
         from: &mut Connection,
         to: &mut NewOwner,
         items: Vec<Listed>,
     ) -> io::Result<Result<u64, Missed>> {
-        let (moving, listed) = (&self.moving, items.len());
-        let Ok(keys) = to.would_keep(items).await else {
+        let (listed, mut copied) = (items.len(), 0);
+        let Ok(mut keys) = to.would_keep(items).await else {
             return Ok(Err(Missed::NewOwner));
         };
-        moving
-            .counters
-            .cold
-            .fetch_add((listed - keys.len()) as u64, Relaxed);
-        let to = &mut to.connection;
+        let cold = &self.moving.counters.cold;
+        cold.fetch_add((listed - keys.len()) as u64, Relaxed);
+        for _ in 0..CONTESTED_TRIES {
+            let mut occupied = Vec::new();
+            match self
+                .copy_once(from, &mut to.connection, keys, &mut occupied)
+                .await?
+            {
+                Ok(stored) => copied += stored,
+                missed => return Ok(missed),
+            }
+            // With copies, the claim of a copy from another server may be in the way, and that one may fail.
+            occupied.retain(|_| self.after.has_copies() || self.moving.before.has_copies());
+            let Ok(contested) = without_item(&mut to.connection, occupied).await else {
+                return Ok(Err(Missed::NewOwner));
+            };
+            if contested.is_empty() || self.copying.is_stopped() {
+                return Ok(Ok(copied));
+            }
+            keys = contested;
+            sleep(CONTESTED_PAUSE).await;
+        }
+        self.moving.expect_claims();
+        Ok(Ok(copied))
+    }
+
+    /// Claims the keys on their new server, reads them from the old one, and stores them. Adds the keys that
+    /// could not be claimed to `occupied`.
+    async fn copy_once(
+        &self,
+        from: &mut Connection,
+        to: &mut Connection,
+        keys: Vec<OwnedRequest>,
+        occupied: &mut Vec<OwnedRequest>,
+    ) -> io::Result<Result<u64, Missed>> {
+        let moving = &self.moving;
         let claims = keys.iter().map(|key| key.claim_missing(LEASE));
         let Ok(claims) = ask_all(to, claims.collect()).await else {
             moving.lose_claim();
             return Ok(Err(Missed::NewOwner));
         };
         let claimed = keys.into_iter().zip(claims).filter_map(|(key, reply)| {
+            if reply.as_ref()?.kind() == Kind::NotStored {
+                occupied.push(key);
+                return None;
+            }
             let claimed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
             Some((key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
         });
@@ -430,16 +469,11 @@ impl Source {
             Ok(found) => (found, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        // Reading a stale item took its recache token (meta flag `W`). Return the token, because clients read
-        // the old server again if the change is aborted.
-        let returns = claimed.iter().zip(&found).filter_map(|((key, _), reply)| {
-            let won = reply.as_ref().filter(|reply| reply.has_won_stale_item())?;
-            Some(key.return_win(won.meta_flag(b'c')?, None))
-        });
-        let returns: Vec<_> = returns.collect();
-        let failure = match returns.is_empty() {
-            true => failure,
-            false => ask_all(from, returns).await.err(),
+        let failure = match failure {
+            None => return_tokens(from, claimed.iter().map(|(key, _)| key), &found)
+                .await
+                .err(),
+            failure => failure,
         };
         let mut found = found.into_iter();
         // End every claim on the new server: store the copied value, or release the claim if there is none.
@@ -623,6 +657,31 @@ impl NewOwner {
             .collect();
         Ok(())
     }
+}
+
+/// Gives back the recache tokens (meta flag `W`) that reading stale items has taken from the clients.
+async fn return_tokens(
+    connection: &mut Connection,
+    keys: impl Iterator<Item = &OwnedRequest>,
+    replies: &[Option<Reply>],
+) -> io::Result<()> {
+    let returns = keys.zip(replies).filter_map(|(key, reply)| {
+        let won = reply.as_ref().filter(|reply| reply.has_won_stale_item())?;
+        Some(key.return_win(won.meta_flag(b'c')?, None))
+    });
+    ask_all(connection, returns.collect()).await.map(drop)
+}
+
+/// Returns those of `keys` for which the server has no item, or only a claim.
+async fn without_item(connection: &mut Connection, keys: Vec<OwnedRequest>) -> io::Result<Vec<OwnedRequest>> {
+    let looks = ask_all(connection, keys.iter().map(OwnedRequest::describe).collect()).await?;
+    return_tokens(connection, keys.iter(), &looks).await?;
+    let is_absent = |look: &Reply| look.is_miss() || look.is_claim();
+    let absent = keys
+        .into_iter()
+        .zip(looks)
+        .filter(|(_, look)| look.as_ref().is_some_and(is_absent));
+    Ok(absent.map(|(key, _)| key).collect())
 }
 
 /// Pipelines the requests and returns their replies in order. A `None` request yields `None`.
