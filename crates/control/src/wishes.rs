@@ -78,7 +78,9 @@ fn merge(want: &Want, stored: Option<&Want>) -> Option<Want> {
         (&stored.servers, &stored.hash, &stored.spread) == (&want.servers, &want.hash, &want.spread)
     };
     let Some(stored) = stored.filter(is_same) else {
-        return Some(want.clone());
+        // The record must still learn of an edit that is replaced. The next edit of that file is based on it.
+        let edit = want.edit.clone().or_else(|| stored?.edit.clone());
+        return Some(Want { edit, ..want.clone() });
     };
     let merged = Want {
         force: stored.force || want.force,

@@ -98,6 +98,8 @@ pub struct Peers {
     pub out_of_touch: BTreeSet<String>,
     /// The records that other routers use, or have used.
     pub in_force: Vec<InForce>,
+    /// The records of those routers that do not reach the coordinator.
+    pub out_of_touch_in_force: Vec<InForce>,
     /// Whether the check for other routers is complete: this router reaches the coordinator, or has announced
     /// on the servers that it does not, or no server answers.
     pub has_looked: bool,

@@ -166,7 +166,10 @@ impl Lookout {
         let is_in_touch = cluster.renewed.get().is_some() && !cluster.is_out_of_touch(now);
         let peers = Peers {
             out_of_touch: exchange.out_of_touch(now).cloned().collect(),
-            in_force: (exchange.in_force(now).cloned())
+            out_of_touch_in_force: (exchange.lines(now).filter(|line| line.is_out_of_touch))
+                .map(|line| line.in_force.clone())
+                .collect(),
+            in_force: (exchange.lines(now).map(|line| line.in_force.clone()))
                 .chain(watchers.iter().map(|watcher| watcher.found.borrow().clone()))
                 .collect(),
             has_looked: is_in_touch || verdict.is_seen || !verdict.is_any_answering && !posts.is_empty(),

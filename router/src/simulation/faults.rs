@@ -10,7 +10,7 @@ use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, Trap, elapsed}
 use tokio::time::sleep;
 
 use super::impossible::Situation;
-use super::plan::{End, Folder, Process, Request, ServerKind, Weather};
+use super::plan::{End, Extra, Folder, Process, Request, ServerKind, Weather};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
@@ -33,7 +33,7 @@ pub(super) struct Faults {
     /// A copy of each router's disk from before the first event, for restarts with an outdated state folder.
     older_folders: Vec<DiskImage>,
     /// The routers whose disks have been slow or full.
-    bad_disks: RefCell<BTreeSet<usize>>,
+    pub bad_disks: RefCell<BTreeSet<usize>>,
     apart_since: Cell<Option<Duration>>,
     /// When a router last restarted, and when a server last stopped in order to restart from an older
     /// snapshot.
@@ -128,7 +128,8 @@ impl Faults {
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
                     let is_lost =
                         folder != Folder::Same || is_unsynced || self.bad_disks.borrow().contains(&router);
-                    if is_lost && world.cluster.keeper().is_none_or(|keeper| keeper == process) {
+                    let is_only_keeper = world.cluster.keeper().is_none_or(|keeper| keeper == process);
+                    if is_lost && (is_only_keeper || world.cluster.extra == Extra::Ejection) {
                         world
                             .situations
                             .borrow_mut()

@@ -1,7 +1,7 @@
 //! A simulated operator, who changes server lists and routes, and remembers which servers the cluster should
 //! end up with.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,6 +30,7 @@ pub(super) struct Operator {
     world: Rc<World>,
     /// The newest version of the configuration file.
     file: Rc<RefCell<File>>,
+    file_loaded: Cell<Option<Duration>>,
     last: RefCell<LastWish>,
     /// Whether server lists must be changed through configuration files, because several routers switch
     /// between a sharded and a replicated pool.
@@ -61,6 +62,7 @@ impl Operator {
         Self {
             world: Rc::clone(world),
             file: Rc::new(RefCell::new(file)),
+            file_loaded: Cell::default(),
             last: RefCell::new(last),
             needs_files: plan.events.iter().any(replicates) && plan.cluster.routers > 1,
         }
@@ -132,6 +134,7 @@ impl Operator {
             Way::File => {
                 self.file.borrow_mut().servers.clone_from(&servers);
                 self.wish(&servers, spread, self.roll_out(spread, dice)).await;
+                self.file_loaded.set(Some(elapsed()));
             }
         }
     }
@@ -144,6 +147,13 @@ impl Operator {
             (file.servers, file.edits) = (self.world.list(None), file.edits + 1);
             self.file.replace(file);
             self.roll_out(Duration::ZERO, Dice(0)).await;
+        }
+    }
+
+    /// Waits until a new request is sure to count as later than the last file that a router has loaded.
+    pub(super) async fn await_files(&self) {
+        if let Some(loaded) = self.file_loaded.get() {
+            sleep((loaded + WAITS_IN_LINE).saturating_sub(elapsed())).await;
         }
     }
 

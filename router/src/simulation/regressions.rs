@@ -58,7 +58,8 @@ fn keeps_the_promises(cluster: Cluster, events: &[(u64, u64, What)]) {
             events,
         };
         let verdict = Runner::default().run(&plan);
-        let is_excused = verdict.excused.contains(&Situation::SnapshotUnseen);
+        let is_excused =
+            (verdict.excused.iter()).any(|excuse| *excuse != Situation::NearCacheOfAnotherRouter);
         assert!(verdict.broken.is_empty() && !is_excused, "{plan}{verdict:?}");
     }
 }
@@ -272,4 +273,49 @@ fn a_single_router_ends_its_deletes_before_it_fills_new_replicas() {
     let switch = What::Routes(Edit::OtherKindOfPool);
     let events = (0..4).flat_map(|turn| [(turn * 3000, 500, slow), (turn * 3000 + 520, 0, switch)]);
     keeps_the_promises(cluster(Weather::Storm, 1), &Vec::from_iter(events));
+}
+
+#[test]
+fn an_add_counts_when_a_change_is_taken_back_to_a_server_that_did_not_answer() {
+    let events = [
+        (0, 4000, What::Isolate(Process::Server(2), Link::Refuses)),
+        (10, 0, list(Some(2))),
+        (900, 0, What::Abort(0)),
+    ];
+    keeps_the_promises(cluster(Weather::Storm, 1), &events);
+}
+
+#[test]
+fn an_item_is_copied_although_the_copy_from_another_server_claims_it_and_fails() {
+    let cluster = Cluster {
+        copies: 2,
+        ..cluster(Weather::Bumpy, 1)
+    };
+    for bytes in [450, 500, 550, 600] {
+        let cut = What::Cut(0, Process::Server(1), Direction::ToClient, bytes);
+        keeps_the_promises(
+            cluster,
+            &[(0, 1000, cut), (100, 0, list(Some(0))), (4000, 0, list(Some(1)))],
+        );
+    }
+}
+
+#[test]
+fn a_server_that_is_down_before_a_router_has_its_records_is_cleaned_when_it_returns() {
+    let cluster = Cluster {
+        coordinator: Coordinator::Separate,
+        extra: Extra::Ejection,
+        ..cluster(Weather::Storm, 1)
+    };
+    let away = |process| What::Isolate(process, Link::Refuses);
+    let events = [
+        (0, 3000, away(Process::Coordinator)),
+        (0, 7000, away(Process::Server(2))),
+        (
+            1,
+            10,
+            What::Restart(Process::Router(0), End::Orderly, Folder::Empty),
+        ),
+    ];
+    keeps_the_promises(cluster, &events);
 }

@@ -264,8 +264,8 @@ impl Story {
         match what {
             What::Restart(process, end, folder) => {
                 // A pending server list request may be lost if its router crashes or loses its state folder.
-                let may_forget =
-                    matches!(process, Process::Router(_)) && (end, folder) != (End::Orderly, Folder::Same);
+                let may_forget = matches!(process, Process::Router(router)
+                    if (end, folder) != (End::Orderly, Folder::Same) || faults.bad_disks.borrow().contains(&router));
                 may_forget.then(|| operator.doubt());
                 faults.restart(process, (end, folder), lasts, Dice(luck)).await;
                 may_forget.then(|| operator.doubt());
@@ -369,6 +369,7 @@ impl Story {
         let patience = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
             self.operator.restore_files().await;
+            self.operator.await_files().await;
             // Wait out the clock skew, because requests at different routers are ordered by those routers'
             // clocks.
             sleep(Duration::from_millis(world.cluster.clocks_differ_ms) + AT_ONCE).await;
@@ -379,8 +380,12 @@ impl Story {
             };
             eventually(world, Broken::NoRecovery, patience, is_accepted).await;
         }
-        // A change whose servers have all vanished takes that long to give up, before the next one can begin.
-        let recovery_max = RECOVERY_MAX * (1 + u32::from(self.faults.has_moved_servers.get()));
+        // If all servers have moved, nothing is served until the earlier changes and the last one are done.
+        let recovery_max = if self.faults.has_moved_servers.get() {
+            patience
+        } else {
+            RECOVERY_MAX
+        };
         eventually(world, Broken::NoRecovery, recovery_max, async || {
             stores_and_finds(world).await
         })

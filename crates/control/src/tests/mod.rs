@@ -368,6 +368,25 @@ fn a_file_that_reaches_a_router_late_does_not_undo_a_later_edit() {
 }
 
 #[test]
+fn a_file_may_return_to_a_list_although_the_edit_in_between_was_never_made() {
+    let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
+    let edit = |before: &str, after: &str| Some((before.to_owned(), after.to_owned()));
+    cluster.want(0, "a b c", |want| want.edit = edit("0", "1"));
+    cluster.run(4);
+    cluster.routers[1].is_running = false;
+    cluster.run(8);
+    cluster.want(0, "a b c d", |want| want.edit = edit("1", "2"));
+    cluster.run(1);
+    cluster.want(0, "a b c e", |_| {});
+    cluster.run(1);
+    cluster.routers[1].is_running = true;
+    cluster.run(10);
+    cluster.want(0, "a b c", |want| want.edit = edit("2", "1"));
+    cluster.run(10);
+    assert_eq!(cluster.count("steady: a b c"), 2, "{:?}", cluster.story);
+}
+
+#[test]
 fn the_guard_protects_only_servers_that_answer_and_have_not_asked_to_leave() {
     for (silent, leaving, is_guarded) in [
         ("", "", true),

@@ -16,7 +16,6 @@ use crate::account::Wide;
 use crate::backlog::EVERYTHING;
 use crate::books::Books;
 use crate::doubt::Doubt;
-use crate::in_force::InForce;
 use crate::outgoing::{KEYS_MAX, Terms};
 use crate::statement::{Line, Lines, Report, Statement};
 
@@ -329,10 +328,9 @@ impl Exchange {
             .map(|(process, _)| process)
     }
 
-    /// The records that other live routers use, as they have published them on the cache servers.
-    pub(crate) fn in_force(&self, now: Instant) -> impl Iterator<Item = &InForce> {
-        let lines = self.others.values().filter_map(move |other| other.live_line(now));
-        lines.map(|line| &line.in_force)
+    /// What the other live routers have published on the cache servers.
+    pub(crate) fn lines(&self, now: Instant) -> impl Iterator<Item = &Line> {
+        self.others.values().filter_map(move |other| other.live_line(now))
     }
 
     pub(crate) fn has_notices_of(&self, process: &str) -> bool {

@@ -694,8 +694,17 @@ impl Driver {
         // The other routers change servers without this one only after its session has expired and
         // `--router-dead-after` has passed.
         let horizon = now + SESSION_TTL + terms.lost_router_after / 2;
+        let is_behind = |(pool, epoch): (&String, &u64)| {
+            self.seen
+                .followed
+                .get(pool)
+                .is_some_and(|record| *epoch > record.epoch + 1)
+        };
         if let Some(until) = self.in_touch_until() {
+            let mut absent = self.peers.out_of_touch_in_force.iter();
             return match terms.on_partition {
+                // The coordinator has returned with older records than another router still uses.
+                _ if absent.any(|other| other.epochs.iter().any(is_behind)) => GateState::Closed,
                 _ if self.pausing.is_some() || lacks_record => GateState::Paused,
                 OnPartition::Serve => GateState::OpenUntil(horizon),
                 OnPartition::Miss => GateState::OpenUntil(until - MARGIN),
@@ -704,12 +713,6 @@ impl Driver {
         if host::without("serve only by the record") {
             return GateState::Open;
         }
-        let is_behind = |(pool, epoch): (&String, &u64)| {
-            self.seen
-                .followed
-                .get(pool)
-                .is_some_and(|record| *epoch > record.epoch + 1)
-        };
         // The other routers switch routes without a router that is stopped.
         let has_switched = |(pool, kind): (&String, &String)| {
             let own = self.layout.shape.0.get(pool);

@@ -85,6 +85,10 @@ impl Driver {
     }
 
     fn update_ejections(&mut self) {
+        // A server must have been in use before it is ejected, or nothing would say that it has old values.
+        if !self.has_records {
+            return;
+        }
         let (config, before) = (self.shared.config.load_full(), self.shared.ejected.load_full());
         let mut pools = BTreeSet::new();
         for (pool, terms) in config

@@ -274,7 +274,9 @@ impl TransitionRoute {
                     };
                 }
                 Place::Ours(claim) => {
-                    let found = self.read_old(&old, &request, &cx).await;
+                    let fetched = fetch(&old, &request, &cx).await;
+                    let may_remain = !request.op.is_get() && fetched.as_ref().is_err_and(Reply::failed);
+                    let found = fetched.ok();
                     if let Some(value) = found.as_ref().and_then(|found| found.value(None))
                         && let Some(end) = claim.end(&request, Some(&value), &cx)
                     {
@@ -282,8 +284,9 @@ impl TransitionRoute {
                         cx.ask(&self.ends_claim, &Rc::new(end)).await;
                         continue;
                     }
-                    // An item that cannot be copied counts as evicted, so gets must not find it either.
-                    if found.is_some()
+                    // An item that cannot be copied counts as evicted, so gets must not find it either. They
+                    // would if the old owner answers again and the change is taken back.
+                    if (found.is_some() || may_remain)
                         && let Err(failed) = self.empty_old(&old, &request, &cx).await
                     {
                         if let Some(end) = claim.end(&request, None, &cx) {
