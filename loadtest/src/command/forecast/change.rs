@@ -144,6 +144,7 @@ pub(super) fn answer(
     out += &curve(fleet, &forecast, copied.as_ref());
     out += &other_fleets(fleet, &model, planned)?;
     let mut warnings = evidence.warnings.clone();
+    warnings.extend(words::few_pages(fleet, &members));
     warnings.extend(words::unexplained(&model));
     warnings.extend(words::guessed(fleet, &model, [growth], "The lasting hit rate is"));
     warnings.extend(words::looped(&model, [growth]));
@@ -180,6 +181,20 @@ fn behind_router(
     })
 }
 
+/// Names the lasting effect of the change. If it has none, names the passing one.
+fn headline(fleet: &Fleet, planned: &Planned, forecast: &Forecast) -> String {
+    let (change, first) = (planned.describe(fleet), forecast.windows[0].hit_rate);
+    let [today, at_first, for_good] =
+        [fleet.hit_rate, first, forecast.for_good].map(|rate| percent(Some(rate)));
+    if for_good != today {
+        format!("{change} {for_good} of reads hit instead of {today}, for good.")
+    } else if at_first != today && first < fleet.hit_rate {
+        format!("{change} the hit rate falls to {at_first} at first, and then returns to {today}.")
+    } else {
+        format!("{change} {today} of reads hit, as they do today.")
+    }
+}
+
 fn summary(
     evidence: &Evidence,
     fleet: &Fleet,
@@ -188,15 +203,7 @@ fn summary(
     growth: f64,
 ) -> String {
     let first = forecast.windows[0];
-    let mut out = paragraph(
-        &format!(
-            "{} {} of reads hit instead of {}, for good.",
-            planned.describe(fleet),
-            percent(Some(forecast.for_good)),
-            percent(Some(fleet.hit_rate))
-        ),
-        "",
-    );
+    let mut out = paragraph(&headline(fleet, planned, forecast), "");
     let database = format!(
         "The database gets {}, and {} right after (first {} gets).",
         its_reads(fleet, forecast.for_good),
@@ -204,6 +211,11 @@ fn summary(
         whole(first.until)
     );
     out += &paragraph(&database, "");
+    if matches!(planned, Planned::Memory(_)) {
+        let restart =
+            "The first figures are for servers that keep their items. For a restart, see --restart.";
+        out += &paragraph(restart, "");
+    }
     if fleet.filled.is_some_and(|filled| filled > growth) {
         #[expect(
             clippy::cast_possible_truncation,

@@ -27,8 +27,6 @@ const SAMPLE_ITEMS_MIN: f64 = 50_000.0;
 /// The forecast warns of an unstable hit rate if it differs by more than the first value between the
 /// recording's halves, or the second between its quarters.
 const DRIFT_MAX: (f64, f64) = (0.015, 0.03);
-/// Below this memory size, the forecast warns that a single 1 MiB slab page can change memcached's hit rate.
-const PAGES_BYTES_MIN: f64 = (16 << 20) as f64;
 /// With fewer recorded requests than this, a forecast has over one percentage point of noise and gets a
 /// warning.
 const ROWS_MIN: usize = 10_000;
@@ -241,14 +239,6 @@ impl Evidence {
             filled: (2 * evicting < about.servers.len()).then_some(filled.min(1.0)),
         };
         let has_flash = about.servers.iter().any(|server| server.flash > 0.0);
-        let is_tiny = |server: &Server| !server.is_cache_node && server.memory < PAGES_BYTES_MIN;
-        if about.servers.iter().any(is_tiny) {
-            self.warnings.push(
-                "memcached gives each item size whole pages of 1 MiB. On servers this small, that can cost several \
-                 points which the forecast does not see."
-                    .to_owned(),
-            );
-        }
         self.warnings.extend(self.drift());
         if has_flash {
             self.warnings.push(

@@ -37,6 +37,14 @@ fn bytes(amount: f64) -> String {
     number::bytes(amount as u64)
 }
 
+/// How the search for the least memory ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Search {
+    FoundLimit,
+    /// Every size that it tried was enough.
+    EndOfRange,
+}
+
 /// The inputs of the sizing report: a fleet's measurements and the simulation model fitted to them.
 struct Sizing<'a> {
     evidence: &'a Evidence,
@@ -66,14 +74,14 @@ pub(super) fn answer(
         sizing.hit_rate(*memory).inspect(|_| progress.inc(1))
     })?;
     let curve: Vec<(f64, f64)> = MEMORIES.into_iter().zip(rates).collect();
-    let least = sizing.least_memory(&curve)?;
+    let (least, search) = sizing.least_memory(&curve)?;
     let text = |text: String| paragraph(&text, "  ");
     let mut out = paragraph(&sizing.headline(), "");
     for (question, answer) in [
         ("How full are the servers?", text(sizing.fullness(contents))),
         (
             "What would more or less memory change?",
-            text(sizing.shrinking(least)) + &sizing.chart(&curve),
+            text(sizing.shrinking(least, search)) + &sizing.chart(&curve),
         ),
         (
             "What does the loss of one server cost?",
@@ -89,6 +97,10 @@ pub(super) fn answer(
     }
     progress.finish_and_clear();
     let mut warnings = evidence.warnings.clone();
+    warnings.extend(words::few_pages(
+        fleet,
+        &resized(&fleet.members, least.min(MEMORIES[0])),
+    ));
     warnings.extend(words::unexplained(&sizing.model));
     let memories = MEMORIES.into_iter().chain([least]);
     warnings.extend(words::guessed(
@@ -165,14 +177,15 @@ impl Sizing<'_> {
     }
 
     /// Finds the smallest fraction of today's memory that causes at most 5 % more misses, or negligibly more.
-    fn least_memory(&self, curve: &[(f64, f64)]) -> Result<f64, PlacementError> {
+    fn least_memory(&self, curve: &[(f64, f64)]) -> Result<(f64, Search), PlacementError> {
         let misses = 1.0 - self.fleet.hit_rate;
         let is_enough = |hit_rate: f64| 1.0 - hit_rate <= (MARGIN * misses).max(misses + NEGLIGIBLE);
         let smaller = curve.iter().rev().skip_while(|(memory, _)| *memory >= 1.0);
-        let (mut enough, mut too_small) = (1.0_f64, SHRINK_MAX.max(self.model.least_memory()));
+        let end = SHRINK_MAX.max(self.model.least_memory());
+        let (mut enough, mut too_small, mut search) = (1.0_f64, end, Search::EndOfRange);
         for &(memory, hit_rate) in smaller {
             if !is_enough(hit_rate) {
-                too_small = memory;
+                (too_small, search) = (memory, Search::FoundLimit);
                 break;
             }
             enough = memory;
@@ -182,24 +195,28 @@ impl Sizing<'_> {
             if is_enough(self.hit_rate(middle)?) {
                 enough = middle;
             } else {
-                too_small = middle;
+                (too_small, search) = (middle, Search::FoundLimit);
             }
         }
-        Ok(enough)
+        Ok((enough, search))
     }
 
-    fn shrinking(&self, least: f64) -> String {
+    fn shrinking(&self, least: f64, search: Search) -> String {
         if least >= 1.0 {
             return "The fleet cannot shrink for at most 5 % more misses.".to_owned();
         }
         let today = self.fleet.members.len() as f64;
         let servers = match (least * today).ceil() {
             needed if needed < today => format!("That takes {needed} of the {today} servers."),
-            _ if today > 1.0 => "That is too little to remove a server.".to_owned(),
+            _ if today > 1.0 => "That saves less than one server.".to_owned(),
             _ => String::new(),
         };
+        let end = match search {
+            Search::FoundLimit => "",
+            Search::EndOfRange => " The search ends at that size, so even less may be enough.",
+        };
         format!(
-            "For at most 5 % more misses, the fleet can shrink to {}{}, or {:.0} % of its memory. {servers}",
+            "For at most 5 % more misses, the fleet can shrink to {}{}, or {:.0} % of its memory.{end} {servers}",
             self.mark(least),
             bytes(least * self.memory),
             least * 100.0

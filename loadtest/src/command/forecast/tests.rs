@@ -4,7 +4,7 @@ use cluster::HashKind;
 
 use super::change::{self, Planned};
 use super::evidence::Evidence;
-use super::sizing;
+use super::{sizing, words};
 use crate::command::observe::Contents;
 use crate::record::about::{About, Server};
 use crate::record::{Found, Seen};
@@ -87,4 +87,48 @@ fn each_prefix_has_its_share_of_the_memory_and_of_the_hits() {
     );
     assert_eq!(percentages(&answer, "page:"), ["40.0", "0.0", "0.0"], "{answer}");
     assert!(fits_a_terminal(&answer), "{answer}");
+}
+
+#[test]
+fn a_change_without_a_lasting_effect_is_not_compared_with_itself() {
+    let mut evidence = evidence();
+    let fleet = evidence.fleet().unwrap();
+    for (planned, words) in [
+        (Planned::Restart(0), "falls to"),
+        (Planned::Memory(1.0), "as they do today"),
+    ] {
+        let answer = change::answer(&evidence, &fleet, &planned).unwrap();
+        assert!(
+            answer.contains(words) && !answer.contains("instead of 90.0"),
+            "{answer}"
+        );
+        assert!(fits_a_terminal(&answer), "{answer}");
+    }
+}
+
+#[test]
+fn a_memcached_that_becomes_small_gets_the_warning_of_small_ones() {
+    let mut evidence = evidence();
+    evidence
+        .about
+        .servers
+        .iter_mut()
+        .for_each(|server| server.memory = 48e6);
+    let fleet = evidence.fleet().unwrap();
+    let is_warned = |memory| words::few_pages(&fleet, &words::resized(&fleet.members, memory)).is_some();
+    assert!(is_warned(0.25) && !is_warned(0.5));
+}
+
+#[test]
+fn a_search_for_less_memory_says_when_it_reached_its_end() {
+    let mut evidence = evidence();
+    evidence
+        .about
+        .servers
+        .iter_mut()
+        .for_each(|server| server.memory = 1e9);
+    let fleet = evidence.fleet().unwrap();
+    let answer = sizing::answer(&evidence, &fleet, &Err("no keys".to_owned())).unwrap();
+    let flowing = answer.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(flowing.contains("The search ends at that size"), "{answer}");
 }

@@ -1,7 +1,7 @@
 //! Formatting and warnings shared by both outputs of `loadtest forecast`: fleet sizing and the cost of a
 //! change.
 
-use crate::forecast::{Fleet, Member, Model};
+use crate::forecast::{Capacity, Fleet, Member, Model};
 use crate::number::{factor, seconds, three_digits, whole};
 use crate::report::table::wrapped;
 
@@ -12,6 +12,8 @@ const MISSES_MIN: f64 = 0.0005;
 /// The forecast warns if the simulated hit rate of today's fleet differs from the measured one by more than
 /// this.
 const MISSING_MAX: f64 = 0.015;
+/// Below this memory size, a single slab page of 1 MiB can change memcached's hit rate.
+const PAGES_BYTES_MIN: f64 = (16 << 20) as f64;
 /// Maximum number of simulations at a time.
 const THREADS_MAX: usize = 4;
 
@@ -54,6 +56,17 @@ pub(super) fn resized(members: &[Member], memory: f64) -> Vec<Member> {
         capacity: member.capacity.times(memory),
     };
     members.iter().map(resized).collect()
+}
+
+/// Warns if a memcached has few slab pages, today or in the fleet `other`.
+pub(super) fn few_pages(fleet: &Fleet, other: &[Member]) -> Option<String> {
+    let is_small =
+        |member: &Member| matches!(member.capacity, Capacity::Slabs(bytes) if bytes < PAGES_BYTES_MIN);
+    fleet.members.iter().chain(other).any(is_small).then(|| {
+        "memcached gives each item size whole pages of 1 MiB. On servers with less than 16 MiB, that can cost several \
+         points which the forecast does not see."
+            .to_owned()
+    })
 }
 
 /// Warns if the model does not reproduce today's hit rate.
