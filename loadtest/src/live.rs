@@ -19,13 +19,17 @@ use crate::conduct::{Observer, Progress};
 use crate::former;
 use crate::measure::metrics::{METRICS, View};
 use crate::measure::outcome::Outcome;
-use crate::number::{count, percent, seconds, whole};
+use crate::number::{count, percent, seconds, short_count, whole};
 use crate::report::page;
+use crate::report::table::wrapped;
 
 /// The live page's data is kept up to date for this long after the last HTTP request.
 const ATTENTION: Duration = Duration::from_secs(5);
 /// Interval between progress lines in plain output.
 const PLAIN_EVERY: Duration = Duration::from_secs(1);
+/// The width of a line, and that of the time and the gap at its start.
+const WIDTH: usize = 80;
+const STAMP_WIDTH: usize = 10;
 /// Number of samples in the hit rate sparkline.
 const LINE_MOMENTS: usize = 40;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -48,6 +52,8 @@ pub struct Live {
     bar: ProgressBar,
     rates: RefCell<Vec<f64>>,
     told: Cell<Duration>,
+    /// The number of failed requests, and when it last rose.
+    failed: Cell<(u64, Duration)>,
     page: Option<Arc<Page>>,
 }
 
@@ -85,6 +91,7 @@ impl Live {
             bar,
             rates: RefCell::default(),
             told: Cell::default(),
+            failed: Cell::default(),
             page: None,
         }
     }
@@ -167,17 +174,21 @@ impl Observer for Live {
         rates.extend(hit_rate);
         let old = rates.len().saturating_sub(LINE_MOMENTS);
         rates.drain(..old);
-        let state = state(progress);
-        let beside = progress
-            .predicted
-            .map_or_else(String::new, |rate| format!(" (forecast {})", percent(Some(rate))));
+        if progress.failed > self.failed.get().0 {
+            self.failed.set((progress.failed, progress.elapsed));
+        }
+        let (failed, failed_at) = self.failed.get();
+        let state = state(
+            progress,
+            (failed > 0).then(|| progress.elapsed.saturating_sub(failed_at)),
+        );
         match self.view {
             Show::Auto => {
                 self.bar.set_prefix(format!("{state}   {}", progress.phase));
                 self.bar.set_message(format!(
-                    "{} hit rate {}{beside}\n{} database reads/s, {} of {} servers, {} failed requests",
+                    "{} {}\n{} database reads/s, {} of {} servers, {} failed requests",
                     line(&rates),
-                    percent(hit_rate),
+                    hit_rates(progress),
                     whole(progress.backend_rate),
                     progress.nodes_up,
                     progress.nodes,
@@ -186,13 +197,7 @@ impl Observer for Live {
             }
             Show::Plain if progress.elapsed >= self.told.get() + PLAIN_EVERY => {
                 self.told.set(progress.elapsed);
-                eprintln!(
-                    "{:>8}  {state}  {}  hit rate {}{beside}, {} failed requests",
-                    seconds(progress.elapsed.as_secs_f64()),
-                    progress.phase,
-                    percent(hit_rate),
-                    count(progress.failed)
-                );
+                eprintln!("{}", plain(progress, state));
             }
             Show::Plain | Show::Line | Show::Quiet => {}
         }
@@ -205,7 +210,7 @@ impl Observer for Live {
     }
 
     fn log(&self, elapsed: Duration, text: &str) {
-        let told = format!("{:>8}  {text}", seconds(elapsed.as_secs_f64()));
+        let told = logged(elapsed, text);
         match self.view {
             Show::Auto => self.bar.println(told),
             Show::Plain => eprintln!("{told}"),
@@ -232,8 +237,38 @@ impl Drop for Live {
     }
 }
 
+fn hit_rates(progress: &Progress) -> String {
+    let forecast = progress
+        .predicted
+        .map(|rate| format!(" (forecast {})", percent(Some(rate))));
+    format!(
+        "hit rate {}{}",
+        percent(progress.hit_rate),
+        forecast.unwrap_or_default()
+    )
+}
+
+/// Formats a line of plain progress. The name of the phase is cut to the room that the figures leave.
+fn plain(progress: &Progress, state: &str) -> String {
+    let start = format!("{:>8}  {state}  ", seconds(progress.elapsed.as_secs_f64()));
+    let end = format!(
+        "  {}, {} failed",
+        hit_rates(progress),
+        short_count(progress.failed as f64)
+    );
+    let room = WIDTH.saturating_sub(start.chars().count() + end.chars().count());
+    let phase: String = progress.phase.chars().take(room).collect();
+    format!("{start}{phase}{end}")
+}
+
+/// Formats a notable step of the run, on as many lines as it needs.
+fn logged(elapsed: Duration, text: &str) -> String {
+    let lines = wrapped(text, WIDTH - STAMP_WIDTH).join(&format!("\n{:STAMP_WIDTH$}", ""));
+    format!("{:>8}  {lines}", seconds(elapsed.as_secs_f64()))
+}
+
 /// The overall status, shown first in the progress line.
-fn state(progress: &Progress) -> &'static str {
+fn state(progress: &Progress, since_failure: Option<Duration>) -> &'static str {
     let fewer = |than: f64| {
         progress
             .hit_rate
@@ -243,6 +278,7 @@ fn state(progress: &Progress) -> &'static str {
     match () {
         () if progress.mismatches > 0 => "WRONG VALUES",
         () if progress.nodes_up < progress.nodes => "SERVER DOWN",
+        () if since_failure.is_some_and(|since| since <= PLAIN_EVERY) => "FAILING",
         () if fewer(2.0) => "COLD",
         () if fewer(1.1) => "RECOVERING",
         () => "OK",
@@ -268,7 +304,9 @@ fn line(rates: &[f64]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{line, state};
+    use std::time::Duration;
+
+    use super::{line, logged, plain, state};
     use crate::conduct::Progress;
 
     #[test]
@@ -279,9 +317,25 @@ mod tests {
             ..Progress::default()
         };
         assert_eq!(
-            [0.95, 0.9, 0.6].map(|rate| state(&with(rate))),
+            [0.95, 0.9, 0.6].map(|rate| state(&with(rate), None)),
             ["OK", "RECOVERING", "COLD"]
         );
+        assert_eq!(state(&with(0.95), Some(Duration::ZERO)), "FAILING");
         assert_eq!(line(&[0.5, 0.75, 1.0]), "▁▅█");
+    }
+
+    #[test]
+    fn progress_fits_a_terminal() {
+        let progress = Progress {
+            elapsed: Duration::from_secs(40_000),
+            phase: "a-phase-with-a-very-long-name".to_owned(),
+            hit_rate: Some(1.0),
+            predicted: Some(1.0),
+            failed: 123_456_789,
+            ..Progress::default()
+        };
+        let text =
+            plain(&progress, "WRONG VALUES") + "\n" + &logged(progress.elapsed, &"add node10 ".repeat(20));
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
     }
 }
